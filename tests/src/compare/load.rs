@@ -37,9 +37,6 @@ pub struct LoadArgs {
     pub value_size: usize,
     #[arg(long, default_value_t = 100_000)]
     pub keys: u32,
-    /// Use a single key
-    #[arg(long)]
-    pub hot: bool,
     /// Read instead of write
     #[arg(long)]
     pub reads: bool,
@@ -126,7 +123,7 @@ async fn drive(
         if began >= end {
             return;
         }
-        let key = key_name(if args.hot { 0 } else { random.random_range(0..args.keys) });
+        let key = key_name(random.random_range(0..args.keys));
         let result = match args.reads {
             true => etcd.get(key.as_bytes()).await,
             false => etcd.put(key.as_bytes(), &value).await.map(|()| true),

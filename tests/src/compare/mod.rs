@@ -1,9 +1,10 @@
 //! Compares the performance of Longshore's and etcd's key-value stores on one machine.
 //!
 //! Owns: the cases, their order, and the report. Each round starts new clusters of both systems,
-//! with their default settings and on the same file system. Clients connect over unix sockets and
-//! run in a separate process, never for both systems at once. Rounds alternate between the systems,
-//! so that a machine that slows down affects both.
+//! with their default settings and on the same file system. Clients run in a separate process,
+//! never for both systems at once. They use etcd's gRPC and Longshore's HTTP over unix sockets, and
+//! Redis's protocol over TCP. Rounds alternate between the systems, so that a machine that slows
+//! down affects both.
 //! Must never: compare anything but medians.
 
 pub mod etcd;
@@ -18,6 +19,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use hyper::Method;
 use longshore_client::api::types::RingView;
+use longshore_client::config::addresses::CACHE_PORT;
 use report::{CaseReport, Comparison, LoadReport};
 
 use crate::fleet::{Fleet, Sandbox};
@@ -33,19 +35,21 @@ struct Case {
     name: &'static str,
     clients: u32,
     reads: bool,
-    hot: bool,
+    /// Longshore's clients use HTTP instead of Redis's protocol.
+    http: bool,
     /// Minimum throughput of Longshore, as a multiple of etcd's. `None`: reported only.
     target: Option<f64>,
 }
 
-const CASES: [Case; 7] = [
-    Case { name: "puts, 1 client", clients: 1, reads: false, hot: false, target: Some(1.2) },
-    Case { name: "puts, 32 clients", clients: 32, reads: false, hot: false, target: Some(1.8) },
-    Case { name: "puts, 256 clients", clients: 256, reads: false, hot: false, target: Some(2.5) },
-    Case { name: "puts, one key, 1", clients: 1, reads: false, hot: true, target: None },
-    Case { name: "puts, one key, 32", clients: 32, reads: false, hot: true, target: None },
-    Case { name: "puts, one key, 256", clients: 256, reads: false, hot: true, target: None },
-    Case { name: "reads, 32 clients", clients: 32, reads: true, hot: false, target: Some(4.0) },
+const CASES: [Case; 8] = [
+    Case { name: "puts, 1 client", clients: 1, reads: false, http: false, target: Some(1.2) },
+    Case { name: "puts, 32 clients", clients: 32, reads: false, http: false, target: Some(1.8) },
+    Case { name: "puts, 256 clients", clients: 256, reads: false, http: false, target: Some(2.5) },
+    Case { name: "reads, 32 clients", clients: 32, reads: true, http: false, target: Some(4.0) },
+    Case { name: "HTTP puts, 1 client", clients: 1, reads: false, http: true, target: None },
+    Case { name: "HTTP puts, 32 clients", clients: 32, reads: false, http: true, target: None },
+    Case { name: "HTTP puts, 256 clients", clients: 256, reads: false, http: true, target: None },
+    Case { name: "HTTP reads, 32 clients", clients: 32, reads: true, http: true, target: None },
 ];
 
 #[derive(Debug, Clone, Args)]
@@ -54,7 +58,7 @@ pub struct CompareArgs {
     #[arg(long)]
     pub out: std::path::PathBuf,
     /// Duration of each run, after a second of warm-up
-    #[arg(long, default_value_t = 8)]
+    #[arg(long, default_value_t = 5)]
     pub seconds: u64,
     /// Rounds for each system; an odd number
     #[arg(long, default_value_t = 3)]
@@ -186,7 +190,9 @@ fn load_longshore(fleet: &Fleet, args: &CompareArgs, case: &Case, fill: bool) ->
     command.args(["cache", "bench", "--format", "json", "--warm-up", "1s", "--value-size", "256"]);
     command.args(["--duration", &format!("{}s", args.seconds), "--clients", &case.clients.to_string()]);
     command.args(["--keys", &args.keys.to_string(), "--read-share", if case.reads { "1" } else { "0" }]);
-    command.args(["--distribution", if case.hot { "hot" } else { "uniform" }]);
+    for peer in fleet.peers.iter().filter(|_| !case.http) {
+        command.arg("--redis").arg(format!("{}:{CACHE_PORT}", peer.spec.listen.ip()));
+    }
     if fill {
         command.arg("--fill");
     }
@@ -199,7 +205,7 @@ fn load_etcd(cluster: &etcd::EtcdCluster, args: &CompareArgs, case: &Case, fill:
     command.args(["etcd-load", "--endpoints", &endpoints.join(","), "--value-size", "256"]);
     command.args(["--seconds", &args.seconds.to_string(), "--clients", &case.clients.to_string()]);
     command.args(["--keys", &args.keys.to_string(), "--connections", &args.etcd_connections.to_string()]);
-    for (flag, is_set) in [("--reads", case.reads), ("--hot", case.hot), ("--fill", fill)] {
+    for (flag, is_set) in [("--reads", case.reads), ("--fill", fill)] {
         if is_set {
             command.arg(flag);
         }

@@ -130,6 +130,11 @@ impl Client {
         Ok(self)
     }
 
+    /// The access token that identifies this client.
+    pub(crate) fn token(&self) -> Option<&[u8]> {
+        self.authorization.as_ref()?.as_bytes().strip_prefix(b"Bearer ")
+    }
+
     /// Makes the operations of this client a part of a trace.
     pub fn with_trace(self, trace: Option<TraceParent>) -> Self {
         Self { trace, ..self }

@@ -4,15 +4,18 @@
 //! reply therefore delays the requests after it, and there are never more requests in flight than
 //! clients.
 
+mod connection;
 mod keys;
 mod leaders;
 mod stats;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use connection::Connection;
 use keys::{Distribution, KeyChooser};
 use leaders::Leaders;
 use longshore_core::ring::GroupCount;
@@ -27,9 +30,8 @@ use tokio_util::sync::CancellationToken;
 use super::args::Format;
 use super::error::{CliError, Exit};
 use super::session::Session;
-use crate::api::client::Client;
-use crate::api::client::{ClientError, KeyConnection};
-use crate::api::types::{ErrorCode, KeyCondition, KeyLifetime};
+use crate::api::client::{Client, ClientError};
+use crate::api::types::ErrorCode;
 use crate::config::units::{parse_duration, parse_size};
 
 /// Maximum number of clients. Each takes a connection here and at the node, which has a limit of
@@ -51,6 +53,10 @@ pub(super) struct BenchArgs {
     /// be repeated or a comma-separated list
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     clients: u32,
+    /// Use Redis's protocol instead of HTTP: for each node of --host, in the same order, its
+    /// loopback address for clients of Redis
+    #[arg(long, value_name = "IP:PORT", value_delimiter = ',', value_parser = loopback)]
+    redis: Vec<SocketAddr>,
     /// Duration of the measurement, at most 1h
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = measured)]
     duration: Duration,
@@ -98,6 +104,11 @@ fn measured(text: &str) -> Result<Duration, String> {
     }
 }
 
+fn loopback(text: &str) -> Result<SocketAddr, String> {
+    let address = text.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
+    address.ok_or_else(|| format!("{text:?} is not a loopback address with a port, such as 127.0.0.1:7401"))
+}
+
 fn value_size(text: &str) -> Result<usize, String> {
     let size = parse_size(text)?;
     match size > VALUE_BYTES_MAX {
@@ -127,10 +138,14 @@ struct Load {
 
 pub(super) async fn bench(session: &mut Session<'_>, args: BenchArgs) -> Result<(), CliError> {
     check_namespace(&args.namespace).map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
+    let nodes: Vec<Client> = session.clients().cloned().collect();
+    if !args.redis.is_empty() && args.redis.len() != nodes.len() {
+        let message = format!("--redis needs one address for each of the {} of --host", nodes.len());
+        return Err(CliError::new(Exit::Usage, message));
+    }
     let ring = session.client.ring().await?;
     let groups = GroupCount::new(ring.group_count);
     let groups = groups.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
-    let nodes: Vec<Client> = session.clients().cloned().collect();
     let leaders = Leaders::new(&ring, groups, &nodes).await;
     let distribution = match args.distribution {
         DistributionArg::Uniform => Distribution::Uniform,
@@ -139,6 +154,7 @@ pub(super) async fn bench(session: &mut Session<'_>, args: BenchArgs) -> Result<
     };
     let setup = Setup {
         nodes: session.clients().map(|client| client.target().to_string()).collect(),
+        protocol: if args.redis.is_empty() { "http" } else { "redis" },
         clients: args.clients,
         value_bytes: args.value_size as u64,
         read_share: args.read_share,
@@ -287,14 +303,13 @@ async fn fill(
     client: Client,
     stop: CancellationToken,
 ) -> Result<(), ClientError> {
-    let mut connection = KeyConnection::new(client);
+    let mut connection = Connection::new(client, None, &args.namespace);
     let value = value(&mut random(args.seed, index), args.value_size);
     let mut number = index;
     while number < args.keys && !stop.is_cancelled() {
         let key = keys::name(number);
-        let (lifetime, condition) = (KeyLifetime::Forever, KeyCondition::Always);
-        match connection.set(&args.namespace, key.as_bytes(), value.clone(), lifetime, condition).await {
-            Ok(_) => number += args.clients,
+        match connection.set(key.as_bytes(), &value).await {
+            Ok(()) => number += args.clients,
             Err(error) if is_permanent(&error) => return Err(error),
             Err(_) => Runtime::sleep(ERROR_PAUSE).await,
         }
@@ -306,7 +321,10 @@ async fn fill(
 /// key's group, as clients of Redis Cluster do, or else to a node of its own.
 async fn drive(load: Arc<Load>, index: u32) -> Result<(), ClientError> {
     let Load { args, chooser, leaders, clock, .. } = &*load;
-    let mut connections: Vec<KeyConnection> = load.nodes.iter().cloned().map(KeyConnection::new).collect();
+    let connect = |(at, node): (usize, &Client)| {
+        Connection::new(node.clone(), args.redis.get(at).copied(), &args.namespace)
+    };
+    let mut connections: Vec<Connection> = load.nodes.iter().enumerate().map(connect).collect();
     let own = index as usize % connections.len();
     let mut random = random(args.seed, index);
     let value = value(&mut random, args.value_size);
@@ -319,12 +337,9 @@ async fn drive(load: Arc<Load>, index: u32) -> Result<(), ClientError> {
         let leader = leaders.of(key.as_bytes());
         let connection = &mut connections[leader.unwrap_or(own)];
         let is_read = random.random_bool(args.read_share);
-        let result = if is_read {
-            connection.get(&args.namespace, key.as_bytes()).await.map(|found| found.is_some())
-        } else {
-            let (lifetime, condition) = (KeyLifetime::Forever, KeyCondition::Always);
-            let set = connection.set(&args.namespace, key.as_bytes(), value.clone(), lifetime, condition);
-            set.await.map(|_| true)
+        let result = match is_read {
+            true => connection.get(key.as_bytes()).await,
+            false => connection.set(key.as_bytes(), &value).await.map(|()| true),
         };
         let took = clock.elapsed().saturating_sub(begun);
         let is_measured = begun >= load.begin;

@@ -60,6 +60,7 @@ fn micros(took: Duration) -> u64 {
 #[derive(Debug, Serialize)]
 pub(super) struct Setup {
     pub(super) nodes: Vec<String>,
+    pub(super) protocol: &'static str,
     pub(super) clients: u32,
     pub(super) value_bytes: u64,
     pub(super) read_share: f64,
@@ -137,7 +138,7 @@ impl Report {
 }
 
 pub(super) fn render(report: &Report, colour: bool) -> String {
-    let Setup { nodes, clients, value_bytes, read_share, keys, distribution, seed } = &report.setup;
+    let Setup { nodes, clients, value_bytes, read_share, keys, distribution, seed, .. } = &report.setup;
     let errors: Vec<String> = report.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
     let fields = output::fields(&[
         (
@@ -199,6 +200,7 @@ mod tests {
     fn setup() -> Setup {
         Setup {
             nodes: vec!["a".into(), "b".into()],
+            protocol: "http",
             clients: 32,
             value_bytes: 256,
             read_share: 0.5,
