@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use longshore_core::ids::{GroupId, NodeId, ReplicaId};
 use longshore_core::machine::{GroupError, GroupStatus, Member, Role};
+use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::{Instant, Runtime};
 use longshore_storage::{LogStore, StreamId};
 use openraft::Raft;
@@ -23,6 +24,7 @@ use super::changes::ChangeNotifier;
 use super::client::ProposalTarget;
 use super::config::Timings;
 use super::inbox::Inbox;
+use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
 use super::log::GroupLog;
 use super::network::{Network, NetworkContext};
@@ -77,6 +79,7 @@ pub(crate) struct Core {
     pub(crate) promises: Arc<Promises>,
     pub(crate) news: Arc<News>,
     pub(crate) laggards: Arc<LaggingFollowers>,
+    pub(crate) introductions: Arc<Introductions>,
     pub(crate) quiescence: QuiescenceTracker,
     /// Whether this replica is asking its peers who leads.
     pub(crate) finding_leader: AtomicBool,
@@ -102,17 +105,19 @@ impl Core {
         let suspects = quiescence.map(|_| router.clone());
         let news = Arc::new(News::new(timings.commit_news_hold));
         let laggards = Arc::<LaggingFollowers>::default();
+        let (promises, introductions) = (Arc::<Promises>::default(), Arc::<Introductions>::default());
         let context = NetworkContext {
             vote_tracker: vote_tracker.clone(),
             suspects,
             router: router.clone(),
             news: news.clone(),
             laggards: laggards.clone(),
+            introductions: introductions.clone(),
+            promises: promises.clone(),
             state: state.clone(),
             snapshot_bytes_per_s: timings.snapshot_bytes_per_s,
         };
         let network = Network::new(transport.clone(), group, replica, context);
-        let promises = Arc::<Promises>::default();
         let storage = GroupLog::new(log, stream, promises.clone()).measured_by(&router.measures);
         let raft = Raft::new(replica, config, network, storage, state.clone()).await;
         let raft = raft.map_err(|e| failed(reason(&state, &e)))?;
@@ -138,6 +143,7 @@ impl Core {
             promises,
             news,
             laggards,
+            introductions,
             quiescence: QuiescenceTracker::new(quiescence),
             finding_leader: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
@@ -247,9 +253,12 @@ impl Core {
 
     /// Where to send requests that only the leader can serve.
     pub(crate) fn target(&self) -> Option<Target> {
-        let members: Vec<NodeId> =
-            self.with_metrics(|m| m.membership_config.nodes().map(|(_, &n)| n).collect());
-        self.route.target(self.leader(), members)
+        let (leader, membership) = (self.leader(), self.with_metrics(|m| Arc::clone(&m.membership_config)));
+        let members = || membership.nodes().map(|(_, node)| *node);
+        // The learners of a large group are the last to hear of a new leader.
+        let voters = || membership.voter_ids().filter_map(|voter| membership.get_node(&voter).copied());
+        let among_voters = members().nth(SMALL_FLEET).and_then(|_| self.route.target_among(leader, voters()));
+        among_voters.or_else(|| self.route.target(leader, members()))
     }
 
     /// See [`GroupStatus::fatal`].

@@ -112,13 +112,7 @@ impl Core {
     pub(crate) fn replace_leader(self: Arc<Self>, node: NodeId, restarted: bool) {
         let leader = self.leader().filter(|leader| leader.node == node && node != self.node);
         let Some(leader) = leader else { return };
-        tracing::info!(
-            group = %self.group,
-            leader = %leader.replica,
-            %node,
-            restarted,
-            "the leader is lost: campaigning"
-        );
+        tracing::info!(group = %self.group, leader = %leader.replica, %node, restarted, "the leader is lost");
         self.start_campaign(leader, restarted);
     }
 

@@ -253,6 +253,11 @@ impl RoutedReplica for Core {
             return refuse(replier, Refusal::Stopped);
         }
         self.wake_for_message(lane, &body);
+        if matches!(body, GroupBody::Propose(_) | GroupBody::ReadIndex(_))
+            && let Some(term) = self.leading_term()
+        {
+            self.introductions.has_asked(term, from);
+        }
         let core = self.clone();
         match body {
             GroupBody::Append(append) => self.inbox.on_append(from, lane, append, replier),

@@ -33,6 +33,7 @@ mod confirm;
 mod core;
 mod election;
 mod inbox;
+mod introductions;
 mod laggards;
 mod link;
 mod log;

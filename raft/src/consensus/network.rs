@@ -35,9 +35,11 @@ use openraft::raft::{
 use super::acknowledged::Acknowledged;
 use super::ballots::VoteTracker;
 use super::config::{APPEND_PIPELINE_BYTES_MAX, APPEND_PIPELINE_MAX, APPEND_TIMEOUT};
+use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
 use super::link::{LinkError, ReplicaLink};
 use super::news::News;
+use super::promises::Promises;
 use super::router::Router;
 use super::snapshot_transfer;
 use super::state::State;
@@ -74,6 +76,8 @@ pub(crate) struct NetworkContext {
     pub(crate) router: Arc<Router>,
     pub(crate) news: Arc<News>,
     pub(crate) laggards: Arc<LaggingFollowers>,
+    pub(crate) introductions: Arc<Introductions>,
+    pub(crate) promises: Arc<Promises>,
     pub(crate) state: State,
     /// See [`Timings`](super::config::Timings).
     pub(crate) snapshot_bytes_per_s: Option<NonZeroU64>,
@@ -144,17 +148,33 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// The size of the group, if it is large and the peer is one of its learners.
+    fn size_if_among_many_learners(&self) -> Option<usize> {
+        let applied = self.context.state.applied.read();
+        let group = applied.membership.membership();
+        let is_learner =
+            group.get_node(&self.link.to).is_some() && group.voter_ids().all(|v| v != self.link.to);
+        is_learner.then(|| group.nodes().count()).filter(|size| *size > SMALL_FLEET)
+    }
+
+    /// Whether the peer has to wait for its first message of this term.
+    fn waits_for_its_turn(&self) -> bool {
+        let NetworkContext { introductions, promises, state, .. } = &*self.context;
+        let term = promises.last_vote().map_or(0, |vote| vote.leader_id.term);
+        introductions.must_wait(term, self.link.node, || {
+            // A later entry may give the learner a vote.
+            let applied = *state.applied.read().membership.log_id();
+            promises.is_last_membership(applied.as_ref()) && self.size_if_among_many_learners().is_some()
+        })
+    }
+
     /// Whether the peer needs no heartbeat now.
     fn may_skip_heartbeat(&mut self) -> bool {
-        let skips = self.last_heartbeat.is_some_and(|last| {
-            let applied = self.context.state.applied.read();
-            let group = applied.membership.membership();
-            let size = group.nodes().count();
-            let interval = LEARNER_HEARTBEAT.max(LEARNER_HEARTBEAT_STEP * size as u32);
-            size > SMALL_FLEET
-                && last.elapsed() < interval
-                && group.voter_ids().all(|voter| voter != self.link.to)
-        });
+        let is_early = |last: Instant| {
+            let interval = |size| LEARNER_HEARTBEAT.max(LEARNER_HEARTBEAT_STEP * size as u32);
+            self.size_if_among_many_learners().is_some_and(|size| last.elapsed() < interval(size))
+        };
+        let skips = self.waits_for_its_turn() || self.last_heartbeat.is_some_and(is_early);
         if !skips {
             self.last_heartbeat = Some(Instant::now());
         }
@@ -180,7 +200,11 @@ impl Client {
     fn gate(&self) -> Gate {
         let router = self.context.suspects.clone().filter(|_| self.lane != Lane::Heartbeat);
         let laggards = self.context.laggards.clone();
-        Gate { router, node: self.link.node, purges_seen: laggards.version(), laggards, wait: None }
+        let (node, introductions) = (self.link.node, Arc::clone(&self.context.introductions));
+        let turn = self
+            .waits_for_its_turn()
+            .then(|| Box::pin(async move { introductions.until_turn(node).await }) as _);
+        Gate { turn, router, node, purges_seen: laggards.version(), laggards, wait: None }
     }
 
     fn unexpected(&self, action: RPCTypes) -> RpcError {
@@ -322,7 +346,9 @@ impl NetStreamAppend<Types> for Client {
 /// Holds back requests that a suspect would not answer. Attempts would cost a quiescent group
 /// timers and messages for as long as a member is dead.
 struct Gate {
-    /// `None`: always open.
+    /// Resolves when a learner may get its first message from a new leader.
+    turn: Option<transport::BoxFuture<()>>,
+    /// `None`: suspects get requests, too.
     router: Option<Arc<Router>>,
     node: NodeId,
     laggards: Arc<LaggingFollowers>,
@@ -335,6 +361,10 @@ struct Gate {
 impl Gate {
     /// Whether to send. False: do not wait for the suspect any longer.
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        if let Some(turn) = &mut self.turn {
+            std::task::ready!(turn.as_mut().poll(cx));
+            self.turn = None;
+        }
         let Some(router) = &self.router else { return Poll::Ready(true) };
         if self.wait.is_none() && router.is_suspect(self.node) {
             let (router, node) = (router.clone(), self.node);

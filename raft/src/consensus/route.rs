@@ -75,6 +75,24 @@ impl LeaderRoute {
         leader: Option<Member>,
         members: impl IntoIterator<Item = NodeId>,
     ) -> Option<Target> {
+        self.choose(leader, |hints| members.into_iter().chain(hints.iter().copied()).collect())
+    }
+
+    /// Like [`Self::target`], but only these nodes take turns.
+    pub(crate) fn target_among(
+        &self,
+        leader: Option<Member>,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Option<Target> {
+        self.choose(leader, |_| nodes.collect())
+    }
+
+    /// `candidates`: the nodes that take turns, from the hints.
+    fn choose(
+        &self,
+        leader: Option<Member>,
+        candidates: impl FnOnce(&[NodeId]) -> Vec<NodeId>,
+    ) -> Option<Target> {
         let usable = |node: NodeId| node != self.node && !self.router.is_suspect(node);
         if let Some(leader) = leader.filter(|m| usable(m.node)) {
             return Some((leader.node, Some(leader.replica)));
@@ -86,7 +104,7 @@ impl LeaderRoute {
         if let Some(served) = known.served.filter(|(node, _)| usable(*node)) {
             return Some(served);
         }
-        let mut nodes: Vec<NodeId> = members.into_iter().chain(known.hints.iter().copied()).collect();
+        let mut nodes = candidates(&known.hints);
         nodes.sort_unstable();
         nodes.dedup();
         nodes.retain(|&node| usable(node));

@@ -139,7 +139,7 @@ async fn read_reply(stream: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<R
         ("-", text) => Ok(Err(ApiError::new(code_of(text), text))),
         ("$", "-1") => Ok(Ok(false)),
         ("$", len) => {
-            let len = len.parse().ok().filter(|len| *len <= VALUE_BYTES_MAX).ok_or_else(invalid)?;
+            let len = len.parse::<usize>().ok().filter(|len| *len <= VALUE_BYTES_MAX).ok_or_else(invalid)?;
             stream.read_exact(&mut vec![0; len + 2]).await?;
             Ok(Ok(true))
         }
