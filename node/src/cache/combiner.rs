@@ -19,6 +19,11 @@ use crate::ring::{KeyReplies, PartitionRouter, PartitionRouterError};
 /// Most commands that this node sends to one group at the same time. With two, the disk of the
 /// group's leader has always something to do.
 const IN_FLIGHT_MAX: usize = 2;
+/// Fewest changes for the second command. An entry costs as much as some dozen changes in it.
+const SECOND_CHANGES_MIN: usize = 64;
+/// How often other tasks run before a command is closed. A request needs one turn to be noticed,
+/// one to be read, and the clients that were just answered need a moment for their next one.
+const TURNS: usize = 3;
 /// Most bytes of keys and values in one command. It may have 1 MiB, and a single change too.
 pub(super) const BYTES_MAX: usize = 256 << 10;
 
@@ -36,6 +41,16 @@ struct Waiting {
 struct Queue {
     waiting: VecDeque<Waiting>,
     in_flight: usize,
+}
+
+impl Queue {
+    /// Whether what waits is worth a command beside `others` that are under way.
+    fn is_worth_sending(&self, others: usize) -> bool {
+        let first = || self.waiting.iter().take(SECOND_CHANGES_MIN);
+        others == 0
+            || first().map(|waiting| waiting.commands.len()).sum::<usize>() >= SECOND_CHANGES_MIN
+            || first().map(|waiting| waiting.bytes).sum::<usize>() >= BYTES_MAX
+    }
 }
 
 /// See the module's docs. One per node.
@@ -61,7 +76,7 @@ impl Combiner {
             let mut queues = self.queues.lock();
             let queue = queues.entry(group).or_default();
             queue.waiting.push_back(Waiting { commands, bytes, changed });
-            let may_send = queue.in_flight < IN_FLIGHT_MAX;
+            let may_send = queue.in_flight < IN_FLIGHT_MAX && queue.is_worth_sending(queue.in_flight);
             queue.in_flight += usize::from(may_send);
             may_send
         };
@@ -75,8 +90,9 @@ impl Combiner {
     /// Sends what waits for a group, until nothing is left.
     async fn send_all(self: Arc<Self>, group: GroupId) {
         loop {
-            // Connections that have just received something add theirs.
-            Runtime::let_others_run().await;
+            for _ in 0..TURNS {
+                Runtime::let_others_run().await;
+            }
             let batch = self.take(group);
             if batch.is_empty() {
                 return;
@@ -103,7 +119,7 @@ impl Combiner {
         }
     }
 
-    /// The next changes, all of one namespace. Empty: there are none, and the caller stops sending.
+    /// The next changes, all of one namespace. Empty: the caller stops sending.
     fn take(&self, group: GroupId) -> Vec<Waiting> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(group).or_default();
@@ -114,10 +130,14 @@ impl Combiner {
         };
         // Until all nodes know batches, each connection's changes go by themselves.
         let may_combine = self.router.knows_batches();
-        while let Some(next) = queue.waiting.pop_front_if(|next| {
-            let fits = commands + next.commands.len() <= BATCH_KEYS_MAX && bytes + next.bytes <= BYTES_MAX;
-            batch.is_empty() || (may_combine && fits && is_same(&batch, next))
-        }) {
+        let is_due = queue.is_worth_sending(queue.in_flight - 1);
+        while is_due
+            && let Some(next) = queue.waiting.pop_front_if(|next| {
+                let fits =
+                    commands + next.commands.len() <= BATCH_KEYS_MAX && bytes + next.bytes <= BYTES_MAX;
+                batch.is_empty() || (may_combine && fits && is_same(&batch, next))
+            })
+        {
             commands += next.commands.len();
             bytes += next.bytes;
             batch.push(next);
