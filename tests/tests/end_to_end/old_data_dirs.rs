@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use longshore_client::api::types::{
-    AccessTokenView, CopyStateView, FleetHealth, KeyPageView, OperationState, OperationView, RegistryView,
-    RoleView, RunView, UserView,
+    AccessTokenView, CopyStateView, EvictionPolicy, FleetHealth, KeyPageView, NamespaceView, OperationState,
+    OperationView, RegistryView, RoleView, RunView, UserView,
 };
 use longshore_tests::binary::workspace;
 use longshore_tests::fleet::Sandbox;
@@ -47,6 +47,7 @@ fn assert_usable(archive: &Path) {
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
+    assert_cache(&peer.http(), &folder);
     // The folder must also be usable after this release has written to it.
     peer.kill9();
     peer.restart();
@@ -54,6 +55,7 @@ fn assert_usable(archive: &Path) {
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
+    assert_cache(&peer.http(), &folder);
 
     // The join token still works, and so does the certificate authority that signs the new node's
     // certificate.
@@ -91,6 +93,18 @@ fn assert_monitoring(http: &Http, has_mutes: bool) {
     let traced: Vec<OperationView> = http.get("/v1/operations?session=traced").expect("it answers");
     let expected = if has_mutes { vec![("engine-away", Some(NAME))] } else { vec![] };
     assert_eq!((mutes, traced.len()), (expected, usize::from(has_mutes)));
+}
+
+/// Releases before 0.8.0 have no settings of namespaces.
+fn assert_cache(http: &Http, folder: &Path) {
+    let namespaces: Vec<NamespaceView> = http.get("/v1/namespaces").expect("the node answers");
+    if !folder.join("namespaces").exists() {
+        return assert_eq!(namespaces, []);
+    }
+    let pages = namespaces.iter().find(|one| one.name == "pages").expect("it has settings");
+    assert_eq!((pages.eviction, pages.max_bytes), (EvictionPolicy::Lru, 64 << 20));
+    let (value, _) = http.get_key("pages", "home").expect("the node answers").expect("the key exists");
+    assert_eq!(value, "welcome ".repeat(100));
 }
 
 /// Releases before 0.4.0 have no users.
