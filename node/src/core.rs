@@ -20,6 +20,7 @@ use crate::counters::Counters;
 use crate::docker::ContainerEngine;
 use crate::lineage::Lineage;
 use crate::load::Loads;
+use crate::packing::Packers;
 use crate::policy::{ActivePolicy, PolicyCache, UnusablePolicy};
 use crate::ports::GatewayHost;
 use crate::traces::Tracer;
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     /// Start of the validity of this node's certificate.
     pub(crate) valid_from: ValidFrom,
     pub(crate) policies: PolicyCache,
+    pub(crate) packers: Packers,
     pub(crate) counters: Arc<Counters>,
     pub(crate) tracer: Arc<Tracer>,
 }

@@ -31,6 +31,7 @@ mod metrics;
 mod node_store;
 mod observed_replica;
 mod operations;
+mod packing;
 mod policy;
 mod recovery;
 mod ring;

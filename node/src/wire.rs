@@ -46,10 +46,12 @@ pub(crate) enum Kind {
     Metrics = 0xDE,
     /// Lets the receiver export spans that it holds.
     Traces = 0xDF,
+    /// A request of another node's cache.
+    Cache = 0xE0,
 }
 
 impl Kind {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -65,6 +67,7 @@ impl Kind {
         Self::Audit,
         Self::Metrics,
         Self::Traces,
+        Self::Cache,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -190,7 +193,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE0]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE1]] {
             assert_eq!(Kind::of(other), None);
         }
     }

@@ -90,18 +90,22 @@ install_browser() {
 }
 PLAYWRIGHT=1.66.1
 
-# Installs clients of Redis: its own, redis-py and ioredis. Sets LONGSHORE_TEST_CLIENTS to the folder of the latter two.
+# Installs clients of Redis: its own, phpredis, redis-py with its test suite, and ioredis. Sets LONGSHORE_TEST_CLIENTS to the folder
+# of the latter two.
 install_redis_clients() {
-    install_missing redis-benchmark=redis-tools node=nodejs npm=npm /usr/lib/python3*/ensurepip=python3-venv || return 1
+    install_missing redis-benchmark=redis-tools node=nodejs npm=npm php=php-cli '/usr/lib/php/*/redis.so=php-redis' ip=iproute2 \
+        /usr/lib/python3*/ensurepip=python3-venv || return 1
     if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
         missing="Node.js 20 or later"
         return 1
     fi
-    local folder="$HOME/.cache/longshore/redis-clients-$REDIS_PY-$IOREDIS"
+    local folder="$HOME/.cache/longshore/redis-clients-$REDIS_PY-$IOREDIS-suite"
     if [[ ! -e "$folder/complete" ]]; then
         say "    installing redis-py $REDIS_PY and ioredis $IOREDIS"
         rm -rf "$folder"
-        if ! { python3 -m venv "$folder" && "$folder/bin/pip" install --quiet "redis==$REDIS_PY" &&
+        if ! { python3 -m venv "$folder" && "$folder/bin/pip" install --quiet "redis==$REDIS_PY" pytest packaging &&
+            "$folder/bin/pip" download --quiet --no-deps --no-binary redis --dest "$folder" "redis==$REDIS_PY" &&
+            tar -xzf "$folder/redis-$REDIS_PY.tar.gz" -C "$folder" --strip-components 1 "redis-$REDIS_PY/tests" &&
             npm install --silent --no-fund --no-audit --prefix "$folder" "ioredis@$IOREDIS"; } >&2; then
             missing="the Python package redis and the npm package ioredis"
             return 1

@@ -119,17 +119,27 @@ def moved_session(client, other):
 
 
 def cluster(host, port):
-    """The same keys, through a client that wants a cluster."""
+    """The same keys, through a client that sends each to the leader of its group."""
     client = redis.RedisCluster(host=host, port=port, username="shop", password="any")
+    assert len(client.get_primaries()) == 3, client.get_nodes()
     client.flushdb()
     names = {f"c{n}".encode() for n in range(100)}
-    assert all(client.set(name, name) for name in names) and set(client.scan_iter()) == names
+    assert all(client.set(name, name) for name in names) and sorted(client.scan_iter()) == sorted(names)
+    assert client.dbsize(target_nodes="primaries") == len(names)
     assert client.mget_nonatomic("c1", "none", "c3") == [b"c1", None, b"c3"]
     with client.pipeline() as pipe:
         for name in names:
             pipe.get(name)
         assert set(pipe.execute()) == names
     client.close()
+
+
+def waits(client, other):
+    """After WAIT, every host shows a write."""
+    with client.client() as one:
+        for n in range(50):
+            assert one.set("waited", n) and one.wait(2, 5000) == 2 and other.get("waited") == str(n).encode()
+        assert one.waitaof(1, 1, 5000) == [1, 1] and one.wait(3, 5000) == 2
 
 
 host, port, other = sys.argv[1], int(sys.argv[2]), sys.argv[3]
@@ -139,6 +149,7 @@ for protocol in (2, 3):
         check(client)
     other_host(client, redis.Redis(other, port, protocol=protocol, username="shop", password="any"))
     moved_session(client, redis.Redis(other, port, protocol=protocol, username="shop", password="any"))
+    waits(client, redis.Redis(other, port, protocol=protocol, username="shop", password="any"))
     assert client.client_getname() in ("test", b"test") and client.info()["redis_version"].startswith("7.2.")
     client.close()
 cluster(host, port + 1)

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::commands::{unknown_subcommand, wrong_number};
 use super::glob;
 use super::reply::Reply;
+use super::scope::Scope;
 use super::server::{CacheServer, Door};
 use crate::ports::VERSION;
 
@@ -45,7 +46,7 @@ pub(super) fn config(arguments: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 /// `INFO [section...]`.
-pub(super) fn info(server: &CacheServer, door: Door, namespace: &str, sections: &[Bytes]) -> Reply {
+pub(super) fn info(server: &CacheServer, door: Door, scope: &Scope, sections: &[Bytes]) -> Reply {
     let all = ["default", "all", "everything"];
     let is_wanted = |name: &str| {
         sections.is_empty()
@@ -55,7 +56,7 @@ pub(super) fn info(server: &CacheServer, door: Door, namespace: &str, sections: 
             })
     };
     let mut text = String::new();
-    for (name, lines) in server.facts(door, namespace) {
+    for (name, lines) in server.facts(door, scope) {
         if !is_wanted(name) {
             continue;
         }

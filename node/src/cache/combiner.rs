@@ -7,14 +7,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use longshore_core::{GroupId, Runtime};
+use longshore_core::{FormatLevel, GroupId, Instant, Runtime};
 use longshore_model::keys::KeyCommand;
 use longshore_model::keys::limits::BATCH_KEYS_MAX;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::ring::{KeyReplies, PartitionRouter, PartitionRouterError};
+use super::failure::timed_out;
+use crate::ring::{Changed, PartitionRouter, PartitionRouterError};
 
 /// Most commands that this node sends to one group at the same time. With two, the disk of the
 /// group's leader has always something to do.
@@ -27,14 +29,21 @@ const TURNS: usize = 3;
 /// Most bytes of keys and values in one command. It may have 1 MiB, and a single change too.
 pub(super) const BYTES_MAX: usize = 256 << 10;
 
-/// The index of the entry with the changes, and what became of each.
-pub(super) type Changed = Result<(Option<u64>, KeyReplies), PartitionRouterError>;
+/// A command has the deadline of its first change. The others may have one that is this much later.
+const DEADLINES_DIFFER: Duration = Duration::from_millis(100);
 
 /// Changes of one connection.
 struct Waiting {
     commands: Vec<KeyCommand>,
     bytes: usize,
+    deadline: Instant,
     changed: oneshot::Sender<Changed>,
+}
+
+impl Waiting {
+    fn namespace(&self) -> Option<&str> {
+        self.commands.first().map(KeyCommand::namespace)
+    }
 }
 
 #[derive(Default)]
@@ -70,12 +79,13 @@ impl Combiner {
         group: GroupId,
         commands: Vec<KeyCommand>,
         bytes: usize,
+        deadline: Instant,
     ) -> Changed {
         let (changed, result) = oneshot::channel();
         let may_send = {
             let mut queues = self.queues.lock();
             let queue = queues.entry(group).or_default();
-            queue.waiting.push_back(Waiting { commands, bytes, changed });
+            queue.waiting.push_back(Waiting { commands, bytes, deadline, changed });
             let may_send = queue.in_flight < IN_FLIGHT_MAX && queue.is_worth_sending(queue.in_flight);
             queue.in_flight += usize::from(may_send);
             may_send
@@ -94,15 +104,17 @@ impl Combiner {
                 Runtime::let_others_run().await;
             }
             let batch = self.take(group);
-            if batch.is_empty() {
-                return;
-            }
+            let Some(deadline) = batch.first().map(|first| first.deadline) else { return };
             let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(batch.len()));
             for waiting in batch {
                 callers.push((waiting.commands.len(), waiting.changed));
                 commands.extend(waiting.commands);
             }
-            match self.router.change_all(commands).await {
+            let changed = match Instant::now() < deadline {
+                true => self.router.change_all(commands, Some(deadline)).await,
+                false => Err(self.router.explain(group, timed_out(group))),
+            };
+            match changed {
                 Ok((index, replies)) => {
                     let mut replies = replies.into_iter();
                     for (count, caller) in callers {
@@ -125,11 +137,12 @@ impl Combiner {
         let queue = queues.entry(group).or_default();
         let (mut batch, mut commands, mut bytes): (Vec<Waiting>, usize, usize) = (Vec::new(), 0, 0);
         let is_same = |batch: &[Waiting], next: &Waiting| {
-            let namespace = |waiting: &Waiting| waiting.commands.first().map(|c| c.namespace().to_owned());
-            batch.first().is_none_or(|first| namespace(first) == namespace(next))
+            batch.first().is_none_or(|first| {
+                first.namespace() == next.namespace() && next.deadline <= first.deadline + DEADLINES_DIFFER
+            })
         };
         // Until all nodes know batches, each connection's changes go by themselves.
-        let may_combine = self.router.knows_batches();
+        let may_combine = self.router.knows(FormatLevel::V0_8);
         let is_due = queue.is_worth_sending(queue.in_flight - 1);
         while is_due
             && let Some(next) = queue.waiting.pop_front_if(|next| {

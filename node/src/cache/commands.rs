@@ -91,6 +91,8 @@ pub(super) const COMMANDS: &[CommandInfo] = &[
     command("type", 2, READ, ONE, "Type of the value of a key"),
     command("unlink", -2, FREE, MANY, "Deletes keys"),
     command("unsubscribe", -1, ABOUT, NONE, "Ends subscriptions"),
+    command("wait", 3, ABOUT, NONE, "Waits until followers show the writes of this connection"),
+    command("waitaof", 4, ABOUT, NONE, "Waits until followers have the writes of this connection on disk"),
 ];
 
 /// Most bytes of a client's words in an error.

@@ -11,10 +11,12 @@ use longshore_client::api::listener::ByteStream;
 use longshore_core::Runtime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::cluster::check_slot;
 use super::commands;
 use super::plan::{Joined, KeyPlan, KeyTask};
 use super::reply::Reply;
 use super::request::{ProtocolError, REQUEST_BYTES_MAX, Request, RequestParser};
+use super::runner::Run;
 use super::server::{CacheServer, ClientRecord};
 use super::session::Session;
 
@@ -57,6 +59,7 @@ impl Connection {
     pub(super) async fn run(mut self) -> io::Result<()> {
         loop {
             self.parser.is_stranger = self.session.check_access(&self.server).is_err();
+            self.session.record.set_stranger(self.parser.is_stranger);
             // A login changes the limits for what follows it.
             let most = if self.parser.is_stranger { 1 } else { PIPELINE_MAX };
             let (requests, broken) = self.take_requests(most);
@@ -104,6 +107,7 @@ impl Connection {
         self.session.record.count(requests.len() as u64);
         let now_unix_ms = Runtime::unix_time_ms();
         let mut pipeline = Pipeline::default();
+        self.session.refresh(&self.server);
         for request in requests {
             let words = match request {
                 Request::Command(words) => words,
@@ -122,9 +126,10 @@ impl Connection {
             };
             let plan = match may_come_first(info.name) {
                 true => Ok(None),
-                false => self.session.check_access(&self.server).and_then(|()| {
-                    KeyPlan::parse(info.name, &self.session.scope.namespace, &words[1..], now_unix_ms)
-                }),
+                false => self
+                    .session
+                    .check_access(&self.server)
+                    .and_then(|()| self.plan(info.name, &words[1..], now_unix_ms)),
             };
             match plan {
                 Ok(Some(KeyPlan { tasks, joined })) => {
@@ -135,7 +140,8 @@ impl Connection {
                 Ok(None) => {
                     // It may change how the requests after it are understood.
                     self.run_pipeline(&mut pipeline).await?;
-                    let reply = self.alone(info.name, &words[1..]).await;
+                    let reply = Box::pin(self.alone(info.name, &words[1..])).await;
+                    self.session.refresh(&self.server);
                     self.reply(&reply).await?;
                     if self.session.is_closing {
                         return Ok(());
@@ -144,6 +150,26 @@ impl Connection {
             }
         }
         self.run_pipeline(&mut pipeline).await
+    }
+
+    /// `None`: the command is not for single keys.
+    fn plan(
+        &self,
+        name: &'static str,
+        arguments: &[Bytes],
+        now_unix_ms: u64,
+    ) -> Result<Option<KeyPlan>, Reply> {
+        let scope = &self.session.scope;
+        let Some(mut plan) = KeyPlan::parse(name, &scope.namespace, arguments, now_unix_ms)? else {
+            return Ok(None);
+        };
+        if let Some(map) = &scope.slots {
+            check_slot(map, &plan.tasks, scope.reads_any_slot)?;
+        }
+        if scope.rules.options.encrypts {
+            plan.tasks.iter_mut().for_each(KeyTask::for_encrypted_values);
+        }
+        Ok(Some(plan))
     }
 
     /// Executes a command that is not for single keys.
@@ -158,6 +184,8 @@ impl Connection {
             "keys" => runner.keys(scope, &arguments[0]).await,
             "dbsize" => runner.count(scope).await,
             "flushdb" | "flushall" => runner.flush(scope).await,
+            "wait" => runner.wait(scope, arguments).await,
+            "waitaof" => runner.wait_for_disks(scope, arguments).await,
             _ => Err(Reply::error(format!("unknown command '{name}'"))),
         };
         reply.unwrap_or_else(|error| error)
@@ -166,19 +194,38 @@ impl Connection {
     /// Runs the tasks, and writes the replies.
     async fn run_pipeline(&mut self, pipeline: &mut Pipeline) -> io::Result<()> {
         let Pipeline { tasks, requests } = std::mem::take(pipeline);
-        let mut replies = match tasks.is_empty() {
-            true => Vec::new(),
-            false => self.server.runner().run(&self.session.scope, tasks).await,
-        }
-        .into_iter();
+        let mut run = match tasks.is_empty() {
+            true => Run::default(),
+            false => self.server.runner().start(&self.session.scope, tasks).await,
+        };
         for request in requests {
             let reply = match request {
-                Ok((count, joined)) => joined.join(replies.by_ref().take(count).collect()),
+                Ok((_, Joined::One)) => self.next_reply(&mut run).await,
+                // Its values do not fit into memory together.
+                Ok((count, Joined::List)) if !run.is_complete() => {
+                    Reply::write_length(count, &mut self.out);
+                    for _ in 0..count {
+                        let item = self.next_reply(&mut run).await;
+                        self.reply_one(&item).await?;
+                    }
+                    continue;
+                }
+                Ok((count, joined)) => {
+                    let mut replies = Vec::with_capacity(count);
+                    for _ in 0..count {
+                        replies.push(self.next_reply(&mut run).await);
+                    }
+                    joined.join(replies)
+                }
                 Err(known) => known,
             };
             self.reply(&reply).await?;
         }
         Ok(())
+    }
+
+    async fn next_reply(&mut self, run: &mut Run) -> Reply {
+        self.server.runner().next_reply(&self.session.scope, run).await
     }
 
     async fn reply(&mut self, reply: &Reply) -> io::Result<()> {
@@ -203,7 +250,10 @@ impl Connection {
 
     async fn flush(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
+            self.session.record.set_writing(true);
             self.stream.write_all(&self.out).await?;
+            self.stream.flush().await?;
+            self.session.record.set_writing(false);
             self.out.clear();
             if self.out.capacity() > 4 * WRITE_BYTES {
                 // After a large value. There can be thousands of idle connections.

@@ -12,8 +12,8 @@ use longshore_model::keys::limits::{BATCH_KEYS_MAX, GROUP_BYTES_MAX};
 use longshore_model::keys::{Choice, Condition, KeyCommand, Victim};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::Core;
-use crate::ring::{PartitionReplica, PartitionRouter, Replicas, sweep};
+use super::runner::Runner;
+use crate::ring::{PartitionReplica, sweep};
 
 /// Interval of the checks while there are namespaces that evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,27 +23,26 @@ const LOW_PERCENT: u64 = 90;
 
 /// See the module's docs. One per node.
 pub(crate) struct Evictor {
-    core: Arc<Core>,
-    replicas: Arc<Replicas>,
-    router: PartitionRouter,
+    pub(crate) runner: Arc<Runner>,
 }
 
 impl Evictor {
-    pub(crate) fn new(core: Arc<Core>, replicas: Arc<Replicas>, router: PartitionRouter) -> Self {
-        Self { core, replicas, router }
-    }
-
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut seen = 0;
         loop {
             let evicting = self.evicting();
-            for (group, replica) in self.replicas.led().into_iter().filter(|_| !evicting.is_empty()) {
-                self.relieve_group(group, &replica, &evicting).await;
+            for (group, replica) in
+                self.runner.router.all_replicas().into_iter().filter(|_| !evicting.is_empty())
+            {
+                self.count_evictions_by_writes(&replica, &evicting);
+                if replica.is_leader() {
+                    self.relieve_group(group, &replica, &evicting).await;
+                }
             }
             let next = async {
                 match evicting.is_empty() {
                     // Wait until a namespace gets settings.
-                    true => seen = self.core.group.changed(seen).await,
+                    true => seen = self.runner.core.group.changed(seen).await,
                     false => Runtime::sleep(CHECK_INTERVAL).await,
                 }
             };
@@ -56,11 +55,25 @@ impl Evictor {
     }
 
     fn evicting(&self) -> Vec<(String, NamespaceSettings)> {
-        self.core.group.with_state(|state| {
+        self.runner.core.group.with_state(|state| {
             let evicting =
                 state.namespaces.iter().filter(|(_, settings)| settings.eviction != Eviction::Never);
             evicting.map(|(name, settings)| (name.to_owned(), settings.clone())).collect()
         })
+    }
+
+    /// Every replica has made them, and the leader counts.
+    fn count_evictions_by_writes(
+        &self,
+        replica: &PartitionReplica,
+        evicting: &[(String, NamespaceSettings)],
+    ) {
+        for (name, _) in evicting {
+            let evicted = replica.with_state(|state| state.keys().take_evicted(name));
+            if evicted > 0 && replica.is_leader() {
+                self.runner.usage.of(name).evicted(evicted);
+            }
+        }
     }
 
     /// Deletes keys of every namespace that is nearly full in this group. If the whole group is,
@@ -71,7 +84,7 @@ impl Evictor {
         replica: &PartitionReplica,
         evicting: &[(String, NamespaceSettings)],
     ) {
-        let Ok(groups) = self.router.groups() else { return };
+        let Ok(groups) = self.runner.router.groups() else { return };
         let used = |name: &str| replica.with_state(|state| state.namespace_bytes(name));
         let all = || replica.with_state(|state| state.status().keys.bytes);
         let share = |settings: &NamespaceSettings| settings.bytes_max / u64::from(groups.get());
@@ -117,9 +130,14 @@ impl Evictor {
             }
             for some in victims.chunks(BATCH_KEYS_MAX) {
                 let deletions = some.iter().map(|victim| deletion(namespace, victim)).collect();
-                if let Err(error) = self.router.change_all(deletions).await {
-                    tracing::debug!(namespace, %error, "cannot remove keys from a full namespace; retrying");
-                    return;
+                match self.runner.router.evict(deletions).await {
+                    Ok((_, replies)) => {
+                        self.runner.usage.of(namespace).evicted(replies.iter().flatten().count() as u64)
+                    }
+                    Err(error) => {
+                        tracing::debug!(namespace, %error, "cannot remove keys from a full namespace; retrying");
+                        return;
+                    }
                 }
             }
         }

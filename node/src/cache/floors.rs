@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use longshore_core::GroupId;
 use parking_lot::Mutex;
+
+use super::reads::Need;
 
 /// Number of groups in the largest ring.
 pub(super) const GROUPS_MAX: usize = 256;
@@ -18,7 +20,10 @@ const NAMESPACES_MAX: usize = 4_096;
 
 /// The floors of each namespace.
 #[derive(Debug, Default)]
-pub(super) struct Floors(Mutex<BTreeMap<String, Arc<NamespaceFloors>>>);
+pub(super) struct Floors {
+    by_name: Mutex<BTreeMap<String, Arc<NamespaceFloors>>>,
+    has_forgotten: AtomicBool,
+}
 
 #[derive(Debug)]
 pub(super) struct NamespaceFloors(Box<[Floor]>);
@@ -42,14 +47,18 @@ impl Default for Floor {
 
 impl Floors {
     pub(super) fn of(&self, namespace: &str) -> Arc<NamespaceFloors> {
-        let mut all = self.0.lock();
+        let mut all = self.by_name.lock();
         if let Some(known) = all.get(namespace) {
             return Arc::clone(known);
         }
         if all.len() >= NAMESPACES_MAX {
             all.retain(|_, floors| Arc::strong_count(floors) > 1);
+            self.has_forgotten.store(true, Ordering::Relaxed);
         }
         let floors = Arc::new(NamespaceFloors((0..GROUPS_MAX).map(|_| Floor::default()).collect()));
+        if self.has_forgotten.load(Ordering::Relaxed) {
+            floors.0.iter().for_each(Floor::read_elsewhere);
+        }
         all.insert(namespace.to_owned(), Arc::clone(&floors));
         floors
     }
@@ -61,7 +70,7 @@ impl NamespaceFloors {
         let groups = (1..=GROUPS_MAX as u32).map(GroupId);
         groups.filter_map(|group| {
             let floor = self.of(group);
-            let is_known = !floor.needs_barrier(floor.marks());
+            let is_known = !floor.needs_barrier(|| false);
             // The floor of an unused group never changes.
             let is_used = floor.index() > 0 || floor.marks() > 1;
             is_used.then(|| (group, Some(floor.index()).filter(|_| is_known)))
@@ -100,19 +109,27 @@ impl Floor {
     }
 
     /// Whether a replica must first catch up with the whole group, although it has the index.
-    pub(super) fn needs_barrier(&self, marks: u64) -> bool {
-        self.covered.load(Ordering::Acquire) < marks
+    /// `has_passed_one`: whether it has done so since the node started, which covers the first mark.
+    pub(super) fn needs_barrier(&self, has_passed_one: impl FnOnce() -> bool) -> bool {
+        let marks = self.marks();
+        self.covered.load(Ordering::Acquire) < marks && !(marks == 1 && has_passed_one())
     }
 
-    /// A replica has applied everything that was committed, up to `index`. `marks` and `wanted`:
-    /// those of the floor before. A higher floor was that of a wrong token.
-    pub(super) fn passed_barrier(&self, marks: u64, wanted: u64, index: u64) {
-        if wanted > index {
-            // Unless it has risen meanwhile.
-            let _ = self.index.compare_exchange(wanted, index, Ordering::AcqRel, Ordering::Acquire);
+    /// For [`Self::after_read`]. Call it before the need of the read is decided.
+    pub(super) fn before_read(&self) -> (u64, u64) {
+        (self.marks(), self.index())
+    }
+
+    /// A replica that met `need` has answered, after it had applied `index`.
+    pub(super) fn after_read(&self, (marks, wanted): (u64, u64), need: Need, index: u64) {
+        if !matches!(need, Need::AgeMs(_)) {
+            if wanted > index {
+                // It has passed a barrier instead, so the floor was that of a wrong token.
+                let _ = self.index.compare_exchange(wanted, index, Ordering::AcqRel, Ordering::Acquire);
+            }
+            self.covered.fetch_max(marks, Ordering::AcqRel);
         }
         self.raise(index);
-        self.covered.fetch_max(marks, Ordering::AcqRel);
     }
 }
 
@@ -128,15 +145,16 @@ mod tests {
         one.of(GroupId(256)).raise(3);
         assert_eq!((same.of(GroupId(256)).index(), other.of(GroupId(256)).index()), (7, 0));
         let floor = one.of(GroupId(1));
-        assert!(floor.needs_barrier(floor.marks()), "this node may have been away");
-        floor.passed_barrier(floor.marks(), 0, 10);
-        assert!(!floor.needs_barrier(floor.marks()) && floor.index() == 10);
-        let before = floor.marks();
+        assert!(floor.needs_barrier(|| false) && !floor.needs_barrier(|| true), "it may have been away");
+        floor.after_read(floor.before_read(), Need::Barrier, 10);
+        assert!(!floor.needs_barrier(|| false) && floor.index() == 10);
+        let before = floor.before_read();
         same.of(GroupId(1)).read_elsewhere();
-        floor.passed_barrier(before, 10, 11);
-        assert!(floor.needs_barrier(floor.marks()), "the barrier began before the read");
+        floor.after_read(before, Need::Barrier, 11);
+        floor.after_read(floor.before_read(), Need::AgeMs(None), 11);
+        assert!(floor.needs_barrier(|| true), "the barrier began before the read");
         floor.raise(1_000);
-        floor.passed_barrier(floor.marks(), 1_000, 12);
+        floor.after_read(floor.before_read(), Need::Index(1_000), 12);
         assert_eq!(floor.index(), 12, "there is no entry 1000");
     }
 
@@ -146,7 +164,8 @@ mod tests {
         let used = floors.of("used");
         used.of(GroupId(1)).raise(5);
         (0..2 * NAMESPACES_MAX).for_each(|n| drop(floors.of(&n.to_string())));
-        assert!(floors.0.lock().len() <= NAMESPACES_MAX + 1);
+        assert!(floors.by_name.lock().len() <= NAMESPACES_MAX + 1);
         assert_eq!(floors.of("used").of(GroupId(1)).index(), 5);
+        assert!(floors.of("0").of(GroupId(1)).needs_barrier(|| true), "what it had seen is not known");
     }
 }

@@ -55,6 +55,8 @@ pub(super) enum Update {
     Retime { ttl_ms: Option<u64> },
     /// Replies with the new length.
     Append(Bytes),
+    /// Adds to an encrypted number, which the state machine cannot read. Replies with the sum.
+    Add(i64),
 }
 
 /// How the replies to the tasks of one request become its reply.
@@ -103,6 +105,15 @@ impl KeyPlan {
             _ => arguments.iter().map(|key| task(key, parser.of_many(key))).collect(),
         };
         Ok(Some(Self { tasks: tasks?, joined }))
+    }
+}
+
+impl KeyTask {
+    /// Adapts the task to a namespace with encrypted values.
+    pub(super) fn for_encrypted_values(&mut self) {
+        if let Action::Change(KeyCommand::Add { by, .. }, _) = self.action {
+            self.action = Action::Update(Update::Add(by));
+        }
     }
 }
 
@@ -297,6 +308,19 @@ impl Update {
                 let retime = KeyCommand::Expire { namespace, key, ttl_ms: *ttl_ms, condition: is_same };
                 (found.is_some().then_some(retime), View::Value.show(found))
             }
+            Self::Add(by) => {
+                let number = found.map_or(Ok(0), |found| integer(&found.value));
+                let sum =
+                    number.and_then(|n| n.checked_add(*by).ok_or_else(|| refusal(&KeyError::SumOutOfRange)));
+                let set = |sum: i64| {
+                    let (value, lifetime) = (sum.to_string().into_bytes().into(), Lifetime::Keep);
+                    (
+                        Some(KeyCommand::Set { namespace, key, value, lifetime, condition: is_same }),
+                        Reply::Int(sum),
+                    )
+                };
+                sum.map_or_else(|error| (None, error), set)
+            }
             Self::Append(more) => {
                 let mut value = found.map_or(Vec::new(), |found| found.value.to_vec());
                 value.extend_from_slice(more);
@@ -334,7 +358,7 @@ impl Joined {
 /// The error for a command that the keys refuse, in Redis's words where it has some.
 pub(super) fn refusal(error: &KeyError) -> Reply {
     match error {
-        KeyError::Full { .. } | KeyError::NamespaceFull { .. } => {
+        KeyError::Full { .. } | KeyError::NamespaceFull { .. } | KeyError::Unconfirmed => {
             Reply::Error(format!("OOM command not allowed when used memory > 'maxmemory'. {error}"))
         }
         KeyError::NotANumber => Reply::error("value is not an integer or out of range"),

@@ -76,7 +76,12 @@ fn wrong_arguments_are_refused() {
 }
 
 fn found(value: &str) -> Option<StoredValue> {
-    Some(StoredValue { value: value.as_bytes().to_vec().into(), version: 7, ttl_ms: Some(1_500) })
+    Some(StoredValue {
+        is_packed: false,
+        value: value.as_bytes().to_vec().into(),
+        version: 7,
+        ttl_ms: Some(1_500),
+    })
 }
 
 #[test]

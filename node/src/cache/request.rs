@@ -32,7 +32,7 @@ pub(super) enum Request {
     TooLarge,
 }
 
-/// The stream is not in Redis's protocol, so the connection must end. The texts are Redis's own.
+/// The stream is not in Redis's protocol, so the connection must end. The texts are Redis's, if any.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProtocolError {
     #[error("Protocol error: too big inline request")]
@@ -53,6 +53,9 @@ pub(super) enum ProtocolError {
     StrangerLength,
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
+    /// A web page can make a browser send this to a port on loopback, with commands as its body.
+    #[error("Protocol error: this port is for clients of Redis, not for HTTP")]
+    Http,
 }
 
 /// See the module's docs.
@@ -101,8 +104,9 @@ impl RequestParser {
                         let Some(line) = self.line(ProtocolError::LongLine)? else { return Ok(None) };
                         let words = words(&self.buffer[line])?;
                         self.forget();
-                        if words.is_empty() {
-                            continue;
+                        let Some(first) = words.first() else { continue };
+                        if first.eq_ignore_ascii_case(b"post") || first.eq_ignore_ascii_case(b"host:") {
+                            return Err(ProtocolError::Http);
                         }
                         return Ok(Some(Request::Command(words)));
                     }

@@ -85,6 +85,8 @@ fn errors_are_those_of_redis() {
         ("*1\r\nPING\r\n", "expected '$', got 'P'"),
         ("*1\r\n$-1\r\n", "invalid bulk length"),
         ("*1\r\n$536870913\r\n", "invalid bulk length"),
+        ("POST / HTTP/1.1\r\n\r\nFLUSHDB\r\n", "not for HTTP"),
+        ("PUT / HTTP/1.1\r\nHost: localhost\r\n\r\nFLUSHDB\r\n", "not for HTTP"),
         (&endless, "too big inline request"),
         (&format!("*{endless}"), "too big mbulk count string"),
         (&format!("*1\r\n${endless}"), "too big bulk count string"),

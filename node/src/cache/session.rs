@@ -1,5 +1,6 @@
 //! The state of a connection, and the commands that change or show it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,13 +9,15 @@ use longshore_model::keys::limits::check_namespace;
 use zeroize::Zeroizing;
 
 use super::about;
+use super::arguments::integer;
 use super::commands::{quoted, unknown_subcommand, wrong_number};
+use super::login::Login;
 use super::plan::refusal;
 use super::reply::{OK, Reply};
-use super::runner::Scope;
+use super::runner::Runner;
+use super::scope::Scope;
 use super::server::{CacheServer, ClientRecord};
 use super::session_token;
-use crate::service::KeyAccess;
 
 /// The namespace of clients that name none, as Redis calls its first user.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -29,7 +32,9 @@ pub(super) struct Session {
     pub(super) is_resp3: bool,
     pub(super) scope: Scope,
     /// Who the client is. `None`: it has not logged in.
-    access: Option<KeyAccess>,
+    access: Option<Box<dyn Login>>,
+    /// The versions of the control state and of the failure detector that `scope` is from.
+    refreshed: Option<(u64, u64)>,
     /// Subscriptions, which never deliver a message.
     subscriptions: i64,
     pub(super) is_closing: bool,
@@ -37,8 +42,32 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(server: &CacheServer, record: Arc<ClientRecord>) -> Self {
-        let scope = server.scope(DEFAULT_NAMESPACE);
-        Self { record, is_resp3: false, scope, access: None, subscriptions: 0, is_closing: false }
+        let scope = server.runner().scope(DEFAULT_NAMESPACE);
+        Self {
+            record,
+            is_resp3: false,
+            scope,
+            access: None,
+            refreshed: None,
+            subscriptions: 0,
+            is_closing: false,
+        }
+    }
+
+    /// Takes in changes of the namespace's settings, and of the nodes that serve the slots.
+    pub(super) fn refresh(&mut self, server: &CacheServer) {
+        let Runner { core, router, .. } = server.runner();
+        let versions = Some((core.group.version(), core.monitor.version()));
+        if std::mem::replace(&mut self.refreshed, versions) != versions {
+            self.scope.rules = router.rules(&self.scope.namespace);
+            self.scope.slots = server.slot_map(self.record.door);
+        }
+    }
+
+    fn select(&mut self, server: &CacheServer, namespace: &str) {
+        let Scope { written, reads_any_slot, .. } = self.scope.clone();
+        self.scope = Scope { written, reads_any_slot, ..server.runner().scope(namespace) };
+        self.refreshed = None;
     }
 
     /// Whether the client may use keys at the moment.
@@ -47,7 +76,9 @@ impl Session {
     /// In Redis's words, after which clients log in.
     pub(super) fn check_access(&self, server: &CacheServer) -> Result<(), Reply> {
         match &self.access {
-            None if server.needs_login() => Err(Reply::Error("NOAUTH Authentication required.".into())),
+            None if server.needs_login(self.record.door) => {
+                Err(Reply::Error("NOAUTH Authentication required.".into()))
+            }
             None => Ok(()),
             Some(access) => access.check().map_err(|error| Reply::Error(format!("NOPERM {error}"))),
         }
@@ -80,18 +111,24 @@ impl Session {
             }
             "select" if arguments[0] == "0" => Ok(OK),
             "select" => Err(Reply::error("DB index is out of range")),
-            "readonly" | "readwrite" => Ok(OK),
+            "readonly" | "readwrite" => {
+                self.scope.reads_any_slot = name == "readonly";
+                Ok(OK)
+            }
             "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" => {
                 Ok(self.subscribe(name, arguments))
             }
             "client" => self.client(server, arguments),
-            "longshore" => self.longshore(server, arguments),
+            "longshore" => self.longshore(server, arguments).await,
             "command" => Ok(super::commands::describe(arguments)),
             "config" => about::config(arguments),
-            "info" => Ok(about::info(server, self.record.door, self.scope.namespace.as_ref(), arguments)),
-            "cluster" if self.record.door.is_cluster => {
-                super::cluster::cluster(&server.run_id(), self.record.door.address, arguments)
-            }
+            "info" => Ok(about::info(server, self.record.door, &self.scope, arguments)),
+            "cluster" if self.record.door.is_cluster => match &self.scope.slots {
+                Some(map) => super::cluster::cluster(map, arguments),
+                None => {
+                    Err(Reply::Error("CLUSTERDOWN this node has not received the ring's record yet".into()))
+                }
+            },
             "cluster" => Err(Reply::error("This instance has cluster support disabled")),
             _ => return None,
         };
@@ -125,7 +162,7 @@ impl Session {
         }
         if let Some((user, password)) = login {
             self.log_in(server, user, password).await?;
-        } else if self.access.is_none() && server.needs_login() {
+        } else if self.access.is_none() && server.needs_login(self.record.door) {
             return Err(Reply::Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
                  AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
@@ -156,36 +193,37 @@ impl Session {
         let namespace = namespace(user).map_err(|_| {
             wrong(format!("{:?} is not the name of a namespace, which the username selects", quoted(user)))
         })?;
-        if server.needs_login() {
+        if server.needs_login(self.record.door) {
             let token =
                 std::str::from_utf8(password).map_err(|_| wrong("the password is no token".into()))?;
             let token = Zeroizing::new(token.to_owned());
-            let access = server.gate().admit_to_keys(self.record.ip, token).await;
+            let access = server.logins().log_in(self.record.ip, token).await;
             self.access = Some(access.map_err(|error| wrong(error.message))?);
         }
-        self.scope = server.scope(namespace);
+        self.select(server, namespace);
         Ok(())
     }
 
-    /// `LONGSHORE NS name`, `LONGSHORE READ strong|session`, `LONGSHORE TOKEN [token]`.
-    fn longshore(&mut self, server: &CacheServer, arguments: &[Bytes]) -> Result<Reply, Reply> {
+    /// `LONGSHORE NS name`, `LONGSHORE READ level`, `LONGSHORE TOKEN [token]`, `LONGSHORE AGE`.
+    async fn longshore(&mut self, server: &CacheServer, arguments: &[Bytes]) -> Result<Reply, Reply> {
         match (arguments[0].to_ascii_lowercase().as_slice(), &arguments[1..]) {
             (b"ns", [name]) => {
-                let name = namespace(name)?;
-                self.scope = server.scope(name);
+                self.select(server, namespace(name)?);
             }
             (b"read", [level]) => {
-                self.scope.consistency = match level.to_ascii_lowercase().as_slice() {
+                self.scope.chosen = Some(match level.to_ascii_lowercase().as_slice() {
                     b"strong" => Consistency::Strong,
                     b"session" => Consistency::Session,
-                    _ => return Err(Reply::error("the levels are strong and session")),
-                }
+                    b"eventual" => Consistency::Eventual,
+                    _ => return Err(Reply::error("the levels are strong, session and eventual")),
+                });
             }
             (b"token", []) => {
                 return Ok(Reply::text(session_token::encode(server.fleet(), &self.scope.floors)));
             }
             (b"token", [token]) => self.go_on(server, token)?,
-            (b"ns" | b"read" | b"token", _) => return Err(wrong_number("longshore")),
+            (b"age", []) => return server.runner().age().await,
+            (b"ns" | b"read" | b"token" | b"age", _) => return Err(wrong_number("longshore")),
             _ => return Err(unknown_subcommand("longshore", &arguments[0])),
         }
         Ok(OK)
@@ -195,11 +233,18 @@ impl Session {
         let (subcommand, rest) = (&arguments[0], &arguments[1..]);
         match (subcommand.to_ascii_lowercase().as_slice(), rest) {
             (b"setname", [name]) => self.set_name(server, name).map(|()| OK),
-            (b"getname", []) => Ok(Reply::text(self.record.name())),
-            (b"setinfo", [_, _]) | (b"no-evict" | b"no-touch", [_]) => Ok(OK),
+            (b"getname", []) => Ok(Some(self.record.name())
+                .filter(|name| !name.is_empty())
+                .map_or(Reply::Nothing, Reply::text)),
+            (b"setinfo", [what, text]) => self.set_library(what, text).map(|()| OK),
+            (b"no-evict" | b"no-touch", [_]) => Ok(OK),
             (b"id", []) => Ok(Reply::Int(self.record.id as i64)),
             (b"info", []) => Ok(Reply::text(self.record.describe() + "\n")),
-            (b"list", _) => Ok(Reply::text(server.list_clients())),
+            (b"list", [filter, ids @ ..]) if filter.eq_ignore_ascii_case(b"id") => {
+                let ids: BTreeSet<i64> = ids.iter().map(|id| integer(id)).collect::<Result<_, _>>()?;
+                Ok(Reply::text(server.list_clients(|id| ids.contains(&id.cast_signed()))))
+            }
+            (b"list", _) => Ok(Reply::text(server.list_clients(|_| true))),
             (b"tracking", _) => Err(Reply::error("client tracking is not supported")),
             (b"setname" | b"getname" | b"setinfo" | b"no-evict" | b"no-touch" | b"id" | b"info", _) => {
                 let name = String::from_utf8_lossy(subcommand).to_lowercase();
@@ -219,12 +264,15 @@ impl Session {
         if let Some(token) = name.strip_prefix(TOKEN_PREFIX) {
             self.go_on(server, token)?;
         }
-        let is_plain = name.len() <= NAME_BYTES_MAX && name.iter().all(u8::is_ascii_graphic);
-        let name = std::str::from_utf8(name).ok().filter(|_| is_plain);
-        let name = name.ok_or_else(|| {
-            Reply::error("Client names cannot contain spaces, newlines or special characters.")
-        })?;
-        self.record.set_name(name.to_owned());
+        self.record.set_name(one_word("Client names", name)?);
+        Ok(())
+    }
+
+    fn set_library(&self, what: &[u8], text: &[u8]) -> Result<(), Reply> {
+        let fields = ["lib-name", "lib-ver"];
+        let at = fields.iter().position(|field| what.eq_ignore_ascii_case(field.as_bytes()));
+        let at = at.ok_or_else(|| Reply::error("Unrecognized option; use LIB-NAME or LIB-VER"))?;
+        self.record.library.lock()[at] = one_word(fields[at], text)?;
         Ok(())
     }
 
@@ -249,4 +297,11 @@ fn namespace(name: &[u8]) -> Result<&str, Reply> {
     let name = std::str::from_utf8(name).map_err(|_| Reply::error("the name of a namespace is ASCII"))?;
     check_namespace(name).map_err(|error| refusal(&error))?;
     Ok(name)
+}
+
+/// Checks a text that `CLIENT LIST` shows.
+fn one_word(what: &str, text: &[u8]) -> Result<String, Reply> {
+    let is_plain = text.len() <= NAME_BYTES_MAX && text.iter().all(u8::is_ascii_graphic);
+    let word = std::str::from_utf8(text).ok().filter(|_| is_plain).map(str::to_owned);
+    word.ok_or_else(|| Reply::error(format!("{what} cannot contain spaces, newlines or special characters.")))
 }

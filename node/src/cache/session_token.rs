@@ -1,16 +1,15 @@
 //! A session that moves to another host takes what it has seen with it, in a token of text.
 //!
-//! Contents: the format (1), 4 bytes that identify the fleet, and for each group with a floor its
-//! number and the index, as LEB128. The index 0 stands for a state whose index is not known. If a
-//! group was recovered by force, its index may be lower than that of an old token: then its leader
-//! is asked for every read, which is slower but never wrong.
+//! Contents: the format (2), 4 bytes that identify the fleet, the number of its recoveries, and for
+//! each group with a floor its number and the index, as LEB128. The index 0 stands for a state whose
+//! index is not known. Format 1 lacks the recoveries.
 
 use data_encoding::BASE64URL_NOPAD;
 use longshore_core::GroupId;
 
 use super::floors::{GROUPS_MAX, NamespaceFloors};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// Why a token is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -19,12 +18,20 @@ pub(super) enum TokenError {
     Malformed,
     #[error("the token is of another fleet")]
     OtherFleet,
+    #[error(
+        "the fleet was recovered by force since this token, and may have lost its writes: begin a new session"
+    )]
+    Recovered,
 }
 
-/// What the sessions of a namespace have seen. `fleet`: identifies the fleet.
-pub(super) fn encode(fleet: [u8; 4], floors: &NamespaceFloors) -> String {
+/// What identifies the fleet, and how often it was recovered or restored.
+pub(super) type FleetStamp = ([u8; 4], u64);
+
+/// What the sessions of a namespace have seen.
+pub(super) fn encode((fleet, generation): FleetStamp, floors: &NamespaceFloors) -> String {
     let mut bytes = vec![FORMAT];
     bytes.extend(fleet);
+    write(&mut bytes, generation);
     for (group, index) in floors.all() {
         write(&mut bytes, u64::from(group.0));
         write(&mut bytes, index.unwrap_or(0));
@@ -33,12 +40,22 @@ pub(super) fn encode(fleet: [u8; 4], floors: &NamespaceFloors) -> String {
 }
 
 /// Raises the floors of a namespace to those of a token.
-pub(super) fn apply(token: &[u8], fleet: [u8; 4], floors: &NamespaceFloors) -> Result<(), TokenError> {
+pub(super) fn apply(
+    token: &[u8],
+    (fleet, generation): FleetStamp,
+    floors: &NamespaceFloors,
+) -> Result<(), TokenError> {
     let bytes = BASE64URL_NOPAD.decode(token).map_err(|_| TokenError::Malformed)?;
-    let Some((&FORMAT, rest)) = bytes.split_first() else { return Err(TokenError::Malformed) };
+    let Some((&format, rest)) = bytes.split_first().filter(|(format, _)| (1..=FORMAT).contains(format))
+    else {
+        return Err(TokenError::Malformed);
+    };
     let (its_fleet, mut rest) = rest.split_first_chunk::<4>().ok_or(TokenError::Malformed)?;
     if *its_fleet != fleet {
         return Err(TokenError::OtherFleet);
+    }
+    if format > 1 && read(&mut rest).ok_or(TokenError::Malformed)? < generation {
+        return Err(TokenError::Recovered);
     }
     let mut seen = Vec::new();
     while !rest.is_empty() {
@@ -78,6 +95,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::floors::Floors;
+    use super::super::reads::Need;
     use super::*;
 
     #[test]
@@ -85,24 +103,25 @@ mod tests {
         let (here, there) = (Floors::default().of("a"), Floors::default().of("a"));
         for group in 1..=8 {
             let floor = here.of(GroupId(group));
-            floor.passed_barrier(floor.marks(), 0, u64::from(group) * 1_000_000);
+            floor.after_read(floor.before_read(), Need::Barrier, u64::from(group) * 1_000_000);
         }
         here.of(GroupId(3)).read_elsewhere();
-        let token = encode([7; 4], &here);
+        let token = encode(([7; 4], 1), &here);
         assert!((50..=220).contains(&token.len()), "{}", token.len());
-        apply(token.as_bytes(), [7; 4], &there).unwrap();
+        apply(token.as_bytes(), ([7; 4], 1), &there).unwrap();
         assert_eq!(there.of(GroupId(8)).index(), 8_000_000);
         assert_eq!((there.of(GroupId(3)).marks(), there.of(GroupId(4)).marks()), (2, 1));
-        assert_eq!(apply(token.as_bytes(), [8; 4], &there), Err(TokenError::OtherFleet));
+        assert_eq!(apply(token.as_bytes(), ([8; 4], 1), &there), Err(TokenError::OtherFleet));
+        assert_eq!(apply(token.as_bytes(), ([7; 4], 2), &there), Err(TokenError::Recovered));
     }
 
     proptest! {
         #[test]
         fn any_text_is_a_token_or_refused(text: Vec<u8>, bytes: Vec<u8>) {
             let floors = Floors::default().of("a");
-            let _ = apply(&text, [7; 4], &floors);
+            let _ = apply(&text, ([7; 4], 1), &floors);
             let begun: Vec<u8> = [FORMAT, 7, 7, 7, 7].into_iter().chain(bytes).collect();
-            let _ = apply(BASE64URL_NOPAD.encode(&begun).as_bytes(), [7; 4], &floors);
+            let _ = apply(BASE64URL_NOPAD.encode(&begun).as_bytes(), ([7; 4], 1), &floors);
         }
     }
 }

@@ -10,19 +10,20 @@ use longshore_core::ring::PartitionId;
 use longshore_model::control::Consistency;
 use longshore_model::keys::limits::{BATCH_KEYS_MAX, SCAN_KEYS_MAX};
 use longshore_model::keys::{VersionPage, VersionScan};
+use longshore_model::partition::PartitionState;
 
 use super::arguments::{integer, syntax_error};
 use super::evictor::deletion;
+use super::failure::failure;
 use super::glob;
 use super::reply::{OK, Reply};
-use super::runner::{Runner, Scope, failure};
+use super::runner::Runner;
+use super::scope::Scope;
 use crate::ring::PartitionRouterError;
 
 /// Bits of the version in a cursor.
 const VERSION_BITS: u32 = 45;
 const PARTITIONS: u64 = 256;
-/// Most partitions that one SCAN visits.
-const VISITS_MAX: u32 = 64;
 /// Most keys in the reply to KEYS.
 const KEYS_MAX: usize = 100_000;
 
@@ -78,14 +79,11 @@ impl Runner {
         let place = cursor.and_then(Place::of_cursor).ok_or_else(|| Reply::error("invalid cursor"))?;
         let options = ScanOptions::parse(&arguments[1..])?;
         let (mut place, mut found, mut examined) = (place, Vec::new(), 0);
-        for _ in 0..VISITS_MAX {
+        while examined < options.count && place.partition < PARTITIONS {
             let page = self.page(scope, place, options.count - examined).await.map_err(|e| failure(&e))?;
             examined += page.keys.len() as u32;
             found.extend(page.keys.into_iter().map(|(_, key)| Bytes::from_owner(key)));
             place = next(place, page.next);
-            if examined >= options.count || place.partition == PARTITIONS {
-                break;
-            }
         }
         let is_match =
             |key: &Bytes| options.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key));
@@ -111,11 +109,12 @@ impl Runner {
 
     /// `DBSIZE`.
     pub(super) async fn count(&self, scope: &Scope) -> Result<Reply, Reply> {
-        let groups = self.router().groups().map_err(|error| failure(&error))?;
-        let counts = groups.groups().map(|group| async move {
-            match self.read_here(scope, group, |now, state| state.key_count(now, &scope.namespace)).await {
+        let groups = self.router.groups().map_err(|error| failure(&error))?;
+        let counts = groups.groups().filter(|group| scope.covers(*group)).map(|group| async move {
+            let count = |now, state: &PartitionState| state.key_count(now, &scope.namespace);
+            match self.read_here(scope, group, scope.deadline(), count).await? {
                 Some(count) => Ok(count),
-                None => self.router().namespace_size_in(group, &scope.namespace).await.map(|size| size.0),
+                None => self.router.namespace_size_in(group, &scope.namespace).await.map(|size| size.0),
             }
         });
         let counts = try_join_all(counts).await.map_err(|error| failure(&error))?;
@@ -126,16 +125,16 @@ impl Runner {
     /// written at that moment.
     pub(super) async fn flush(&self, scope: &Scope) -> Result<Reply, Reply> {
         // Also those that were just written through other hosts.
-        let scope = &Scope { consistency: Consistency::Strong, ..scope.clone() };
+        let scope = &Scope { chosen: Some(Consistency::Strong), slots: None, ..scope.clone() };
         let mut place = Place { partition: 0, after: 0 };
         while place.partition < PARTITIONS {
             let page = self.page(scope, place, SCAN_KEYS_MAX as u32).await.map_err(|e| failure(&e))?;
             place = next(place, page.next);
             let deletions: Vec<_> = page.keys.iter().map(|key| deletion(&scope.namespace, key)).collect();
             for some in deletions.chunks(BATCH_KEYS_MAX) {
-                let group = self.router().group_of(some[0].key()).map_err(|error| failure(&error))?;
-                let changed = self.router().change_all(some.to_vec()).await;
-                scope.floors.of(group).changed(changed.map_err(|error| failure(&error))?.0);
+                let group = self.router.group_of(some[0].key()).map_err(|error| failure(&error))?;
+                let changed = self.router.change_all(some.to_vec(), Some(scope.deadline())).await;
+                scope.changed(group, changed.map_err(|error| failure(&error))?.0);
             }
         }
         Ok(OK)
@@ -150,10 +149,16 @@ impl Runner {
         let partition = PartitionId(place.partition as u8);
         let scan =
             VersionScan { namespace: scope.namespace.to_string(), partition, after: place.after, about };
-        let group = self.router().groups()?.group_of(partition);
-        match self.read_here(scope, group, |now, state| state.scan_versions(now, &scan)).await {
+        let group = self.router.groups()?.group_of(partition);
+        if !scope.covers(group) {
+            return Ok(VersionPage::default());
+        }
+        match self
+            .read_here(scope, group, scope.deadline(), |now, state| state.scan_versions(now, &scan))
+            .await?
+        {
             Some(page) => Ok(page?),
-            None => self.router().scan_versions(scan.clone()).await,
+            None => self.router.scan_versions(scan.clone()).await,
         }
     }
 }

@@ -23,11 +23,11 @@ use super::error::NodeError;
 use super::files::{SNAPSHOT_DIR, log_config};
 use super::founding::found;
 use super::run::Running;
-use super::secure_api::SecureApiServer;
+use super::secure_api::{SecureApiServer, Served};
 use super::start::Started;
 use crate::audit::{AuditClient, AuditServer, FleetGroups, Saver};
 use crate::builds::{BuildRunner, Contexts};
-use crate::cache::{CacheServer, Evictor};
+use crate::cache::{CachePeers, CacheRunner, CacheServer, Door, Evictor};
 use crate::core::Core;
 use crate::counters::Counters;
 use crate::docker::{EngineListener, listen};
@@ -107,6 +107,7 @@ pub(super) async fn assemble(
     let audit = AuditServer::new(Arc::clone(&ports.disk));
     let metrics_server = MetricsServer::new();
     let tracer = Arc::new(Tracer::new(node.identity.fleet(), &options.traces));
+    let cache_peers = Arc::new(CachePeers::default());
     let message_handler = Arc::new(MessageHandler {
         router: Arc::clone(&router),
         offers: Arc::clone(&offers),
@@ -122,6 +123,7 @@ pub(super) async fn assemble(
         audit: Arc::clone(&audit),
         metrics: Arc::clone(&metrics_server),
         tracer: Arc::clone(&tracer),
+        cache: Arc::clone(&cache_peers),
     });
     let admission = Admission::closed();
     let gatekeeper =
@@ -190,6 +192,7 @@ pub(super) async fn assemble(
         started: Instant::now(),
         valid_from: node.identity.valid_from().map_err(|e| NodeError::Fatal(e.to_string()))?,
         policies: PolicyCache::default(),
+        packers: Default::default(),
         counters,
         tracer: Arc::clone(&tracer),
     });
@@ -279,12 +282,20 @@ pub(super) async fn assemble(
         RingPlanner::new(Arc::clone(&core), options.ring.death_pause).run(tasks.clone()),
     );
     Runtime::run_loop("sweeper", Sweeper::new(Arc::clone(&replicas)).run(tasks.clone()));
-    let evictor = Evictor::new(
+    let cache_router = PartitionRouter::new(Arc::clone(&core), Arc::clone(&replicas));
+    let cache = CacheRunner::open(
         Arc::clone(&core),
-        Arc::clone(&replicas),
-        PartitionRouter::new(Arc::clone(&core), Arc::clone(&replicas)),
+        cache_router,
+        Arc::clone(&transport),
+        Arc::clone(&disk),
+        tasks.clone(),
     );
-    Runtime::run_loop("evictor", evictor.run(tasks.clone()));
+    let cache = cache
+        .await
+        .map_err(|error| NodeError::Fatal(format!("cannot read the writes without a quorum: {error}")))?;
+    cache_peers.open(&cache);
+    Runtime::run_loop("evictor", Evictor { runner: Arc::clone(&cache) }.run(tasks.clone()));
+    run_until_stopped("cache upkeep", &tasks, Arc::clone(&cache).keep_up(!ports.cache.is_empty()));
     Runtime::run_loop(
         "leader balancer",
         LeaderBalancer::new(Arc::clone(&core), Arc::clone(&replicas)).run(tasks.clone()),
@@ -372,6 +383,7 @@ pub(super) async fn assemble(
         saver,
         metrics: MetricsClient::new(me, Arc::clone(&metrics_server), Arc::clone(&transport)),
         last_hour,
+        cache: Arc::clone(&cache),
     };
     let service = Arc::new(Service::new(Arc::clone(&core), Arc::clone(&replicas), work, Arc::clone(&left)));
     // Weak, because the service uses the history.
@@ -410,13 +422,33 @@ pub(super) async fn assemble(
     if let Some(port) = ports.secure_api {
         let (core, service, limits) = (Arc::clone(&core), Arc::clone(&service), options.api_limits.clone());
         let gate = Arc::clone(&gate);
-        let server = SecureApiServer { core, service, gate, port, limits, stop: api_stop.clone() };
+        let server = SecureApiServer {
+            core,
+            service,
+            gate,
+            port,
+            served: Served::Api(limits),
+            stop: api_stop.clone(),
+        };
         Runtime::run_loop("API over TLS", server.run());
     }
-    let cache_router = PartitionRouter::new(Arc::clone(&core), Arc::clone(&replicas));
-    let cache = CacheServer::new(Arc::clone(&core), cache_router, Arc::clone(&gate));
+    let cache = CacheServer::new(cache, Arc::clone(&gate) as _);
+    run_until_stopped("cache announcer", &api_stop, Arc::clone(&cache).announce());
     for port in ports.cache {
-        Runtime::run_loop("cache", Arc::clone(&cache).run(port, api_stop.clone()));
+        let (cache, stop) = (Arc::clone(&cache), api_stop.clone());
+        let Some(secure) = port.secure() else {
+            Runtime::run_loop("cache", cache.run(port, stop));
+            continue;
+        };
+        let served = Served::Cache(
+            cache,
+            Door { address: port.address(), is_cluster: port.is_cluster(), has_tls: true },
+        );
+        let (core, service, gate) = (Arc::clone(&core), Arc::clone(&service), Arc::clone(&gate));
+        Runtime::run_loop(
+            "cache over TLS",
+            SecureApiServer { core, service, gate, port: secure, served, stop }.run(),
+        );
     }
     if let Some(host) = ports.gateway {
         let (core, audit) = (Arc::clone(&core), service.audit_reporter());
@@ -441,6 +473,22 @@ pub(super) async fn assemble(
         },
         committer,
     ))
+}
+
+/// Runs a loop that does not end by itself.
+fn run_until_stopped(
+    name: &'static str,
+    stop: &CancellationToken,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    let stop = stop.clone();
+    Runtime::run_loop(name, async move {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = work => {}
+        }
+    });
 }
 
 /// Addresses of the other members, for a node that has not received any of the fleet's record. Once

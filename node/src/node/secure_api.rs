@@ -1,4 +1,4 @@
-//! Keeps the API over TLS open while the fleet has users.
+//! Keeps a port with TLS open while the fleet has users: that of the API, or one of the cache.
 //!
 //! Must never: stop the node, whose port may be taken by another program.
 
@@ -14,6 +14,7 @@ use longshore_raft::transport::api_tls::ApiAcceptor;
 use longshore_raft::transport::user_pki::SERVER_VALIDITY;
 use tokio_util::sync::CancellationToken;
 
+use crate::cache::{CacheServer, Door};
 use crate::core::Core;
 use crate::ports::SecureApi;
 use crate::service::{NodeGate, Service};
@@ -23,13 +24,30 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Age at which the certificate is replaced. Clients may have clocks that are ahead.
 const CERTIFICATE_AGE_MAX: Duration = SERVER_VALIDITY.checked_div(2).expect("2 is not 0");
 
+/// What the clients of a port get.
+pub(super) enum Served {
+    Api(ApiLimits),
+    Cache(Arc<CacheServer>, Door),
+}
+
+impl Served {
+    /// For messages: its name, and the option with its address.
+    fn names(&self) -> (&'static str, &'static str) {
+        match self {
+            Self::Api(_) => ("the API over TLS", "--api-tls"),
+            Self::Cache(_, door) if door.is_cluster => ("the port for Redis Cluster", "--cache-cluster"),
+            Self::Cache(..) => ("the port for Redis", "--cache"),
+        }
+    }
+}
+
 /// See the module's docs.
 pub(super) struct SecureApiServer {
     pub(super) core: Arc<Core>,
     pub(super) service: Arc<Service>,
     pub(super) gate: Arc<NodeGate>,
     pub(super) port: Arc<dyn SecureApi>,
-    pub(super) limits: ApiLimits,
+    pub(super) served: Served,
     /// Cancelled when the API stops.
     pub(super) stop: CancellationToken,
 }
@@ -39,6 +57,10 @@ type Names = (String, IpAddr);
 
 impl SecureApiServer {
     pub(super) async fn run(self) {
+        if let Served::Cache(_, door) = &self.served {
+            tracing::info!(address = %door.address, "clients of Redis need TLS and an access token here, so the port is open while the fleet has users");
+        }
+        let mut reported = None;
         loop {
             tokio::select! {
                 biased;
@@ -46,7 +68,11 @@ impl SecureApiServer {
                 () = self.until_users(true) => {}
             }
             let Err(problem) = self.serve_while_in_use().await else { continue };
-            self.service.report_secure_api(Some(problem));
+            match self.served {
+                Served::Api(_) => self.service.report_secure_api(Some(problem)),
+                Served::Cache(..) if reported.as_ref() == Some(&problem) => {}
+                Served::Cache(..) => tracing::warn!("{}", reported.insert(problem)),
+            }
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
@@ -57,7 +83,8 @@ impl SecureApiServer {
 
     /// Returns when the last user was removed, or the API stops.
     async fn serve_while_in_use(&self) -> Result<(), String> {
-        let closed = |why: String| format!("the API over TLS is closed: {why}");
+        let (what, option) = self.served.names();
+        let closed = |why: String| format!("{what} is closed: {why}");
         let names = self.names();
         let issued = self.service.issue_certificate(&names.0, names.1).await;
         let (authority, certificate) = issued.map_err(closed)?;
@@ -68,16 +95,24 @@ impl SecureApiServer {
         let on_refused = Arc::new(move |ip| gate.count_refused(ip));
         let listener = self.port.open(Arc::clone(&acceptor), on_refused).await.map_err(|error| {
             closed(format!(
-                "cannot listen on {}: {error}; choose another address with --api-tls IP:PORT, or use \
-                 --api-tls none",
+                "cannot listen on {}: {error}; choose another address with {option} IP:PORT, or use \
+                 {option} none",
                 self.port.address()
             ))
         })?;
-        self.service.report_secure_api(None);
         let closing = self.stop.child_token();
         let (gate, node) = (Arc::clone(&self.gate), Arc::clone(&self.service));
-        let mut serving =
-            pin!(serve(listener, gate, node, Access::Full, self.limits.clone(), closing.clone()));
+        let mut serving = pin!(async {
+            match &self.served {
+                Served::Api(limits) => {
+                    self.service.report_secure_api(None);
+                    serve(listener, gate, node, Access::Full, limits.clone(), closing.clone()).await;
+                }
+                Served::Cache(cache, door) => {
+                    Arc::clone(cache).accept(listener, *door, closing.clone()).await
+                }
+            }
+        });
         tokio::select! {
             biased;
             () = serving.as_mut() => return Ok(()),
@@ -116,7 +151,7 @@ impl SecureApiServer {
             let issued = self.service.issue_certificate(&names.0, names.1).await;
             let replaced = issued.and_then(|(_, new)| acceptor.replace(&new).map_err(|e| e.to_string()));
             if let Err(error) = replaced {
-                tracing::error!(%error, "cannot renew the certificate of the API over TLS");
+                tracing::error!(%error, "cannot renew the certificate of {}", self.served.names().0);
             }
         }
     }

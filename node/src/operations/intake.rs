@@ -12,6 +12,7 @@ use super::offers::Offers;
 use super::shutdown_notices::ShutdownNotices;
 use crate::audit::AuditServer;
 use crate::builds::Contexts;
+use crate::cache::CachePeers;
 use crate::engines::{EngineRpcServer, ExpectedContainers};
 use crate::history::History;
 use crate::images::Images;
@@ -38,6 +39,7 @@ pub(crate) struct MessageHandler {
     pub(crate) audit: Arc<AuditServer>,
     pub(crate) metrics: Arc<MetricsServer>,
     pub(crate) tracer: Arc<Tracer>,
+    pub(crate) cache: Arc<CachePeers>,
 }
 
 impl Handler for MessageHandler {
@@ -66,6 +68,7 @@ impl Handler for MessageHandler {
             Some(Kind::History) => return self.history.receive(&body, replier),
             Some(Kind::Audit) => return self.audit.receive(&body, replier),
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
+            Some(Kind::Cache) => return self.cache.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };

@@ -2,8 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use longshore_client::api::listener::{BoxFuture, Listener};
+
+use super::SecureApi;
 
 /// Opens the TCP port of the cache.
 pub trait CachePort: Send + Sync {
@@ -11,6 +14,8 @@ pub trait CachePort: Send + Sync {
     fn address(&self) -> SocketAddr;
     /// Whether its clients see a cluster.
     fn is_cluster(&self) -> bool;
+    /// If other hosts can reach the address: the port with TLS, to use instead of [`Self::open`].
+    fn secure(&self) -> Option<Arc<dyn SecureApi>>;
     /// # Errors
     /// If the address cannot be bound, such as because the port is taken.
     fn open(&self) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;

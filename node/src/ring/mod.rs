@@ -9,14 +9,16 @@
 //! - [`replica_mover`] carries out the changes of the groups that this node leads.
 //! - [`leaders`] balances leadership, [`sweeper`] removes expired keys, [`levels`] raises format
 //!   levels, [`policy_revision`] tells groups the revision of the policy.
-//! - [`partition_router`] sends requests to the group that serves them.
+//! - [`partition_router`] sends requests to the group that serves them, [`keys`] those for keys.
 //!
 //! Must never: change a group's members in another way than the record says.
 
+mod keys;
 mod leaders;
 mod levels;
 mod listings;
 mod load;
+mod members;
 mod partition_router;
 mod planner;
 mod policy_revision;
@@ -25,10 +27,11 @@ mod replicas;
 mod sweeper;
 mod work;
 
+pub(crate) use keys::{Changed, Rules};
 pub(crate) use leaders::LeaderBalancer;
 pub(crate) use levels::raise_levels;
 pub(crate) use listings::CLOCKS_DIFFER_MS;
-pub(crate) use partition_router::{KeyReplies, PartitionRouter, PartitionRouterError};
+pub(crate) use partition_router::{PartitionRouter, PartitionRouterError};
 pub(crate) use planner::RingPlanner;
 pub(crate) use policy_revision::tell_policy_revision;
 pub(crate) use replica_mover::ReplicaMover;

@@ -12,25 +12,22 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use longshore_core::machine::GroupError;
 use longshore_core::ring::GroupCount;
-use longshore_core::{FormatLevel, GroupId, NodeId, ReplicaId, Runtime};
+use longshore_core::{GroupId, Instant, NodeId, ReplicaId, Runtime};
 use longshore_model::audit::{AuditCommand, AuditReply};
-use longshore_model::control::Eviction;
-use longshore_model::keys::{
-    KeyCommand, KeyError, KeyReply, Page, Scan, Share, StoredValue, VersionPage, VersionScan,
-};
+use longshore_model::keys::KeyError;
 use longshore_model::operations::{
     Kept, Operation, OperationCommand, OperationId, OperationReply, Origin, SubmitError, Verdict,
 };
 use longshore_model::partition::{
-    self, Answer, EngineRequest, Envelope, KeyBatch, PartitionCommand, PartitionId, PartitionStatus, Query,
-    Read, SessionOpening, VERDICTS_MAX, partition_of,
+    self, Answer, EngineRequest, Envelope, PartitionCommand, PartitionId, PartitionStatus, Query, Read,
+    SessionOpening, VERDICTS_MAX, partition_of,
 };
 use longshore_model::policy::LimitReached;
 
 use super::replicas::GroupHandle;
 use super::{PartitionReplica, Replicas};
 use crate::core::Core;
-use crate::membership::formats::until_agreed;
+use crate::packing::UnpackError;
 
 /// Number of attempts of one request whose epoch is outdated. The ring has changed each time.
 const EPOCH_RETRIES: u32 = 5;
@@ -45,6 +42,8 @@ pub(super) const GROUPS_LISTED_AT_ONCE: usize = 4;
 pub(crate) enum PartitionRouterError {
     #[error(transparent)]
     Key(#[from] KeyError),
+    #[error(transparent)]
+    Unpack(#[from] UnpackError),
     #[error("{}", without_quorum(error, missing.as_deref()))]
     Group {
         error: GroupError,
@@ -71,14 +70,17 @@ fn without_quorum(error: &GroupError, missing: Option<&str>) -> String {
     }
 }
 
-/// What became of each of several commands, in order.
-pub(crate) type KeyReplies = Vec<Result<KeyReply, KeyError>>;
+impl From<GroupError> for PartitionRouterError {
+    fn from(error: GroupError) -> Self {
+        Self::Group { error, missing: None }
+    }
+}
 
 /// See the module's docs. A handle: cheap to clone.
 #[derive(Clone)]
 pub(crate) struct PartitionRouter {
-    core: Arc<Core>,
-    replicas: Arc<Replicas>,
+    pub(super) core: Arc<Core>,
+    pub(super) replicas: Arc<Replicas>,
 }
 
 /// The first partition of each group.
@@ -108,67 +110,6 @@ impl PartitionRouter {
         Self { core, replicas }
     }
 
-    /// Applies a command on a key, as the settings of its namespace say.
-    pub(crate) async fn change(&self, command: KeyCommand) -> Result<KeyReply, PartitionRouterError> {
-        if self.share_of(command.namespace()).is_none() {
-            return self.change_one(command).await;
-        }
-        let group = self.group_of(command.key())?;
-        let (_, replies) = self.change_all(vec![command]).await?;
-        Ok(replies.into_iter().next().ok_or(PartitionRouterError::Nonsense { group })??)
-    }
-
-    async fn change_one(&self, command: KeyCommand) -> Result<KeyReply, PartitionRouterError> {
-        let partition = partition_of(command.key());
-        match self.request(partition, PartitionCommand::Key(command)).await? {
-            (_, partition::Reply::Key(reply)) => Ok(reply?),
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
-        }
-    }
-
-    /// Applies commands on keys of one namespace and one group, in this order. Returns the index
-    /// of their entry, and what became of each. No index: some nodes of the fleet run an older
-    /// release, which knows single commands only.
-    pub(crate) async fn change_all(
-        &self,
-        commands: Vec<KeyCommand>,
-    ) -> Result<(Option<u64>, KeyReplies), PartitionRouterError> {
-        let Some(first) = commands.first() else { return Ok((None, Vec::new())) };
-        let (partition, count) = (partition_of(first.key()), commands.len());
-        let share = self.share_of(first.namespace());
-        if !self.knows_batches() {
-            if commands.iter().all(|command| command.level() < FormatLevel::V0_8) {
-                return Ok((None, self.change_each(commands).await?));
-            }
-            // A new fleet agrees within some seconds.
-            let agreed = until_agreed(&self.core, FormatLevel::V0_8).await;
-            agreed.map_err(|error| PartitionRouterError::Group { error, missing: None })?;
-        }
-        match self.request(partition, PartitionCommand::Keys(KeyBatch { commands, share })).await? {
-            (_, partition::Reply::Keys { index, replies }) if replies.len() == count => {
-                Ok((Some(index), replies))
-            }
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
-        }
-    }
-
-    async fn change_each(&self, commands: Vec<KeyCommand>) -> Result<KeyReplies, PartitionRouterError> {
-        let mut replies = Vec::with_capacity(commands.len());
-        for command in commands {
-            replies.push(match self.change_one(command).await {
-                Ok(reply) => Ok(reply),
-                Err(PartitionRouterError::Key(error)) => Err(error),
-                Err(error) if replies.is_empty() => return Err(error),
-                Err(error) => {
-                    let detail = format!("some of the changes were made, then: {error}");
-                    let error = GroupError::OutcomeUnknown { detail };
-                    return Err(PartitionRouterError::Group { error, missing: None });
-                }
-            });
-        }
-        Ok(replies)
-    }
-
     /// The group that holds a key.
     pub(crate) fn group_of(&self, key: &[u8]) -> Result<GroupId, PartitionRouterError> {
         Ok(self.groups()?.group_of(partition_of(key)))
@@ -177,50 +118,6 @@ impl PartitionRouter {
     /// This node's replica of a group, if it has one. Its state may be old.
     pub(crate) fn replica(&self, group: GroupId) -> Option<PartitionReplica> {
         self.replicas.get(group)
-    }
-
-    /// A page of the keys of one partition, in the order of their versions.
-    pub(crate) async fn scan_versions(&self, scan: VersionScan) -> Result<VersionPage, PartitionRouterError> {
-        match self.read(scan.partition, Read::VersionScan(scan)).await? {
-            (_, Answer::VersionPage(page)) => Ok(page?),
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
-        }
-    }
-
-    /// Number of keys that a group has in a namespace, and their memory.
-    pub(crate) async fn namespace_size_in(
-        &self,
-        group: GroupId,
-        namespace: &str,
-    ) -> Result<(u64, u64), PartitionRouterError> {
-        let partitions = self.groups()?.partitions_of(group).ok_or(PartitionRouterError::NoRing)?;
-        let read = Read::NamespaceSize { namespace: namespace.to_owned() };
-        match self.read(PartitionId(*partitions.start()), read).await? {
-            (_, Answer::NamespaceSize { keys, bytes }) => Ok((keys, bytes)),
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
-        }
-    }
-
-    /// Number of keys in a namespace, and their memory.
-    pub(crate) async fn namespace_size(&self, namespace: &str) -> Result<(u64, u64), PartitionRouterError> {
-        let groups = self.groups()?.groups().map(|group| self.namespace_size_in(group, namespace));
-        let sizes = futures_util::future::try_join_all(groups).await?;
-        Ok((sizes.iter().map(|size| size.0).sum(), sizes.iter().map(|size| size.1).sum()))
-    }
-
-    /// What holds for a namespace in each group. `None`: it has no settings.
-    fn share_of(&self, namespace: &str) -> Option<Share> {
-        self.core.group.with_state(|state| {
-            let settings = state.namespaces.get(namespace)?;
-            let groups = u64::from(state.ring.as_ref()?.groups().get());
-            let (bytes_max, evicts) = (settings.bytes_max / groups, settings.eviction != Eviction::Never);
-            Some(Share { bytes_max, evicts, ttl_ms: settings.ttl_ms })
-        })
-    }
-
-    /// Whether all nodes know commands with several changes.
-    pub(crate) fn knows_batches(&self) -> bool {
-        self.core.formats.agreed() >= FormatLevel::V0_8
     }
 
     /// Applies a command to the operations of a partition.
@@ -377,18 +274,28 @@ impl PartitionRouter {
         }
     }
 
-    async fn request(
+    pub(super) async fn request(
         &self,
         partition: PartitionId,
         command: PartitionCommand,
+    ) -> Result<(GroupId, partition::Reply), PartitionRouterError> {
+        self.request_until(partition, command, None).await
+    }
+
+    /// `deadline`: when to give up, instead of after the group's usual time.
+    pub(super) async fn request_until(
+        &self,
+        partition: PartitionId,
+        command: PartitionCommand,
+        deadline: Option<Instant>,
     ) -> Result<(GroupId, partition::Reply), PartitionRouterError> {
         for _ in 0..EPOCH_RETRIES {
             let route = self.route(partition)?;
             let request = Envelope { epoch: route.epoch, partition, command: command.clone() };
             let request = partition::Command::Request(request);
             let reply = match self.replicas.handle(route.group).await {
-                GroupHandle::Here(replica) => replica.propose(request).await,
-                GroupHandle::Afar(group) => group.propose(request).await,
+                GroupHandle::Here(replica) => replica.propose_until(request, deadline).await,
+                GroupHandle::Afar(group) => group.propose_until(request, deadline).await,
             };
             match reply.map_err(|error| self.explain(route.group, error))? {
                 partition::Reply::WrongEpoch { current } => self.wait_for_epoch(route.group, current).await?,
@@ -396,31 +303,6 @@ impl PartitionRouter {
             }
         }
         Err(PartitionRouterError::Unsettled)
-    }
-
-    pub(crate) async fn get(
-        &self,
-        namespace: String,
-        key: Vec<u8>,
-    ) -> Result<Option<StoredValue>, PartitionRouterError> {
-        let partition = partition_of(&key);
-        match self.read(partition, Read::Key { namespace, key }).await? {
-            (_, Answer::Key(found)) => Ok(found?),
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
-        }
-    }
-
-    /// A page of the keys of the whole fleet, in order. It reads a page of every group and returns
-    /// the range that all of them cover.
-    pub(crate) async fn scan(&self, scan: Scan) -> Result<Page, PartitionRouterError> {
-        let pages = self.each_group(scan.partition, |_| Read::Scan(scan.clone())).await?;
-        let limit = scan.limit as usize;
-        let page = |(group, answer)| match answer {
-            Answer::Page(page) => Ok(page?),
-            _ => Err(PartitionRouterError::Nonsense { group }),
-        };
-        let pages = pages.into_iter().map(page).collect::<Result<Vec<Page>, PartitionRouterError>>()?;
-        Ok(Page::merge(pages, limit))
     }
 
     /// Status of one group and its keys.
@@ -442,7 +324,7 @@ impl PartitionRouter {
     }
 
     /// Asks all groups at the same time, or only the group of one partition.
-    async fn each_group(
+    pub(super) async fn each_group(
         &self,
         only: Option<PartitionId>,
         read: impl Fn(GroupId) -> Read,
@@ -535,7 +417,7 @@ impl PartitionRouter {
     }
 
     /// Adds the missing members to an error.
-    fn explain(&self, group: GroupId, error: GroupError) -> PartitionRouterError {
+    pub(crate) fn explain(&self, group: GroupId, error: GroupError) -> PartitionRouterError {
         let missing = match &error {
             GroupError::NoQuorum { .. }
             | GroupError::NotLeader { .. }

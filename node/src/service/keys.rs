@@ -139,7 +139,7 @@ fn key_error(error: KeyError) -> ApiError {
         KeyError::KeyLength { .. } | KeyError::ValueTooLarge { .. } => ErrorCode::TooLarge,
         KeyError::NotFound => ErrorCode::NotFound,
         KeyError::NotANumber | KeyError::SumOutOfRange => ErrorCode::Conflict,
-        KeyError::Full { .. } | KeyError::NamespaceFull { .. } => ErrorCode::Busy,
+        KeyError::Full { .. } | KeyError::NamespaceFull { .. } | KeyError::Unconfirmed => ErrorCode::Busy,
         KeyError::WrongPartition { .. } | KeyError::NotHere { .. } => ErrorCode::Internal,
     };
     ApiError::new(code, message)
@@ -166,6 +166,7 @@ pub(super) fn router_error(error: PartitionRouterError) -> ApiError {
         }
         PartitionRouterError::NoRing => ApiError::new(ErrorCode::Busy, message)
             .hint("nothing was done; try again in a moment, or use another node with --host"),
+        PartitionRouterError::Unpack(_) => ApiError::new(ErrorCode::Internal, message),
         PartitionRouterError::Unsettled => ApiError::new(ErrorCode::Busy, message),
         PartitionRouterError::Nonsense { .. } => ApiError::new(ErrorCode::Internal, message)
             .hint("check that all nodes run the same version: `longshore node ls --format json`"),

@@ -70,6 +70,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::audit::{AuditClient, AuditReporter, Saver};
 use crate::builds::Contexts;
+use crate::cache::CacheRunner;
 use crate::core::Core;
 use crate::engines::{Engines, ExpectedContainers};
 use crate::history::HistoryClient;
@@ -80,7 +81,6 @@ use crate::ring::{PartitionRouter, Replicas};
 use caller::Caller;
 use control_contact::ControlContact;
 pub(crate) use gate::NodeGate;
-pub(crate) use key_access::KeyAccess;
 pub(crate) use last_hour::LastHour;
 use overview::Overviews;
 use policy_checks::{OpenSessions, WARNING_REPORTS_MAX};
@@ -105,6 +105,7 @@ pub(crate) struct ServiceDependencies {
     pub(crate) saver: Arc<Saver>,
     pub(crate) metrics: MetricsClient,
     pub(crate) last_hour: Arc<LastHour>,
+    pub(crate) cache: Arc<CacheRunner>,
 }
 
 /// Implements the API for one client. Cheap to clone.
@@ -198,6 +199,7 @@ impl Service {
                 change(&self.core.group.with_state(|state| name_of(state, *node)))
             }
             Command::Namespace(command) => change(&format!("namespace {}", command.name())),
+            Command::Cache(command) => change(&format!("namespace {}", command.namespace()?)),
             Command::Ring(_) => change("ring"),
             _ => return None,
         };

@@ -2,10 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use longshore_client::api::listener::{BoxFuture, Listener, TcpApiListener};
 
-use crate::ports::CachePort;
+use super::secure_api::TlsPort;
+use crate::ports::{CachePort, SecureApi};
 
 /// See the module's docs.
 pub(super) struct TcpCachePort {
@@ -20,6 +22,10 @@ impl CachePort for TcpCachePort {
 
     fn is_cluster(&self) -> bool {
         self.is_cluster
+    }
+
+    fn secure(&self) -> Option<Arc<dyn SecureApi>> {
+        (!self.address.ip().is_loopback()).then(|| Arc::new(TlsPort(self.address)) as _)
     }
 
     fn open(&self) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {

@@ -21,6 +21,7 @@ fn first_bytes_are_as_recorded() {
         ("audit", Kind::Audit),
         ("metrics", Kind::Metrics),
         ("traces", Kind::Traces),
+        ("cache", Kind::Cache),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

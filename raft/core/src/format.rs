@@ -13,7 +13,7 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 8] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
+const RELEASES: [&str; 9] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"];
 
 impl FormatLevel {
     /// The formats of release 0.1.0.
@@ -32,6 +32,8 @@ impl FormatLevel {
     pub const V0_7: Self = Self(7);
     /// Adds numbers and batches to the commands on keys.
     pub const V0_8: Self = Self(8);
+    /// Adds compressed and encrypted values, writes without a quorum, and messages of the cache.
+    pub const V0_9: Self = Self(9);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 

@@ -53,7 +53,12 @@ pub(crate) struct RetryBackoff<'a> {
 
 impl<'a> RetryBackoff<'a> {
     pub(crate) fn new(target: &'a dyn ProposalTarget) -> Self {
-        let deadline = Instant::now() + target.retry_timeout();
+        Self::until(target, None)
+    }
+
+    /// `None`: the target's own time limit.
+    fn until(target: &'a dyn ProposalTarget, deadline: Option<Instant>) -> Self {
+        let deadline = deadline.unwrap_or_else(|| Instant::now() + target.retry_timeout());
         Self { retry_signal: target.retry_signal(), deadline, pause: PAUSE_MIN, redirects: 0 }
     }
 
@@ -83,13 +88,17 @@ impl<'a> RetryBackoff<'a> {
 }
 
 /// Applies an encoded command exactly once and returns the encoded reply.
-pub(crate) fn execute(target: Arc<dyn ProposalTarget>, body: Vec<u8>) -> BoxFuture<Result<Blob, GroupError>> {
+pub(crate) fn execute(
+    target: Arc<dyn ProposalTarget>,
+    body: Vec<u8>,
+    deadline: Option<Instant>,
+) -> BoxFuture<Result<Blob, GroupError>> {
     Box::pin(async move {
         if body.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge { len: body.len(), limit: COMMAND_BYTES_MAX });
         }
         let body = Blob::from(body);
-        let mut backoff = RetryBackoff::new(&*target);
+        let mut backoff = RetryBackoff::until(&*target, deadline);
         loop {
             let ticket = begin(&target, &mut backoff).await?;
             match apply_command(&target, &ticket, &body, &mut backoff).await? {
@@ -142,7 +151,10 @@ async fn register(
     backoff: &mut RetryBackoff<'_>,
 ) -> Result<(), GroupError> {
     let session = target.session();
-    let _one_at_a_time = session.registering.lock().await;
+    let Ok(_one_at_a_time) = Runtime::timeout_at(backoff.deadline, session.registering.lock()).await else {
+        let detail = "earlier proposals still wait for a quorum".into();
+        return Err(GroupError::NoQuorum { group: target.group(), detail });
+    };
     if session.is_registered() {
         return Ok(());
     }

@@ -83,6 +83,8 @@ pub(crate) struct Core {
     pub(crate) quiescence: QuiescenceTracker,
     /// Whether this replica is asking its peers who leads.
     pub(crate) finding_leader: AtomicBool,
+    /// The latest moment whose commits this replica is known to have applied.
+    pub(crate) current_at: Mutex<Option<Instant>>,
     server_metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
     stopped: AtomicBool,
 }
@@ -139,6 +141,7 @@ impl Core {
             session: Arc::default(),
             campaigning: AtomicBool::new(false),
             restarted_leader: Mutex::new(None),
+            current_at: Mutex::new(None),
             vote_tracker,
             promises,
             news,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use longshore_core::ids::{GroupId, NodeId, ReplicaId};
 use longshore_core::machine::{GroupError, GroupStatus, LogTime, Member, Queries, StateMachine};
@@ -192,9 +193,18 @@ impl<M: StateMachine> Group<M> {
     /// [`GroupError::NotYet`] for a command that some member of the fleet may not know; see
     /// [`Formats`](super::formats::Formats).
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, GroupError> {
+        self.propose_until(command, None).await
+    }
+
+    /// Like [`Group::propose`], but gives up at `deadline` if there is one.
+    pub async fn propose_until(
+        &self,
+        command: M::Command,
+        deadline: Option<Instant>,
+    ) -> Result<M::Reply, GroupError> {
         self.core.router.formats.check(M::level_of(&command))?;
         let begun = Instant::now();
-        let reply = client::execute(self.core.clone(), codec::encode(&command)).await?;
+        let reply = client::execute(self.core.clone(), codec::encode(&command), deadline).await?;
         self.core.router.measures.commits.observe(begun.elapsed());
         codec::decode(&reply).map_err(|e| GroupError::OutcomeUnknown {
             detail: format!("the command was applied, but this version cannot decode the reply: {e}"),
@@ -218,6 +228,12 @@ impl<M: StateMachine> Group<M> {
     /// replica.
     pub async fn read_barrier(&self) -> Result<u64, GroupError> {
         self.core.clone().read_barrier(0).await
+    }
+
+    /// How old this replica's state is at most: the time since the last read barrier began that it
+    /// has passed. `None`: it has passed none since it was opened.
+    pub fn age(&self) -> Option<Duration> {
+        self.core.current_at.lock().map(|at| at.elapsed())
     }
 
     /// Adds a member without a vote, and returns when the change is committed. The member then

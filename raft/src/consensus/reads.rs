@@ -10,7 +10,7 @@ use std::time::Duration;
 use longshore_core::ids::{NodeId, ReplicaId};
 use longshore_core::machine::ANSWER_BYTES_MAX;
 use longshore_core::machine::{GroupError, LogTime, Member};
-use longshore_core::{Blob, Runtime};
+use longshore_core::{Blob, Instant, Runtime};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::{ReadPolicy, ServerState};
 
@@ -62,11 +62,13 @@ impl Core {
     }
 
     async fn wait_for_commits(self: &Arc<Self>, ahead: u8) -> Result<u64, GroupError> {
-        let mut backoff = RetryBackoff::new(&**self);
+        let (begun, mut backoff) = (Instant::now(), RetryBackoff::new(&**self));
         let index = self.read_index(&mut backoff, ahead).await?;
         loop {
             let seen = self.changes.version();
             if self.has_applied(index) {
+                let mut current_at = self.current_at.lock();
+                *current_at = current_at.max(Some(begun));
                 return Ok(index);
             }
             if let Some(detail) = self.stopped() {

@@ -111,9 +111,18 @@ impl<M: StateMachine> RemoteGroup<M> {
 
     /// Applies a command exactly once; see [`Group::propose`](super::group::Group::propose).
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, GroupError> {
+        self.propose_until(command, None).await
+    }
+
+    /// Like [`Self::propose`], but gives up at `deadline` if there is one.
+    pub async fn propose_until(
+        &self,
+        command: M::Command,
+        deadline: Option<Instant>,
+    ) -> Result<M::Reply, GroupError> {
         self.remote.route.router.formats.check(M::level_of(&command))?;
         let begun = Instant::now();
-        let reply = client::execute(self.remote.clone(), codec::encode(&command)).await?;
+        let reply = client::execute(self.remote.clone(), codec::encode(&command), deadline).await?;
         self.remote.route.router.measures.commits.observe(begun.elapsed());
         codec::decode(&reply).map_err(|e| GroupError::OutcomeUnknown {
             detail: format!("the command was applied, but this version cannot decode the reply: {e}"),

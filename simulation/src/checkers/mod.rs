@@ -25,12 +25,14 @@
 //! | [`terms`] | no replica campaigns when a majority would not elect it |
 //! | [`versions`] | versions of keys only increase |
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
+//! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;
 #[cfg(test)]
 mod access_tests;
 pub mod audit;
+pub mod cache;
 mod calls;
 pub mod containers;
 pub mod deaths;
@@ -83,6 +85,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         Box::new(linearizability::Linearizability::new()),
     ];
     all.extend(ring::all(plan));
+    all.extend(cache::all(plan));
     all
 }
 

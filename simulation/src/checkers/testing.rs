@@ -73,6 +73,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         timeout_ms: 1_000,
         ring: None,
         users: None,
+        cache: None,
         calms: Vec::new(),
     };
     Plan {

@@ -119,6 +119,12 @@ impl Plan {
             check_latency(&users.changes).map_err(|what| format!("load: users: changes: {what}"))?;
         }
         let mut last_ms = 0;
+        if let Some(cache) = &load.cache {
+            ensure(cache.clients <= CLIENTS_MAX, || {
+                format!("load: cache: clients must be at most {CLIENTS_MAX}")
+            })?;
+            check_latency(&cache.think).map_err(|what| format!("load: cache: think: {what}"))?;
+        }
         for calm in &load.calms {
             ensure(last_ms <= calm.from_ms && calm.from_ms < calm.to_ms, || {
                 "load: calms must be sorted by time, and each must end after it begins".into()

@@ -9,7 +9,7 @@ use super::essentials::{self, RequiredFaults};
 use super::fair::{check_fairness, tolerated_failures};
 use super::hold::Hold;
 use super::profile::Profile;
-use super::{HostId, Plan, ScheduledFault, TransportKind, hosts, recovery, shape, storm, upgrade};
+use super::{HostId, Plan, ScheduledFault, TransportKind, cache, hosts, recovery, shape, storm, upgrade};
 
 /// Default duration of the fault phase.
 pub const FAULT_MS: u64 = 120_000;
@@ -29,7 +29,7 @@ pub struct Options {
     pub profile: Profile,
     /// Number of hosts. `None`: drawn from the seed.
     pub nodes: Option<u32>,
-    /// Duration of the fault phase, at least [`FAULT_MIN_MS`]. `None`: [`FAULT_MS`].
+    /// Duration of the fault phase, at least [`FAULT_MIN_MS`]. `None`: [`FAULT_MS`], or less in the profile `cache`.
     pub fault_ms: Option<u64>,
     pub transport: TransportKind,
 }
@@ -37,7 +37,10 @@ pub struct Options {
 /// Returns the plan of a seed. It is always the same, and always fair.
 pub fn expand(seed: u64, options: &Options) -> Plan {
     let profile = options.profile;
-    let fault_ms = options.fault_ms.unwrap_or(FAULT_MS).max(FAULT_MIN_MS);
+    let fault_ms = options
+        .fault_ms
+        .unwrap_or(if profile == Profile::Cache { cache::FAULT_MS } else { FAULT_MS })
+        .max(FAULT_MIN_MS);
     let nodes = options.nodes.map(|nodes| nodes.clamp(1, super::check::HOSTS_MAX as u32));
     let mut plan = Plan {
         description: None,
@@ -81,6 +84,8 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         upgrade::draw(&mut plan);
     } else if profile == Profile::Recovery {
         recovery::draw(&mut plan);
+    } else if profile == Profile::Cache {
+        cache::draw(&mut plan);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);
     }

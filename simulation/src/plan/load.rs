@@ -34,6 +34,9 @@ pub struct Load {
     /// Clients that are not root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<UserLoad>,
+    /// Clients of Redis.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<CacheLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -67,6 +70,19 @@ pub struct UserLoad {
     pub think: Latency,
     /// Pause of root between two changes.
     pub changes: Latency,
+}
+
+/// Clients of Redis. They do not pause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CacheLoad {
+    pub clients: u32,
+    /// Pause between two steps of a client.
+    pub think: Latency,
+    /// Whether they write more than a namespace holds. That needs log segments of 2 MiB.
+    pub fills: bool,
+    /// The only fault is one partition. Then the later of two concurrent writes must win.
+    pub has_one_partition: bool,
 }
 
 /// A period without new calls. Times are relative to the formation of the fleet.

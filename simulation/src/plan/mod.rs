@@ -4,6 +4,7 @@
 //! so the plan in a capsule replays the run, even after single faults were removed from it.
 //! Durations in a plan are true virtual time in milliseconds.
 
+mod cache;
 mod check;
 mod dice;
 mod episodes;
@@ -31,7 +32,7 @@ use crate::observation::{Key, STEADY, VOLATILE};
 pub(crate) use self::check::CLIENTS_MAX;
 pub use self::check::HOSTS_MAX;
 use self::hold::Hold;
-pub use self::load::{Calm, Load, RingLoad, UserLoad};
+pub use self::load::{CacheLoad, Calm, Load, RingLoad, UserLoad};
 pub use crate::observation::HostId;
 pub use crate::random::Latency;
 

@@ -40,10 +40,12 @@ pub enum Profile {
     Recovery,
     /// Users lose access and the policy changes, while hosts are cut off, paused or killed
     Access,
+    /// Clients of Redis, with clocks an hour apart, while hosts are cut off, paused or killed
+    Cache,
 }
 
 impl Profile {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -58,6 +60,7 @@ impl Profile {
         Self::Upgrade,
         Self::Recovery,
         Self::Access,
+        Self::Cache,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -76,12 +79,13 @@ impl Profile {
             Self::Upgrade => "upgrade",
             Self::Recovery => "recovery",
             Self::Access => "access",
+            Self::Cache => "cache",
         }
     }
 
     /// Whether clients use ring keys.
     pub const fn uses_ring(self) -> bool {
-        matches!(self, Self::Ring | Self::Storm | Self::Hosts | Self::Upgrade | Self::Recovery)
+        matches!(self, Self::Ring | Self::Storm | Self::Hosts | Self::Upgrade | Self::Recovery | Self::Cache)
     }
 
     /// Kinds of faults with their average number in two minutes, in thousandths. The swarm profile
@@ -168,6 +172,18 @@ impl Profile {
                 (Kind::Restart, 700),
                 (Kind::Drain, 1_500),
                 (Kind::ContainersAil, 2_000),
+            ],
+            Self::Cache => &[
+                (Kind::Isolate, 8_000),
+                (Kind::Split, 4_000),
+                (Kind::OneWay, 2_000),
+                (Kind::Delay, 1_500),
+                (Kind::Loss, 1_000),
+                (Kind::Pause, 2_000),
+                (Kind::Kill, 3_000),
+                (Kind::PowerLoss, 4_000),
+                (Kind::Restart, 1_500),
+                (Kind::Weigh, 1_500),
             ],
             Self::Access => &[
                 (Kind::Isolate, 4_000),

@@ -239,6 +239,7 @@ impl Scenario {
                 timeout_ms: load.timeout_ms,
                 ring: None,
                 users: None,
+                cache: None,
                 calms: Vec::new(),
             },
             faults: Vec::new(),

@@ -5,9 +5,11 @@
 //! the recorder gets all their calls and the replies.
 
 mod audit;
+mod cache;
 mod calls;
 mod client;
 mod mutes;
+mod resp;
 mod runs;
 mod users;
 mod uses;
@@ -19,6 +21,8 @@ use longshore_core::runtime::JoinHandle;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::cache::CacheClient;
+pub use self::cache::create_namespaces;
 use self::client::{Keys, SimClient};
 pub use self::users::{Logins, introduce_users};
 use crate::plan::CLIENTS_MAX;
@@ -75,6 +79,12 @@ impl Workload {
             let changes = |client: SimClient, stop| client.change_rights(Arc::clone(logins), stop);
             workload.add(world, CLIENTS_MAX, "u0".to_owned(), changes);
         }
+        if let Some(load) = world.plan.load.cache {
+            for name in (1..=load.clients).map(|number| format!("r{number}")) {
+                let client = CacheClient::new(world, &name);
+                workload.add(world, 0, name, |_, stop| client.run(load, stop));
+            }
+        }
         workload
     }
 
@@ -125,6 +135,7 @@ pub async fn read_everything(world: &Arc<World>) {
     for host in world.healthy() {
         client.read_everything_at(host).await;
     }
+    cache::read_everything(world).await;
     if let Some(host) = world.healthy().first().filter(|_| world.plan.load.users.is_some()) {
         client.export_events_at(*host).await;
     }

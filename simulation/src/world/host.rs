@@ -52,6 +52,7 @@ pub(super) struct Process {
     pub(super) incarnation: u64,
     pub(super) context: Arc<Context>,
     pub(super) dialer: MemoryDialer,
+    pub(super) cache_dialer: MemoryDialer,
     pub(super) shutdown: CancellationToken,
 }
 

@@ -7,6 +7,7 @@
 
 #[cfg(test)]
 mod access_tests;
+mod cache;
 mod faults;
 mod host;
 mod load;

@@ -21,6 +21,7 @@ use longshore_raft::consensus::config::Timings;
 use tokio_util::sync::CancellationToken;
 
 use super::World;
+use super::cache::MemoryCachePort;
 use super::host::Process;
 use super::load::SimHost;
 use crate::disk;
@@ -106,10 +107,13 @@ impl World {
         let name = format!("h{id}.{}", host.incarnation);
         let context = Context::new(&name, Arc::clone(&host.clock), random::stream(self.plan.seed, &name));
         let (listener, dialer) = memory_listener();
+        let (cache, cache_dialer) = memory_listener();
+        let cache = self.plan.load.cache.map(|_| Arc::new(MemoryCachePort(Some(cache).into())) as _);
         let process = Process {
             incarnation: host.incarnation,
             context: Arc::clone(&context),
             dialer,
+            cache_dialer,
             shutdown: CancellationToken::new(),
         };
         host.process = Some(process.clone());
@@ -124,7 +128,7 @@ impl World {
             host: Arc::new(SimHost::new(random::stream(self.plan.seed, &format!("load of {name}")))),
             doors: vec![ApiEndpoint { listener: Box::new(listener), access: Access::Full }],
             secure_api: None,
-            cache: Vec::new(),
+            cache: cache.into_iter().collect(),
             gateway: None,
             collector: None,
             observer: Some(Arc::new(observer)),

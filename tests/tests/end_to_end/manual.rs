@@ -22,10 +22,11 @@ const GREETING: &str = "ready for requests";
 
 /// Pages, and the beginnings of left out commands: they start nodes, need lost nodes, or write
 /// outside the test.
-const PAGES: [(&str, &[&str]); 5] = [
+const PAGES: [(&str, &[&str]); 6] = [
     ("README.md", &["scripts/", "apt ", "export ", "longshore init", "longshore join"]),
     ("docs/getting-started.md", &["longshore init"]),
-    ("docs/keys.md", &["redis-cli"]),
+    ("docs/keys.md", &[]),
+    ("docs/redis.md", &["redis-cli"]),
     ("docs/administration.md", &["longshore join", "longshore recover", "longshore snapshot save"]),
     ("docs/monitoring.md", &["longshore metrics config", "longshore metrics rules"]),
 ];

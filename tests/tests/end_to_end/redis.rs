@@ -11,23 +11,35 @@ use longshore_tests::{Fleet, Peer, eventually, machine, measuring};
 use rustix::process::Signal;
 use serde_json::Value;
 
-const PORT: u16 = 7401;
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const PORT: u16 = 7401;
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn host(peer: &Peer) -> String {
+pub(super) fn host(peer: &Peer) -> String {
     peer.spec.listen.ip().to_string()
 }
 
 /// Runs a program, which must succeed, and returns its output.
-fn run(command: &mut Command) -> String {
+pub(super) fn run(command: &mut Command) -> String {
     let ended = command.output().expect("the program starts");
     let (out, error) = (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));
     assert!(ended.status.success(), "{command:?} failed: {out}\n{error}");
     out.into_owned()
 }
 
-fn script(name: &str) -> String {
+pub(super) fn script(name: &str) -> String {
     format!("{}/clients/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Waits until the map of each node names all nodes.
+pub(super) fn wait_slots_spread(fleet: &Fleet) {
+    fleet.wait_ring_settled();
+    fleet.wait_leaders_balanced();
+    let size = format!("cluster_size:{}\r\n", fleet.peers.len());
+    for peer in &fleet.peers {
+        eventually("all nodes to be in the map", TIMEOUT, || {
+            talk_at(peer, PORT + 1, b"CLUSTER INFO\r\nQUIT\r\n").contains(&size)
+        });
+    }
 }
 
 #[test]
@@ -37,7 +49,7 @@ fn clients_of_redis_use_the_fleet_as_their_cache() {
     }
     let _machine = machine::lock_shared();
     let fleet = Fleet::of(3, "redis");
-    fleet.wait_ring_settled();
+    wait_slots_spread(&fleet);
     let folder = redis_clients().expect("the test has checked for `Tool::Redis`");
     let (one, two) = (host(&fleet.peers[0]), host(&fleet.peers[1]));
     let mut python = Command::new(folder.join("bin/python"));
@@ -47,6 +59,11 @@ fn clients_of_redis_use_the_fleet_as_their_cache() {
     node.env("NODE_PATH", folder.join("node_modules"));
     let seen = run(node.arg(script("ioredis.js")).arg(&two).arg(PORT.to_string()));
     assert!(seen.starts_with("ioredis 6."), "{seen}");
+
+    assert_eq!(
+        run(Command::new("php").arg(script("phpredis.php")).arg(&one).arg(PORT.to_string())),
+        "phpredis\n"
+    );
 
     let cli = |words: &[&str]| {
         let mut command = Command::new("redis-cli");
@@ -115,8 +132,12 @@ fn acknowledged_writes_survive_the_death_of_a_host() {
 }
 
 /// Sends bytes, and returns what comes back until the other end closes the connection.
-fn talk(peer: &Peer, bytes: &[u8]) -> String {
-    let mut stream = TcpStream::connect((host(peer), PORT)).expect("the cache accepts connections");
+pub(super) fn talk(peer: &Peer, bytes: &[u8]) -> String {
+    talk_at(peer, PORT, bytes)
+}
+
+pub(super) fn talk_at(peer: &Peer, port: u16, bytes: &[u8]) -> String {
+    let mut stream = TcpStream::connect((host(peer), port)).expect("the cache accepts connections");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit can be set");
     stream.write_all(bytes).expect("the cache reads");
     let mut seen = String::new();

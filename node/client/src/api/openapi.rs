@@ -95,6 +95,7 @@ use security::Security;
         routes::get_key,
         routes::set_key,
         routes::delete_key,
+        routes::cache_activity,
         routes::list_namespaces,
         routes::inspect_namespace,
         routes::create_namespace,

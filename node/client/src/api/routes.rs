@@ -133,6 +133,7 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
     ("/v1/keys/{namespace}/{key}", &["get", "put", "delete"], || {
         get(get_key).put(set_key).delete(delete_key)
     }),
+    ("/v1/cache/activity", &["get"], || get(cache_activity)),
     ("/v1/namespaces", &["get"], || get(list_namespaces)),
     ("/v1/namespaces/{namespace}", &["get", "put", "patch", "delete"], || {
         get(inspect_namespace).put(create_namespace).patch(update_namespace).delete(remove_namespace)

@@ -368,6 +368,8 @@ pub trait NamespaceService: Send + Sync + 'static {
     ) -> Result<NamespaceView, ApiError>;
     /// The keys stay.
     async fn remove_namespace(&self, name: String) -> Result<NamespaceView, ApiError>;
+    /// Asks all nodes, and needs no quorum.
+    async fn cache_activity(&self) -> Result<CacheActivity, ApiError>;
 }
 
 /// Snapshots of the fleet's state.

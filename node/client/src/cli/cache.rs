@@ -1,4 +1,4 @@
-//! `longshore cache get | set | del | scan | bench`.
+//! `longshore cache get | set | del | scan | ns | top | bench`.
 //!
 //! Keys and values are bytes. They are neither decoded nor changed on the way in or out.
 
@@ -12,6 +12,7 @@ use longshore_model::keys::limits::{SCAN_KEYS_MAX, VALUE_BYTES_MAX};
 
 use super::args::{Format, FormatArgs};
 use super::bench::{self, BenchArgs};
+use super::cache_top::{self, CacheTopArgs};
 use super::error::{CliError, Exit};
 use super::namespaces::{self, NamespaceCommand};
 use super::output::{self, NONE};
@@ -60,10 +61,17 @@ Examples:
     /// Settings of namespaces: memory, eviction, reads
     #[command(subcommand, name = "ns")]
     Namespace(NamespaceCommand),
+    /// Live view of hit rates, sizes, evictions and hot keys of each namespace
+    #[command(after_help = "\
+Examples:
+  longshore cache top
+  longshore cache top --format json")]
+    Top(CacheTopArgs),
     /// Run a load test and report throughput and latency
     #[command(after_help = "\
 Examples:
   longshore cache bench
+  longshore cache bench --redis 127.0.0.1:7401
   longshore cache bench --clients 256 --read-share 0 --duration 30s
   longshore --host a.sock,b.sock cache bench --distribution zipf --format json")]
     Bench(BenchArgs),
@@ -175,6 +183,7 @@ pub(super) async fn cache(session: &mut Session<'_>, command: CacheCommand) -> R
             })
         }
         CacheCommand::Scan(args) => scan(session, args).await,
+        CacheCommand::Top(args) => cache_top::top(session, args).await,
         CacheCommand::Namespace(command) => namespaces::namespace(session, command).await,
         CacheCommand::Bench(args) => bench::bench(session, args).await,
     }

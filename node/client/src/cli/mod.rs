@@ -14,6 +14,7 @@ mod audit;
 mod bench;
 mod build;
 mod cache;
+mod cache_top;
 mod children;
 mod command;
 mod completions;

@@ -20,6 +20,8 @@ Examples:
   longshore cache ns create carts
   longshore cache ns create pages --eviction lru --max-bytes 512MiB --default-ttl 30m
   longshore cache ns create locks --consistency strong
+  longshore cache ns create views --consistency eventual --on-quorum-loss accept
+  longshore cache ns create logins --encrypt --no-compress
 
 Keys that the namespace has already stay. Clients of Redis select it with the name of their user.")]
     Create(CreateArgs),
@@ -57,13 +59,28 @@ pub(super) struct CreateArgs {
     /// Memory for one copy of the keys [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<usize>,
-    /// Life of keys that are written without one [default: they stay]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Life of keys that are written without one [default: 1h; none if strong]
+    #[arg(long, value_name = "DURATION|none", value_parser = duration_or_none)]
     default_ttl: Option<Duration>,
+    /// What becomes of a write without a quorum; fixed from now on
+    #[arg(long, value_enum, default_value_t = OnQuorumLoss::Reject)]
+    on_quorum_loss: OnQuorumLoss,
+    /// How long a client of Redis waits for a quorum [default: 3s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    write_timeout: Option<Duration>,
+    /// How old the state may be that an eventual read shows [default: none]
+    #[arg(long, value_name = "DURATION|none", value_parser = duration_or_none)]
+    max_staleness: Option<Duration>,
+    /// Encrypt values in memory, logs and snapshots; fixed from now on
+    #[arg(long)]
+    encrypt: bool,
+    /// Store values uncompressed; use it with --encrypt for secrets
+    #[arg(long)]
+    no_compress: bool,
 }
 
 #[derive(Debug, Args)]
-#[group(id = "change", required = true, multiple = true, args = ["eviction", "max_bytes", "default_ttl"])]
+#[group(id = "change", required = true, multiple = true, args = ["eviction", "max_bytes", "default_ttl", "write_timeout", "max_staleness", "compress", "no_compress"])]
 pub(super) struct UpdateArgs {
     #[command(flatten)]
     name: NameArgs,
@@ -73,9 +90,26 @@ pub(super) struct UpdateArgs {
     /// Memory for one copy of the keys
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<usize>,
-    /// Life of keys that are written without one; with 0s, they stay
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Life of keys that are written without one
+    #[arg(long, value_name = "DURATION|none", value_parser = duration_or_none)]
     default_ttl: Option<Duration>,
+    /// How long a client of Redis waits for a quorum
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    write_timeout: Option<Duration>,
+    /// How old the state may be that an eventual read shows
+    #[arg(long, value_name = "DURATION|none", value_parser = duration_or_none)]
+    max_staleness: Option<Duration>,
+    /// Compress values that are written from now on
+    #[arg(long, conflicts_with = "no_compress")]
+    compress: bool,
+    /// Store values uncompressed from now on
+    #[arg(long)]
+    no_compress: bool,
+}
+
+/// The API takes 0 for none.
+fn duration_or_none(text: &str) -> Result<Duration, String> {
+    if text == "none" { Ok(Duration::ZERO) } else { parse_duration(text) }
 }
 
 fn ms(duration: Duration) -> u64 {
@@ -85,12 +119,17 @@ fn ms(duration: Duration) -> u64 {
 pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceCommand) -> Result<(), CliError> {
     match command {
         NamespaceCommand::Create(args) => {
-            let CreateArgs { name, consistency, eviction, max_bytes, default_ttl } = args;
+            let CreateArgs { name, consistency, eviction, max_bytes, default_ttl, .. } = args;
             let request = NamespaceCreate {
                 consistency,
                 eviction,
                 max_bytes: max_bytes.map(|bytes| bytes as u64),
                 default_ttl_ms: default_ttl.map(ms),
+                on_quorum_loss: args.on_quorum_loss,
+                write_timeout_ms: args.write_timeout.map(ms),
+                max_staleness_ms: args.max_staleness.map(ms),
+                encrypt: args.encrypt,
+                compress: args.no_compress.then_some(false),
             };
             let view = session.client.create_namespace(&name.name, &request).await?;
             session.show(name.format.format, &view, |view, _| describe(view))
@@ -101,11 +140,14 @@ pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceComma
             session.show(format.format, &view, |view, _| describe(view))
         }
         NamespaceCommand::Update(args) => {
-            let UpdateArgs { name, eviction, max_bytes, default_ttl } = args;
+            let UpdateArgs { name, eviction, max_bytes, default_ttl, .. } = args;
             let update = NamespaceUpdate {
                 eviction,
                 max_bytes: max_bytes.map(|bytes| bytes as u64),
                 default_ttl_ms: default_ttl.map(ms),
+                write_timeout_ms: args.write_timeout.map(ms),
+                max_staleness_ms: args.max_staleness.map(ms),
+                compress: (args.compress || args.no_compress).then_some(args.compress),
             };
             let view = session.client.update_namespace(&name.name, &update).await.map_err(or_list)?;
             session.show(name.format.format, &view, |view, _| describe(view))
@@ -150,9 +192,22 @@ fn describe(view: &NamespaceView) -> String {
         ("consistency", word(&view.consistency)),
         ("eviction", word(&view.eviction)),
         ("default ttl", ttl(view)),
+        ("on quorum loss", word(&view.on_quorum_loss)),
+        ("write timeout", output::span(view.write_timeout_ms)),
+        ("max staleness", view.max_staleness_ms.map_or_else(|| output::NONE.to_owned(), output::span)),
+        ("values", values(view)),
         ("keys", count(view)),
         ("memory", memory(view)),
     ])
+}
+
+fn values(view: &NamespaceView) -> String {
+    let compressed = match (view.compress, view.has_dictionary) {
+        (true, true) => "compressed with a dictionary",
+        (true, false) => "compressed",
+        (false, _) => "not compressed",
+    };
+    format!("{compressed}, {}", if view.encrypt { "encrypted" } else { "not encrypted" })
 }
 
 fn count(view: &NamespaceView) -> String {

@@ -96,12 +96,6 @@ fn parse_redis(text: &str, default_port: u16) -> Result<Option<SocketAddr>, Stri
             ));
         }
     };
-    if !address.ip().is_loopback() {
-        return Err(format!(
-            "{address} is not a loopback address; clients of Redis are served on loopback only, since the port \
-             has no TLS"
-        ));
-    }
     Ok(Some(address))
 }
 

@@ -71,8 +71,8 @@ settings! {
             .flag("--api-tls", "IP[:PORT]|none")
             .kept(),
 
-        /// Address for clients of Redis, or none. It must be a loopback address. Clients need an
-        /// access token once the fleet has a user.
+        /// Address for clients of Redis, or none. On loopback, clients need an access token once the
+        /// fleet has a user. Other addresses always need TLS and a token.
         cache: Option<SocketAddr> = required("cache", addresses::parse_cache)
             .default_from("port 7401 of 127.0.0.1, or of the listen address if that is loopback", defaults::cache)
             .example("\"127.0.0.1:7401\"")

@@ -7,6 +7,7 @@ use longshore_core::membership::{Announcement, NodeChange, NodeProfile};
 use longshore_core::{FleetId, GroupId, NodeId, ReplicaId};
 
 use super::access::AccessCommand;
+use super::cache::CacheCommand;
 use super::credentials::CredentialRecord;
 use super::led::LeadershipReport;
 use super::mutes::MuteCommand;
@@ -109,4 +110,6 @@ pub enum Command {
     Mute(Box<MuteCommand>),
     /// Changes the settings of a namespace.
     Namespace(Box<NamespaceCommand>),
+    /// Changes what release 0.9.0 has added to the cache.
+    Cache(Box<CacheCommand>),
 }

@@ -9,6 +9,7 @@
 //! Must never: decide which nodes are alive.
 
 pub mod access;
+mod cache;
 pub mod command;
 pub mod credentials;
 pub mod led;
@@ -25,12 +26,16 @@ pub mod token;
 mod recorded_tests;
 
 pub use access::{AccessChange, AccessCommand, AccessControl, CredentialError, owner_name};
+pub use cache::{
+    CacheCommand, CacheState, ClusterAddress, DICTIONARY_BYTES_MAX, Dictionary, NamespaceOptions,
+    OptionsChange, WRITE_TIMEOUT_MS,
+};
 pub use command::{AuthorityRecord, Command};
 pub use credentials::{CredentialRecord, Credentials};
 pub use led::{GroupLeader, GroupLeaders, LeadershipReport};
 pub use mutes::{Mute, MuteCommand, Muted, Mutes};
 pub use namespaces::{
-    Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceSettings, Namespaces,
+    Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceSettings, Namespaces, SHARE_BYTES_MIN,
 };
 pub use policy::{PolicyChange, PolicyCommand, PolicyHistory, PolicyRecord};
 pub use recovery::{GroupRestart, GroupSource, Recovery, RecoveryEvent, RecoveryOrder, RestoreTarget};

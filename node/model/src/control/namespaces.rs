@@ -22,6 +22,8 @@ pub enum Consistency {
     /// The writes of its own session, and never an earlier state than before.
     #[default]
     Session,
+    /// What the nearest replica has. Since release 0.9.0.
+    Eventual,
 }
 
 /// Which keys are removed when a namespace is full.
@@ -34,7 +36,7 @@ pub enum Eviction {
     /// Those that are read least often.
     #[default]
     Lfu,
-    /// Those that expire first, then those that were written first.
+    /// Those that expire first. Keys that never expire stay.
     Ttl,
 }
 
@@ -134,7 +136,7 @@ impl Namespaces {
     }
 }
 
-fn invalid(message: String) -> Refusal {
+pub(super) fn invalid(message: String) -> Refusal {
     Refusal::new(RefusalKind::Invalid, message)
 }
 

@@ -99,6 +99,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::Policy(Box::new(policy_command(PolicyChange::Rollback { revision: 364 })))
         ),
         ("command.mute", Command::Mute(Box::new(mute_commands().swap_remove(1).1))),
+        ("command.cache", Command::Cache(Box::new(cache_commands().swap_remove(3).1))),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
     ]
 }
@@ -247,6 +248,7 @@ fn state() -> ControlState {
         policy: PolicyHistory::default(),
         mutes: Mutes::default(),
         namespaces: Namespaces::default(),
+        cache: CacheState::default(),
     }
 }
 
@@ -260,6 +262,42 @@ fn namespace_commands() -> Vec<(&'static str, NamespaceCommand)> {
         ("namespace.update", NamespaceCommand::Update { name: name(), change }),
         ("namespace.remove", NamespaceCommand::Remove { name: name() }),
     ]
+}
+
+fn cache_commands() -> Vec<(&'static str, CacheCommand)> {
+    let (name, consistency) = (|| "views".to_owned(), Consistency::Eventual);
+    let settings =
+        NamespaceSettings { consistency, eviction: Eviction::Lfu, bytes_max: 378 << 20, ttl_ms: None };
+    let options = NamespaceOptions {
+        accepts_alone: true,
+        write_timeout_ms: 379,
+        staleness_max_ms: Some(380),
+        encrypts: false,
+        compresses: true,
+    };
+    let change =
+        OptionsChange { write_timeout_ms: Some(381), staleness_max_ms: Some(None), compresses: None };
+    let dictionary = Dictionary { bytes: vec![13].into(), is_encrypted: true };
+    let address = Some(ClusterAddress { address: ([10, 0, 0, 14], 7402).into(), has_tls: true });
+    each![
+        ("cache.create", CacheCommand::Create { name: name(), settings, options }),
+        (
+            "cache.update",
+            CacheCommand::Update { name: name(), settings: Default::default(), options: change }
+        ),
+        ("cache.add-dictionary", CacheCommand::AddDictionary { name: name(), dictionary }),
+        ("cache.announce", CacheCommand::Announce { node: NodeId(1), address }),
+    ]
+}
+
+/// A state with options, a dictionary and an address, as release 0.9.0 encodes it.
+fn state_with_cache() -> ControlState {
+    let mut state = state();
+    for (_, command) in cache_commands() {
+        let at = ApplyContext { index: 1, position: 0, time: LogTime(382), level: FormatLevel::V0_9 };
+        assert_eq!(state.apply(at, Command::Cache(Box::new(command))), Reply::Done);
+    }
+    state
 }
 
 /// A state with a namespace, as release 0.8.0 encodes it.
@@ -302,6 +340,7 @@ fn control_formats_match_the_records() {
     records.check_standard(namespace_commands());
     records.check_standard(each![
         ("consistency.strong", Consistency::Strong),
+        ("consistency.eventual", Consistency::Eventual),
         ("consistency.session", Consistency::Session),
     ]);
     records.check_standard(each![
@@ -319,5 +358,8 @@ fn control_formats_match_the_records() {
     records.check(fourth, |state| state.snapshot(FormatLevel::V0_4), ControlState::restore);
     let eighth = vec![("state-0.8", state_with_namespace())];
     records.check(eighth, |state| state.snapshot(FormatLevel::V0_8), ControlState::restore);
+    records.check_standard(cache_commands());
+    let ninth = vec![("state-0.9", state_with_cache())];
+    records.check(ninth, |state| state.snapshot(FormatLevel::V0_9), ControlState::restore);
     records.finish();
 }

@@ -7,6 +7,7 @@ use longshore_core::ring::{Ring, RingError};
 use longshore_core::{FleetId, FormatLevel};
 
 use super::access::{AccessCommand, AccessControl};
+use super::cache::CacheState;
 use super::command::{AuthorityRecord, Command};
 use super::credentials::Credentials;
 use super::led::GroupLeaders;
@@ -49,6 +50,8 @@ pub struct ControlState {
     pub mutes: Mutes,
     /// Encoded since release 0.8.0. Older releases leave it empty.
     pub namespaces: Namespaces,
+    /// Encoded since release 0.9.0. Older releases leave it empty.
+    pub cache: CacheState,
 }
 
 /// The fields of release 0.1.0.
@@ -197,11 +200,26 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::Namespace(command) => {
-                let groups = self.ring.as_ref().map_or(0, |ring| u64::from(ring.groups().get()));
-                self.namespaces.apply(*command, groups)?;
+                self.namespaces.apply(*command, self.group_count())?;
+                self.tidy_cache();
+                Ok(Reply::Done)
+            }
+            Command::Cache(command) => {
+                let groups = self.group_count();
+                self.cache.apply(*command, &mut self.namespaces, groups)?;
+                self.tidy_cache();
                 Ok(Reply::Done)
             }
         }
+    }
+
+    fn group_count(&self) -> u64 {
+        self.ring.as_ref().map_or(0, |ring| u64::from(ring.groups().get()))
+    }
+
+    fn tidy_cache(&mut self) {
+        let members: std::collections::BTreeSet<_> = self.membership.members().map(|node| node.id).collect();
+        self.cache.retain(&self.namespaces, |node| members.contains(&node));
     }
 }
 
@@ -235,6 +253,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_8 {
             codec::encode_into(namespaces, &mut bytes);
         }
+        if level >= FormatLevel::V0_9 {
+            codec::encode_into(&self.cache, &mut bytes);
+        }
         bytes
     }
 
@@ -243,7 +264,15 @@ impl StateMachine for ControlState {
             return Err("the state is truncated".into());
         };
         let level = FormatLevel::of_version(STATE_VERSION, u16::from_le_bytes(*version))?;
-        let decoded = if level >= FormatLevel::V0_8 {
+        let mut cache = CacheState::default();
+        let decoded = if level >= FormatLevel::V0_9 {
+            codec::decode::<((FirstFields, Recovery, LaterFields), CacheState)>(state).map(
+                |(earlier, read)| {
+                    cache = read;
+                    earlier
+                },
+            )
+        } else if level >= FormatLevel::V0_8 {
             codec::decode::<(FirstFields, Recovery, LaterFields)>(state)
         } else if level >= FormatLevel::V0_6 {
             type Until0_7 = (AccessControl, (AuditChain, PolicyHistory), Mutes);
@@ -286,6 +315,7 @@ impl StateMachine for ControlState {
             policy,
             mutes,
             namespaces,
+            cache,
         })
     }
 
@@ -300,6 +330,7 @@ impl StateMachine for ControlState {
             Command::Audit(_) | Command::Policy(_) => FormatLevel::V0_5,
             Command::Mute(_) => FormatLevel::V0_6,
             Command::Namespace(_) => FormatLevel::V0_8,
+            Command::Cache(_) => FormatLevel::V0_9,
             _ => FormatLevel::V0_1,
         }
     }

@@ -80,6 +80,14 @@ pub enum KeyCommand {
         ttl_ms: Option<u64>,
         when: Expiring,
     },
+    /// Like `Set`, with a value that a node has compressed or encrypted. Since release 0.9.0.
+    SetPacked {
+        namespace: String,
+        key: Vec<u8>,
+        value: Blob,
+        lifetime: Lifetime,
+        condition: Condition,
+    },
 }
 
 /// The present expiry that a [`KeyCommand::Retime`] requires. A key that never expires counts as
@@ -98,6 +106,7 @@ impl KeyCommand {
     pub fn namespace(&self) -> &str {
         match self {
             Self::Set { namespace, .. }
+            | Self::SetPacked { namespace, .. }
             | Self::Delete { namespace, .. }
             | Self::Expire { namespace, .. }
             | Self::Add { namespace, .. }
@@ -108,6 +117,7 @@ impl KeyCommand {
     pub fn key(&self) -> &[u8] {
         match self {
             Self::Set { key, .. }
+            | Self::SetPacked { key, .. }
             | Self::Delete { key, .. }
             | Self::Expire { key, .. }
             | Self::Add { key, .. }
@@ -120,14 +130,16 @@ impl KeyCommand {
         match self {
             Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } => FormatLevel::V0_1,
             Self::Add { .. } | Self::Retime { .. } => FormatLevel::V0_8,
+            Self::SetPacked { .. } => FormatLevel::V0_9,
         }
     }
 
     pub fn condition(&self) -> Condition {
         match self {
-            Self::Set { condition, .. } | Self::Delete { condition, .. } | Self::Expire { condition, .. } => {
-                *condition
-            }
+            Self::Set { condition, .. }
+            | Self::SetPacked { condition, .. }
+            | Self::Delete { condition, .. }
+            | Self::Expire { condition, .. } => *condition,
             Self::Add { .. } | Self::Retime { .. } => Condition::Always,
         }
     }

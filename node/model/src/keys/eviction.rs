@@ -12,11 +12,13 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 
 use super::limits::{GROUP_BYTES_MAX, KeyError};
-use super::shard::KeyName;
-use super::table::Keys;
+use super::shard::{KeyLocation, KeyName, Namespace};
+use super::table::{ExpiryKey, Keys};
 
 /// The part of a partition that is removed at a time when a write needs room.
 const OLDEST_PART: usize = 8;
+/// The same for keys that expire. A search for them passes those of other namespaces.
+const EXPIRING_AT_ONCE: usize = 16;
 /// The most reads that a key can save.
 const HEAT_MAX: u8 = 3;
 
@@ -24,10 +26,19 @@ const HEAT_MAX: u8 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Share {
     pub bytes_max: u64,
-    /// Whether keys are removed for new ones. Otherwise writes are refused.
-    pub evicts: bool,
+    pub evicts: Evicts,
     /// The life of new keys that are written without one. `None`: forever.
     pub ttl_ms: Option<u64>,
+}
+
+/// Which keys a write may remove to make room. If that is not enough, it is refused. Release 0.8.0
+/// has the first two, as a `bool`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Evicts {
+    Nothing,
+    Any,
+    /// Those that expire. Since release 0.9.0.
+    Expiring,
 }
 
 /// How often an entry was read lately, on this replica only. It is not part of the state: all
@@ -66,24 +77,23 @@ impl PartialEq for Heat {
 
 impl Eq for Heat {}
 
-/// The version of the last entry that was examined for eviction, on this replica only. The next
-/// search goes on after it, so that all entries have the same time to be read again.
+/// A number on this replica only. It is not part of the state: all are equal.
 #[derive(Debug, Default)]
-pub(super) struct Hand(AtomicU64);
+pub(super) struct LocalNumber(AtomicU64);
 
-impl Clone for Hand {
+impl Clone for LocalNumber {
     fn clone(&self) -> Self {
         Self(AtomicU64::new(self.0.load(Ordering::Relaxed)))
     }
 }
 
-impl PartialEq for Hand {
+impl PartialEq for LocalNumber {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Hand {}
+impl Eq for LocalNumber {}
 
 /// How the leader chooses keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +102,7 @@ pub enum Choice {
     Recency,
     /// Read least often.
     Frequency,
-    /// Expires first.
+    /// Expires first. Keys that never expire stay.
     Expiry,
 }
 
@@ -109,12 +119,16 @@ impl Keys {
     /// most `bytes`. Forgets some of the reads of the keys that stay.
     pub fn victims(&self, now: LogTime, namespace: &str, choice: Choice, bytes: u64) -> Vec<Victim> {
         let namespaces = self.shards.iter().filter_map(|shard| shard.namespace(namespace));
-        let Some(largest) = namespaces.max_by_key(|namespace| namespace.bytes) else { return Vec::new() };
+        let has_victims = |namespace: &&Namespace| {
+            choice != Choice::Expiry || namespace.entries.values().any(|entry| entry.expires.is_some())
+        };
+        let largest = namespaces.filter(has_victims).max_by_key(|namespace| namespace.bytes);
+        let Some(largest) = largest else { return Vec::new() };
         let bytes = bytes.min(largest.bytes / 4);
         let mut entries: Vec<_> = largest.entries.iter().filter(|(_, entry)| entry.is_live(now)).collect();
         if choice == Choice::Expiry {
-            entries
-                .sort_unstable_by_key(|(_, entry)| (entry.expires.is_none(), entry.expires, entry.version));
+            entries.retain(|(_, entry)| entry.expires.is_some());
+            entries.sort_unstable_by_key(|(_, entry)| (entry.expires, entry.version));
         } else {
             entries.sort_unstable_by_key(|(_, entry)| entry.version);
             let hand = largest.hand.0.load(Ordering::Relaxed);
@@ -159,7 +173,14 @@ impl Keys {
         let mut used_bytes = self.namespace_bytes(namespace);
         let bytes_max = share.bytes_max.min(GROUP_BYTES_MAX.saturating_sub(self.bytes - used_bytes));
         while used_bytes - freed + needed > bytes_max {
-            if needed > bytes_max || !share.evicts || !self.remove_oldest(namespace, spared) {
+            longshore_core::mutant!("write-past-the-limit" => return Ok(()));
+            let has_removed = needed <= bytes_max
+                && match share.evicts {
+                    Evicts::Nothing => false,
+                    Evicts::Any => self.remove_oldest(namespace, spared),
+                    Evicts::Expiring => self.remove_expiring(namespace, spared),
+                };
+            if !has_removed {
                 return Err(KeyError::NamespaceFull { used_bytes, bytes_max });
             }
             used_bytes = self.namespace_bytes(namespace);
@@ -188,8 +209,34 @@ impl Keys {
             oldest.select_nth_unstable(count - 1);
             oldest.truncate(count);
         }
-        oldest.iter().for_each(|(_, key)| self.remove_entry(largest, namespace, key));
+        oldest.iter().for_each(|(_, key)| self.evict(largest, namespace, key));
         true
+    }
+
+    /// Removes some of the keys that expire first. Returns false if there is none.
+    fn remove_expiring(&mut self, namespace: &str, spared: &[u8]) -> bool {
+        let others =
+            self.expiries.iter().filter(|(_, at)| *at.namespace == *namespace && at.key[..] != *spared);
+        let shard_and_key = |((_, partition, _), at): (&ExpiryKey, &KeyLocation)| {
+            Some((self.range.index_of(*partition)?, at.key.clone()))
+        };
+        let first: Vec<_> = others.take(EXPIRING_AT_ONCE).filter_map(shard_and_key).collect();
+        first.iter().for_each(|(shard, key)| self.evict(*shard, namespace, key));
+        !first.is_empty()
+    }
+
+    fn evict(&mut self, shard: usize, namespace: &str, key: &[u8]) {
+        self.remove_entry(shard, namespace, key);
+        if let Some(left) = self.shards.iter().find_map(|shard| shard.namespace(namespace)) {
+            left.evicted.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// About how many keys writes have removed from a namespace since the last call on this
+    /// replica. For statistics.
+    pub fn take_evicted(&self, namespace: &str) -> u64 {
+        let namespaces = self.shards.iter().filter_map(|shard| shard.namespace(namespace));
+        namespaces.map(|namespace| namespace.evicted.0.swap(0, Ordering::Relaxed)).sum()
     }
 }
 

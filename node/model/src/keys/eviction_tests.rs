@@ -34,7 +34,7 @@ fn has(keys: &Keys, key: &str) -> bool {
 #[test]
 fn full_namespace_refuses_writes_or_removes_its_oldest_keys() {
     let (mut strict, names) = (keys(), names(1_000));
-    let share = Share { bytes_max: 200_000, evicts: false, ttl_ms: None };
+    let share = Share { bytes_max: 200_000, evicts: Evicts::Nothing, ttl_ms: None };
     let fitting =
         names.iter().take_while(|name| put(&mut strict, name, Lifetime::Forever, Some(share)).is_ok());
     let fitting = fitting.count();
@@ -45,7 +45,7 @@ fn full_namespace_refuses_writes_or_removes_its_oldest_keys() {
     put(&mut strict, &names[0], Lifetime::Forever, Some(share)).expect("a value of the same size fits");
 
     let mut evicting = keys();
-    let share = Some(Share { bytes_max: 200_000, evicts: true, ttl_ms: None });
+    let share = Some(Share { bytes_max: 200_000, evicts: Evicts::Any, ttl_ms: None });
     for name in &names {
         put(&mut evicting, name, Lifetime::Forever, share).unwrap();
         assert!(has(&evicting, name) && evicting.namespace_bytes(NS) <= 200_000);
@@ -62,7 +62,7 @@ fn full_namespace_refuses_writes_or_removes_its_oldest_keys() {
 #[test]
 fn value_larger_than_the_share_is_refused() {
     let mut keys = keys();
-    let share = Some(Share { bytes_max: 1_500, evicts: true, ttl_ms: None });
+    let share = Some(Share { bytes_max: 1_500, evicts: Evicts::Any, ttl_ms: None });
     let refused = put(&mut keys, &names(1)[0], Lifetime::Forever, share);
     assert!(matches!(refused, Err(KeyError::NamespaceFull { .. })), "{refused:?}");
     assert_eq!(keys.stats().keys, 0);
@@ -111,7 +111,7 @@ fn keys_that_expire_first_go_first() {
 #[test]
 fn expired_keys_make_room_before_live_ones() {
     let (mut keys, names) = (keys(), names(300));
-    let share = Some(Share { bytes_max: 200_000, evicts: true, ttl_ms: Some(5) });
+    let share = Some(Share { bytes_max: 200_000, evicts: Evicts::Any, ttl_ms: Some(5) });
     // Half of the room is for keys that expire by default.
     for (n, name) in names.iter().take(150).enumerate() {
         let lifetime = if n % 2 == 0 { Lifetime::Forever } else { Lifetime::ForMs(1_000) };
@@ -132,7 +132,7 @@ fn expired_keys_make_room_before_live_ones() {
 #[test]
 fn largest_value_can_be_replaced_in_a_full_namespace() {
     let (mut keys, names) = (keys(), names(400));
-    let share = Share { bytes_max: 400_000, evicts: true, ttl_ms: None };
+    let share = Share { bytes_max: 400_000, evicts: Evicts::Any, ttl_ms: None };
     let set = |keys: &mut Keys, name: &str, len: usize| {
         let (value, key) = (Blob::from(vec![7; len]), name.as_bytes().to_vec());
         let (partition, condition) = (partition_of(&key), Condition::Always);
@@ -145,4 +145,19 @@ fn largest_value_can_be_replaced_in_a_full_namespace() {
     set(&mut keys, &names[0], 150_000).unwrap();
     set(&mut keys, &names[0], 300_000).expect("other keys make room");
     assert!(keys.namespace_bytes(NS) <= 400_000);
+}
+
+#[test]
+fn keys_without_an_expiry_stay_if_only_expiring_ones_make_room() {
+    let (mut keys, names) = (keys(), names(1_000));
+    let share = Some(Share { bytes_max: 200_000, evicts: Evicts::Expiring, ttl_ms: None });
+    for (n, name) in names.iter().take(500).enumerate() {
+        let lifetime = if n < 100 { Lifetime::Forever } else { Lifetime::ForMs(1_000 + n as u64) };
+        put(&mut keys, name, lifetime, share).unwrap();
+    }
+    assert!(names[..100].iter().all(|name| has(&keys, name)) && !has(&keys, &names[100]));
+    assert!(keys.take_evicted(NS) > 300 && keys.take_evicted(NS) == 0);
+    let refused = names[500..].iter().find_map(|name| put(&mut keys, name, Lifetime::Forever, share).err());
+    assert!(matches!(refused, Some(KeyError::NamespaceFull { .. })), "{refused:?}");
+    assert_eq!(keys.victims(LogTime(0), NS, Choice::Expiry, 2_000), []);
 }

@@ -18,6 +18,9 @@ const COMMAND_OVERHEAD_MAX: usize = 4 << 10;
 /// Most bytes of a value. A command is one log frame of at most 1 MiB, and 4 KiB of it are
 /// reserved.
 pub const VALUE_BYTES_MAX: usize = COMMAND_BYTES_MAX - COMMAND_OVERHEAD_MAX;
+/// Most bytes that compression or encryption adds to a value.
+pub const PACKING_BYTES_MAX: usize = 64;
+
 /// The resolution of log time is 1 ms.
 pub const TTL_MIN_MS: u64 = 1;
 /// Ten years, with three leap days. A longer value is probably in the wrong unit; such a key should
@@ -52,8 +55,16 @@ pub const EXPIRY_OVERHEAD_BYTES: u64 = 112;
 /// in full.
 pub const NAMESPACE_OVERHEAD_BYTES: u64 = 1024;
 
+/// Memory of the history of a key besides its name; see `merge.rs`.
+pub const HISTORY_OVERHEAD_BYTES: u64 = 320;
+/// Most memory of the histories in one group. They pile up while a replica is away.
+pub const HISTORY_BYTES_MAX: u64 = 64 << 20;
+
 const _: () = assert!(KEY_BYTES_MAX + NAMESPACE_BYTES_MAX + 256 < COMMAND_OVERHEAD_MAX);
-const _: () = assert!(VALUE_BYTES_MAX + KEY_BYTES_MAX <= SCAN_BYTES_MAX, "any key and value fit into a page");
+const _: () = assert!(
+    VALUE_BYTES_MAX + PACKING_BYTES_MAX + KEY_BYTES_MAX <= SCAN_BYTES_MAX,
+    "any key and value fit into a page"
+);
 
 /// Why a request was refused. Nothing was changed. Each text says what to do. The text is never
 /// stored.
@@ -116,6 +127,11 @@ pub enum KeyError {
     NotANumber,
     #[error("the result would not be a number from -2^63 to 2^63-1: nothing was changed")]
     SumOutOfRange,
+    #[error(
+        "too many changed keys wait for a replica that is away and may have writes of its own: start its \
+         node, or remove it with `longshore node rm`"
+    )]
+    Unconfirmed,
 }
 
 fn condition_text(condition: &Condition, current: Option<u64>) -> String {
@@ -148,6 +164,11 @@ pub fn check_key(key: &[u8]) -> Result<(), KeyError> {
         1..=KEY_BYTES_MAX => Ok(()),
         len => Err(KeyError::KeyLength { len: len as u64 }),
     }
+}
+
+/// Like [`check_value`], for a value as it is stored.
+pub(super) fn check_stored(value: &[u8], is_packed: bool) -> Result<(), KeyError> {
+    check_value(&value[if is_packed { PACKING_BYTES_MAX.min(value.len()) } else { 0 }..])
 }
 
 pub fn check_value(value: &[u8]) -> Result<(), KeyError> {

@@ -7,8 +7,11 @@
 
 mod by_version;
 pub mod command;
+mod encoding;
 mod eviction;
+mod history;
 pub mod limits;
+mod merge;
 pub mod scan;
 mod shard;
 pub(crate) mod snapshot;
@@ -23,7 +26,9 @@ mod table_tests;
 
 pub use by_version::{VersionPage, VersionScan};
 pub use command::{Condition, Expiring, KeyCommand, KeyReply, Lifetime};
-pub use eviction::{Choice, Share, Victim};
+pub use eviction::{Choice, Evicts, Share, Victim};
+pub use history::{Observed, Stamp};
 pub use limits::KeyError;
+pub use merge::{LocalChange, LocalWrite};
 pub use scan::{Page, PageEntry, Scan, StoredValue};
 pub use table::{KeyStats, Keys, PartitionStats};

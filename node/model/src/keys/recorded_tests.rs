@@ -13,11 +13,31 @@ fn commands() -> Vec<(&'static str, KeyCommand)> {
         ("command.set", KeyCommand::Set { namespace: namespace(), key: key(), value, lifetime, condition }),
         ("command.delete", KeyCommand::Delete { namespace: namespace(), key: key(), condition }),
         ("command.expire", KeyCommand::Expire { namespace: namespace(), key: key(), ttl_ms, condition }),
+        (
+            "command.set-packed",
+            KeyCommand::SetPacked {
+                namespace: namespace(),
+                key: key(),
+                value: vec![6].into(),
+                lifetime,
+                condition
+            }
+        ),
         ("command.add", KeyCommand::Add { namespace: namespace(), key: key(), by: -7 }),
         (
             "command.retime",
             KeyCommand::Retime { namespace: namespace(), key: key(), ttl_ms, when: Expiring::Later }
         ),
+    ]
+}
+
+fn local_changes() -> Vec<(&'static str, LocalChange)> {
+    let expires = Some(longshore_core::machine::LogTime(336));
+    each![
+        ("local.set", LocalChange::Set { value: vec![19].into(), is_packed: true, expires }),
+        ("local.delete", LocalChange::Delete),
+        ("local.expire", LocalChange::Expire { expires }),
+        ("local.add", LocalChange::Add { by: -337 }),
     ]
 }
 
@@ -36,6 +56,7 @@ fn errors() -> Vec<(&'static str, KeyError)> {
         ("error.not-here", KeyError::NotHere { partition }),
         ("error.page-limit", KeyError::PageLimit { limit: 311 }),
         ("error.namespace-full", KeyError::NamespaceFull { used_bytes: 334, bytes_max: 335 }),
+        ("error.unconfirmed", KeyError::Unconfirmed),
         ("error.not-a-number", KeyError::NotANumber),
         ("error.sum-out-of-range", KeyError::SumOutOfRange),
     ]
@@ -54,7 +75,7 @@ fn scan() -> Scan {
 
 fn page() -> Page {
     let value = Some(vec![11, 12].into());
-    let entry = PageEntry { key: vec![13].into(), value, version: 313, ttl_ms: Some(314) };
+    let entry = PageEntry { key: vec![13].into(), value, version: 313, ttl_ms: Some(314), is_packed: false };
     Page { entries: vec![entry], next: Some(vec![14, 15].into()) }
 }
 
@@ -93,8 +114,15 @@ fn key_formats_match_the_records() {
     ]);
     records.check_standard(errors());
     records.check_standard(vec![("scan", scan())]);
-    let found = StoredValue { value: vec![17, 18].into(), version: 330, ttl_ms: Some(331) };
-    records.check_standard(vec![("found", found)]);
+    let found = StoredValue { value: vec![17, 18].into(), version: 330, ttl_ms: Some(331), is_packed: false };
+    let packed = StoredValue { is_packed: true, ..found.clone() };
+    records.check_standard(vec![("found", found), ("found.packed", packed)]);
+    records.check_standard(local_changes());
+    records.check_standard(each![
+        ("evicts.nothing", Evicts::Nothing),
+        ("evicts.any", Evicts::Any),
+        ("evicts.expiring", Evicts::Expiring)
+    ]);
     records.check_standard(vec![("page", page())]);
     records.check_standard(vec![("stats", stats())]);
     records.finish();

@@ -21,12 +21,14 @@ use super::shard::{Entry, KeyName, Namespace};
 use super::table::Keys;
 
 /// The value of a key. It shares its bytes with the state, without a copy.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredValue {
     pub value: Blob,
     pub version: u64,
     /// Remaining lifetime. None: the key never expires.
     pub ttl_ms: Option<u64>,
+    /// The value is compressed or encrypted, and not what the client wrote.
+    pub is_packed: bool,
 }
 
 /// Which keys of a namespace to list.
@@ -44,13 +46,15 @@ pub struct Scan {
     pub with_values: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageEntry {
     pub key: Arc<[u8]>,
     /// None unless [`Scan::with_values`] is set.
     pub value: Option<Blob>,
     pub version: u64,
     pub ttl_ms: Option<u64>,
+    /// As in [`StoredValue`].
+    pub is_packed: bool,
 }
 
 /// A part of a scan's result, in key order. It may have fewer keys than the limit, or none,
@@ -114,7 +118,12 @@ impl Keys {
         if let Some(entry) = found {
             entry.heat.rise();
         }
-        Ok(found.map(|e| StoredValue { value: e.value.clone(), version: e.version, ttl_ms: e.ttl_ms(now) }))
+        Ok(found.map(|e| StoredValue {
+            value: e.value.clone(),
+            version: e.version,
+            ttl_ms: e.ttl_ms(now),
+            is_packed: e.is_packed,
+        }))
     }
 
     /// The next page of a scan at `now`: at most `limit` keys and [`SCAN_BYTES_MAX`] bytes of keys
@@ -140,7 +149,8 @@ impl Keys {
             if entry.is_live(now) {
                 let value = scan.with_values.then(|| entry.value.clone());
                 let (version, ttl_ms) = (entry.version, entry.ttl_ms(now));
-                let found = PageEntry { key: Arc::from(&**key), value, version, ttl_ms };
+                let found =
+                    PageEntry { key: Arc::from(&**key), value, version, ttl_ms, is_packed: entry.is_packed };
                 bytes += found.bytes();
                 if bytes > SCAN_BYTES_MAX {
                     assert!(!page.entries.is_empty(), "any single key fits into a page");

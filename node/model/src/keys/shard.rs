@@ -10,7 +10,7 @@ use byteview::ByteView;
 use longshore_core::Blob;
 use longshore_core::machine::LogTime;
 
-use super::eviction::{Hand, Heat};
+use super::eviction::{Heat, LocalNumber};
 use super::limits::{EXPIRY_OVERHEAD_BYTES, KEY_OVERHEAD_BYTES, NAMESPACE_OVERHEAD_BYTES};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub(super) struct Entry {
     pub(super) version: u64,
     /// From this moment on, the entry counts as absent.
     pub(super) expires: Option<LogTime>,
+    /// Nodes unpack the value before a client gets it.
+    pub(super) is_packed: bool,
     pub(super) heat: Heat,
 }
 
@@ -65,7 +67,11 @@ pub(super) struct Namespace {
     pub(super) entries: BTreeMap<KeyName, Entry>,
     /// Counted memory, without that of the namespace itself.
     pub(super) bytes: u64,
-    pub(super) hand: Hand,
+    /// The version of the last entry that was examined for eviction. The next search goes on after
+    /// it, so that all entries have the same time to be read again.
+    pub(super) hand: LocalNumber,
+    /// Keys that writes have removed to make room, since the node last asked.
+    pub(super) evicted: LocalNumber,
 }
 
 impl Namespace {

@@ -10,7 +10,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
 
 use super::eviction::Heat;
-use super::limits::{GROUP_BYTES_MAX, check_key, check_namespace, check_value};
+use super::limits::{GROUP_BYTES_MAX, check_key, check_namespace, check_stored};
 use super::shard::Entry;
 use super::table::Keys;
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
@@ -23,6 +23,8 @@ enum Record<N, K, V> {
     Namespace { name: N },
     Key { key: K, value: V, version: u64, expires: Option<LogTime> },
     End { keys: u64 },
+    // Since release 0.9.0.
+    PackedKey { key: K, value: V, version: u64, expires: Option<LogTime> },
 }
 
 type Read = Record<String, Vec<u8>, Blob>;
@@ -37,7 +39,10 @@ impl Keys {
                 out.record(&Written::Namespace { name });
                 for (key, e) in &namespace.entries {
                     let (version, expires) = (e.version, e.expires);
-                    out.record(&Written::Key { key, value: &e.value, version, expires });
+                    out.record(&match e.is_packed {
+                        true => Written::PackedKey { key, value: &e.value, version, expires },
+                        false => Written::Key { key, value: &e.value, version, expires },
+                    });
                 }
             }
         }
@@ -52,6 +57,7 @@ impl Keys {
         loop {
             let record =
                 from.record::<Read>()?.ok_or_else(|| invalid("the end record of the keys is missing"))?;
+            let is_packed = matches!(record, Record::PackedKey { .. });
             match record {
                 Record::Partition { partition, last_version, writes } => {
                     if shards_seen == keys.shards.len() || partition != range.at(shards_seen) {
@@ -69,7 +75,8 @@ impl Keys {
                     }
                     (namespace, last_key) = (Some(name), None);
                 }
-                Record::Key { key, value, version, expires } => {
+                Record::Key { key, value, version, expires }
+                | Record::PackedKey { key, value, version, expires } => {
                     let Some(namespace) = &namespace else {
                         return Err(invalid("a key has no namespace"));
                     };
@@ -80,7 +87,7 @@ impl Keys {
                         shards_seen - 1,
                         namespace,
                         &key,
-                        Entry { value, version, expires, heat: Heat::default() },
+                        Entry { value, version, expires, is_packed, heat: Heat::default() },
                     )?;
                     last_key = Some(key);
                 }
@@ -100,7 +107,7 @@ impl Keys {
     /// Adds an entry from a snapshot.
     fn load(&mut self, shard: usize, namespace: &str, key: &[u8], entry: Entry) -> Result<(), BlockError> {
         check_key(key).map_err(invalid)?;
-        check_value(&entry.value).map_err(invalid)?;
+        check_stored(&entry.value, entry.is_packed).map_err(invalid)?;
         let partition = self.range.at(shard);
         if partition_of(key) != partition {
             return Err(invalid(format!("a key of {} is stored in {partition}", partition_of(key))));

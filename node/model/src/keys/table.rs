@@ -14,8 +14,9 @@ use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
 use super::command::{Condition, Expiring, KeyCommand, KeyReply, Lifetime};
 use super::eviction::{Heat, Share};
 use super::limits::{
-    GROUP_BYTES_MAX, KeyError, SWEEP_KEYS_MAX, check_key, check_namespace, check_ttl, check_value,
+    GROUP_BYTES_MAX, KeyError, SWEEP_KEYS_MAX, check_key, check_namespace, check_stored, check_ttl,
 };
+use super::merge::Histories;
 use super::shard::{Entry, KeyLocation, Shard, entry_bytes};
 
 /// Expiry, partition and version. Versions are unique within a partition, so this identifies one
@@ -29,6 +30,7 @@ pub struct Keys {
     pub(super) shards: Vec<Shard>,
     pub(super) expiries: BTreeMap<ExpiryKey, KeyLocation>,
     pub(super) bytes: u64,
+    pub(super) histories: Histories,
 }
 
 /// The key of a command or read, and the log time at which it runs.
@@ -74,7 +76,7 @@ pub struct KeyStats {
 impl Keys {
     pub fn new(range: PartitionRange) -> Self {
         let shards = range.iter().map(|_| Shard::default()).collect();
-        Self { range, shards, expiries: BTreeMap::new(), bytes: 0 }
+        Self { range, shards, expiries: BTreeMap::new(), bytes: 0, histories: Histories::default() }
     }
 
     /// The keys of these partitions. `None`: this group does not hold all of them.
@@ -87,6 +89,8 @@ impl Keys {
             bytes: shards.iter().map(|shard| shard.bytes).sum(),
             expiries: expiries.map(|(expiry, location)| (*expiry, location.clone())).collect(),
             shards,
+            // The new group has other replicas, none of which has writes of its own.
+            histories: Histories::default(),
         })
     }
 
@@ -110,11 +114,13 @@ impl Keys {
     ) -> Result<KeyReply, KeyError> {
         let condition = command.condition();
         let shard = self.index_of(partition, command.namespace(), command.key())?;
+        let is_packed = matches!(command, KeyCommand::SetPacked { .. });
         match command {
-            KeyCommand::Set { namespace, key, value, lifetime, .. } => {
-                check_value(&value)?;
+            KeyCommand::Set { namespace, key, value, lifetime, .. }
+            | KeyCommand::SetPacked { namespace, key, value, lifetime, .. } => {
+                check_stored(&value, is_packed)?;
                 let target = Target { now, shard, namespace: &namespace, key: &key, share };
-                self.set(target, value, lifetime, condition)
+                self.set(target, (value, is_packed), lifetime, condition)
             }
             KeyCommand::Delete { namespace, key, .. } => {
                 self.delete(Target { now, shard, namespace: &namespace, key: &key, share }, condition)
@@ -152,7 +158,7 @@ impl Keys {
     fn set(
         &mut self,
         at: Target<'_>,
-        value: Blob,
+        (value, is_packed): (Blob, bool),
         lifetime: Lifetime,
         condition: Condition,
     ) -> Result<KeyReply, KeyError> {
@@ -178,7 +184,7 @@ impl Keys {
         self.check_room(needed, freed)?;
 
         let version = self.shards[at.shard].next_version();
-        let entry = Entry { value, version, expires, heat: Heat::default() };
+        let entry = Entry { value, version, expires, is_packed, heat: Heat::default() };
         let ttl_ms = entry.ttl_ms(at.now);
         let (location, old) = self.change(at.shard, |s| s.put(at.namespace, at.key, entry));
         if let Some(old) = old {
@@ -233,10 +239,10 @@ impl Keys {
     }
 
     fn add(&mut self, at: Target<'_>, by: i64) -> Result<KeyReply, KeyError> {
-        let number = self.live(at).map_or(Ok(0), |entry| number(&entry.value))?;
+        let number = self.live(at).map_or(Ok(0), |entry| number(&entry.value, entry.is_packed))?;
         let sum = number.checked_add(by).ok_or(KeyError::SumOutOfRange)?;
         let value = Blob::from(sum.to_string().into_bytes());
-        match self.set(at, value, Lifetime::Keep, Condition::Always)? {
+        match self.set(at, (value, false), Lifetime::Keep, Condition::Always)? {
             KeyReply::Set { version, .. } => Ok(KeyReply::Added { version, sum }),
             other => Ok(other),
         }
@@ -348,7 +354,10 @@ fn check_condition(condition: Condition, current: Option<u64>) -> Result<(), Key
 }
 
 /// The number that a value is the text of, as [`i64::to_string`] writes it.
-fn number(value: &[u8]) -> Result<i64, KeyError> {
+pub(super) fn number(value: &[u8], is_packed: bool) -> Result<i64, KeyError> {
+    if is_packed || value.len() > "-9223372036854775808".len() {
+        return Err(KeyError::NotANumber);
+    }
     let number = std::str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
     number.filter(|number| number.to_string().as_bytes() == value).ok_or(KeyError::NotANumber)
 }

@@ -2,14 +2,14 @@
 //! `machine.rs`) is also their version.
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::ChangeId;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::{PartitionId, PartitionRange};
 use crate::audit::{AuditCommand, AuditReply, EventKind, Subject};
 use crate::image::ImageReference;
-use crate::keys::{KeyCommand, KeyError, KeyReply, Share};
+use crate::keys::{Evicts, KeyCommand, KeyError, KeyReply, LocalWrite, Share};
 use crate::operations::{Client, OperationCommand, OperationReply, SessionId, SubmitError};
 use crate::policy::LimitReached;
 
@@ -31,6 +31,9 @@ pub enum Command {
     /// The policy has this revision. An older one than the known one changes nothing. The leader
     /// proposes it.
     SetPolicyRevision { revision: u64 },
+    /// Every replica has applied this entry, and had no writes of its own left to merge. The leader
+    /// proposes it.
+    ForgetHistories { index: u64 },
 }
 
 /// A command with the epoch and partition that its sender assumed.
@@ -56,6 +59,13 @@ pub enum PartitionCommand {
     /// Commands on keys of any of the group's partitions, in this order. A command that is refused
     /// does not stop the others.
     Keys(KeyBatch),
+    /// The same, in a namespace whose replicas accept writes without a quorum.
+    StampedKeys(KeyBatch),
+    /// Writes of one node to one namespace, in the order of their counters.
+    Merge {
+        writes: Vec<LocalWrite>,
+        share: Option<Share>,
+    },
 }
 
 /// Commands on keys.
@@ -64,6 +74,15 @@ pub struct KeyBatch {
     pub commands: Vec<KeyCommand>,
     /// What the namespace of these keys may use in the group. `None`: it has no limit of its own.
     pub share: Option<Share>,
+}
+
+impl KeyBatch {
+    /// The first format level that has all of it.
+    pub fn level(&self) -> FormatLevel {
+        let spares = self.share.is_some_and(|share| share.evicts == Evicts::Expiring);
+        let least = if spares { FormatLevel::V0_9 } else { FormatLevel::V0_8 };
+        self.commands.iter().map(KeyCommand::level).fold(least, FormatLevel::max)
+    }
 }
 
 /// A user begins a session, or continues one.
@@ -128,4 +147,10 @@ pub enum Reply {
         index: u64,
         replies: Vec<Result<KeyReply, KeyError>>,
     },
+    /// A replica that has applied `index` shows the merged writes. `refused`: those without room.
+    Merged {
+        index: u64,
+        refused: u32,
+    },
+    HistoriesForgotten,
 }

@@ -5,15 +5,13 @@ use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
 use longshore_core::ring::ChangeId;
 use longshore_core::{FormatLevel, GroupId, NodeId};
 
-use super::command::{Command, EngineRequest, Envelope, KeyBatch, PartitionCommand, Reply, SessionOpening};
+use super::command::{Command, EngineRequest, Envelope, PartitionCommand, Reply, SessionOpening};
 use super::limits::{Counted, LimitState};
-use super::{PartitionId, PartitionRange, events, partition_of};
+use super::{PartitionId, PartitionRange, events};
 use crate::audit::{AuditChain, AuditCommand, EventDetails, EventKind, Subject, WhenFull};
 use crate::blocks::{BlockReader, BlockWriter};
 use crate::image::ImageReference;
-use crate::keys::{
-    Choice, KeyCommand, KeyError, KeyStats, Keys, Page, Scan, StoredValue, VersionPage, VersionScan, Victim,
-};
+use crate::keys::{KeyStats, Keys};
 use crate::operations::table::Finished;
 use crate::operations::{
     Client, OperationCommand, OperationId, OperationKind, OperationReply, Operations, Origin, Requester,
@@ -111,38 +109,6 @@ impl PartitionState {
         Ok(())
     }
 
-    /// Reads a key at `now`, or at the time of the last command if that is later. Otherwise a slow
-    /// clock could show a key that was already seen to have expired.
-    pub fn get(&self, now: LogTime, namespace: &str, key: &[u8]) -> Result<Option<StoredValue>, KeyError> {
-        self.keys.get(now.max(self.time), namespace, key)
-    }
-
-    /// Reads the next page of a scan, at the same time as [`Self::get`].
-    pub fn scan(&self, now: LogTime, scan: &Scan) -> Result<Page, KeyError> {
-        self.keys.scan(now.max(self.time), scan)
-    }
-
-    /// Memory of a namespace in this group.
-    pub fn namespace_bytes(&self, namespace: &str) -> u64 {
-        self.keys.namespace_bytes(namespace)
-    }
-
-    /// Keys that the leader should delete, so that the namespace has room for new ones; see
-    /// [`Keys::victims`].
-    pub fn victims(&self, now: LogTime, namespace: &str, choice: Choice, bytes: u64) -> Vec<Victim> {
-        self.keys.victims(now.max(self.time), namespace, choice, bytes)
-    }
-
-    /// Number of keys in a namespace, at the same time as [`Self::get`].
-    pub fn key_count(&self, now: LogTime, namespace: &str) -> u64 {
-        self.keys.count(now.max(self.time), namespace)
-    }
-
-    /// Reads the next page of a scan by version, at the same time as [`Self::get`].
-    pub fn scan_versions(&self, now: LogTime, scan: &VersionScan) -> Result<VersionPage, KeyError> {
-        self.keys.scan_versions(now.max(self.time), scan)
-    }
-
     /// What `node` must do with a container that has these labels. If a restart of the group may
     /// have lost the record of its run, nobody knows whether the run was removed, so the container
     /// stays.
@@ -224,14 +190,9 @@ impl PartitionState {
             PartitionCommand::EngineRequest(request) => {
                 Reply::EngineRequest(self.engine_request(at.time, &request))
             }
-            PartitionCommand::Keys(KeyBatch { commands, share }) => {
-                let mut apply = |command: KeyCommand| {
-                    let partition = partition_of(command.key());
-                    self.keys.apply_within(at.time, partition, command, share)
-                };
-                let replies = commands.into_iter().map(&mut apply).collect();
-                Reply::Keys { index: at.index, replies }
-            }
+            PartitionCommand::Keys(batch) => self.change_keys(at, batch, false),
+            PartitionCommand::StampedKeys(batch) => self.change_keys(at, batch, true),
+            PartitionCommand::Merge { writes, share } => self.merge(at, writes, share),
         }
     }
 
@@ -490,6 +451,10 @@ impl StateMachine for PartitionState {
                 self.policy_revision = self.policy_revision.max(revision);
                 Reply::PolicyRevision { current: self.policy_revision }
             }
+            Command::ForgetHistories { index } => {
+                self.keys.forget_histories(index);
+                Reply::HistoriesForgotten
+            }
         }
     }
 
@@ -497,11 +462,13 @@ impl StateMachine for PartitionState {
         let envelope = match command {
             Command::Request(envelope) => envelope,
             Command::SetPolicyRevision { .. } => return FormatLevel::V0_5,
+            Command::ForgetHistories { .. } => return FormatLevel::V0_9,
             _ => return FormatLevel::V0_1,
         };
         match &envelope.command {
             PartitionCommand::Key(command) => command.level(),
-            PartitionCommand::Keys(_) => FormatLevel::V0_8,
+            PartitionCommand::Keys(batch) => batch.level(),
+            PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)
@@ -533,6 +500,9 @@ impl StateMachine for PartitionState {
             blocks.record(&self.policy_revision);
             self.limits.write(&mut blocks);
         }
+        if level >= FormatLevel::V0_9 {
+            self.keys.write_histories(&mut blocks);
+        }
         blocks.finish()
     }
 
@@ -562,6 +532,9 @@ impl StateMachine for PartitionState {
             let revision = blocks.record::<u64>().map_err(|e| e.to_string())?;
             state.policy_revision = revision.ok_or("the state is truncated")?;
             state.limits = LimitState::read(&mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_9 {
+            state.keys.read_histories(&mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

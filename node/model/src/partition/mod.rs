@@ -6,6 +6,7 @@
 
 pub mod command;
 mod events;
+mod keys;
 mod limits;
 pub mod machine;
 pub mod query;

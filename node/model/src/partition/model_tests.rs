@@ -177,7 +177,7 @@ impl Model {
         };
         let left = |expires: Option<u64>| expires.map(|at| at - now);
         match command {
-            KeyCommand::Set { value, lifetime, .. } => {
+            KeyCommand::Set { value, lifetime, .. } | KeyCommand::SetPacked { value, lifetime, .. } => {
                 let expires = match lifetime {
                     Lifetime::Forever => None,
                     Lifetime::Keep => live.and_then(|r| r.expires),

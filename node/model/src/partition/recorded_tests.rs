@@ -32,6 +32,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("command.sweep", Command::Sweep { keys_max: 304 }),
         ("command.sweep-operations", Command::SweepOperations { gone: vec![NodeId(305)], unix_ms: 306 }),
         ("command.set-epoch", Command::SetEpoch { epoch: 307 }),
+        ("command.forget-histories", Command::ForgetHistories { index: 360 }),
         ("command.forbid", Command::Forbid { change: ChangeId(308) }),
         ("command.set-policy-revision", Command::SetPolicyRevision { revision: 342 }),
     ]
@@ -48,16 +49,57 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
             "partition-command.audit",
             PartitionCommand::Audit(AuditCommand::Sweep { keep_ms: 338, unix_ms: 339 })
         ),
+        (
+            "partition-command.stamped-keys",
+            PartitionCommand::StampedKeys(KeyBatch { commands: Vec::new(), share: None })
+        ),
+        (
+            "partition-command.merge",
+            PartitionCommand::Merge {
+                writes: vec![local_write(&merged(), LocalChange::Delete)],
+                share: None
+            }
+        ),
         ("partition-command.open-session", PartitionCommand::OpenSession(Box::new(opening()))),
         ("partition-command.engine-request", PartitionCommand::EngineRequest(Box::new(engine_request()))),
         (
             "partition-command.keys",
             PartitionCommand::Keys(KeyBatch {
                 commands: vec![KeyCommand::Add { namespace: "app".into(), key: vec![1], by: 350 }],
-                share: Some(Share { bytes_max: 357, evicts: true, ttl_ms: Some(359) })
+                share: Some(Share { bytes_max: 357, evicts: Evicts::Any, ttl_ms: Some(359) })
             })
         ),
     ]
+}
+
+/// A write without a quorum, on a replica with this state.
+fn local_write(state: &PartitionState, change: LocalChange) -> LocalWrite {
+    let mut names = (0..).map(|n: u32| n.to_string().into_bytes());
+    let key = names.find(|key| range().contains(partition_of(key))).expect("there is one");
+    let (stamp, observed) =
+        (Stamp::at(LogTime(363), NodeId(364)), state.keys().observe(LogTime(363), 365, "app", &key));
+    LocalWrite {
+        counter: state.keys().merged_from(NodeId(364)) + 1,
+        stamp,
+        namespace: "app".into(),
+        key,
+        change,
+        observed,
+    }
+}
+
+/// A state with a packed value and its history, as release 0.9.0 encodes it.
+fn merged() -> PartitionState {
+    let mut state = PartitionState::new(range());
+    let set = LocalChange::Set { value: vec![4].into(), is_packed: true, expires: Some(LogTime(999)) };
+    for (index, change) in [(366, set), (367, LocalChange::Add { by: 368 })] {
+        let at = ApplyContext { index, position: 0, time: LogTime(369), level: FormatLevel::V0_9 };
+        assert_eq!(
+            state.merge(at, vec![local_write(&state, change)], None),
+            Reply::Merged { index, refused: 0 }
+        );
+    }
+    state
 }
 
 fn opening() -> SessionOpening {
@@ -91,6 +133,8 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("reply.session-opened", Reply::SessionOpened(Ok(()))),
         ("reply.policy-revision", Reply::PolicyRevision { current: 345 }),
         ("reply.engine-request", Reply::EngineRequest(Err(SubmitError::PolicyChanged { current: 349 }))),
+        ("reply.merged", Reply::Merged { index: 361, refused: 362 }),
+        ("reply.histories-forgotten", Reply::HistoriesForgotten),
         ("reply.keys", Reply::Keys { index: 351, replies: vec![Err(KeyError::NotFound)] }),
     ]
 }
@@ -251,6 +295,11 @@ fn partition_formats_match_the_records() {
     records.check(
         vec![("state-0.2", restarted)],
         |machine| machine.snapshot(FormatLevel::V0_2),
+        PartitionState::restore,
+    );
+    records.check(
+        vec![("state-0.9", merged())],
+        |machine| machine.snapshot(FormatLevel::V0_9),
         PartitionState::restore,
     );
     records.finish();

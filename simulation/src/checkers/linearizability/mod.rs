@@ -135,6 +135,19 @@ impl Linearizability {
     }
 }
 
+/// Whether the calls on one register could be decided. An error has the moment from which they are
+/// not linearizable, and the calls that show it.
+pub(crate) fn judge(operations: &[Operation]) -> Result<bool, (Moment, String)> {
+    match search::check(operations, STEPS_MAX) {
+        Verdict::Valid => Ok(true),
+        Verdict::Undecided => Ok(false),
+        Verdict::Invalid { at } => {
+            let calls = witness::describe(&witness::minimal(operations, at, STEPS_MAX));
+            Err((at, format!("these calls are not linearizable: {calls}")))
+        }
+    }
+}
+
 fn changes(what: &Call) -> bool {
     matches!(what, Call::Write { .. } | Call::Swap { .. } | Call::Delete { .. })
 }
@@ -169,16 +182,9 @@ impl Checker for Linearizability {
         self.close();
         let mut undecided = 0;
         for (key, operations) in &self.registers {
-            match search::check(operations, STEPS_MAX) {
-                Verdict::Valid => {}
-                Verdict::Undecided => undecided += 1,
-                Verdict::Invalid { at } => {
-                    let witness = witness::minimal(operations, at, STEPS_MAX);
-                    let calls = witness::describe(&witness);
-                    let what = format!("{key}: these calls are not linearizable: {calls}");
-                    return Err(unsafe_at(NAME, at.at_ns, what));
-                }
-            }
+            let is_decided = judge(operations)
+                .map_err(|(at, what)| unsafe_at(NAME, at.at_ns, format!("{key}: {what}")))?;
+            undecided += u64::from(!is_decided);
         }
         let claim = format!("the calls on each of {} registers are linearizable", self.registers.len());
         Ok(Verified { checker: NAME.into(), claim, events: self.events, undecided })

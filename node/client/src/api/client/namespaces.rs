@@ -15,6 +15,10 @@ impl Client {
         self.get("/v1/namespaces").await
     }
 
+    pub async fn cache_activity(&self) -> Result<CacheActivity, ClientError> {
+        self.get("/v1/cache/activity").await
+    }
+
     pub async fn inspect_namespace(&self, name: &str) -> Result<NamespaceView, ClientError> {
         self.get(&path(name)).await
     }

@@ -34,6 +34,12 @@ impl NamespaceService for FakeFleet {
             eviction: request.eviction.unwrap_or(EvictionPolicy::Lfu),
             max_bytes: request.max_bytes.unwrap_or(1 << 30),
             default_ttl_ms: request.default_ttl_ms,
+            on_quorum_loss: request.on_quorum_loss,
+            write_timeout_ms: request.write_timeout_ms.unwrap_or(3_000),
+            max_staleness_ms: request.max_staleness_ms,
+            encrypt: request.encrypt,
+            compress: request.compress.unwrap_or(true),
+            has_dictionary: false,
             keys: Some(3),
             bytes: Some(1_024),
         };
@@ -55,6 +61,11 @@ impl NamespaceService for FakeFleet {
             view.default_ttl_ms = Some(ttl_ms).filter(|ttl_ms| *ttl_ms > 0);
         }
         Ok(view.clone())
+    }
+
+    async fn cache_activity(&self) -> Result<CacheActivity, ApiError> {
+        self.enter("cache_activity", "").await?;
+        Ok(CacheActivity::default())
     }
 
     async fn remove_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {

@@ -54,3 +54,10 @@ pub(in crate::api) async fn remove_namespace(
 ) -> Result<Json<NamespaceView>, ApiError> {
     api.service.remove_namespace(name).await.map(Json)
 }
+
+/// Returns what the clients of Redis do on all nodes: rates, sizes and hot keys of each namespace.
+#[utoipa::path(get, path = "/v1/cache/activity", tag = "keys", responses(
+    (status = 200, body = CacheActivity), (status = "default", body = ApiError)))]
+pub(in crate::api) async fn cache_activity(api: FleetAccess) -> Result<Json<CacheActivity>, ApiError> {
+    api.service.cache_activity().await.map(Json)
+}

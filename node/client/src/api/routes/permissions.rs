@@ -118,6 +118,7 @@ const NEEDS: &[(&str, &[&str], Need)] = &[
     ("/v1/groups/{id}/transfer", &["post"], RING),
     ("/v1/keys/{namespace}", &["get"], KEYS),
     ("/v1/keys/{namespace}/{key}", &["get", "put", "delete"], KEYS),
+    ("/v1/cache/activity", &["get"], KEYS),
     ("/v1/namespaces", &["get"], KEYS),
     ("/v1/namespaces/{namespace}", &["get", "put", "patch", "delete"], KEYS),
     ("/v1/snapshot", &["post"], ADMIN),

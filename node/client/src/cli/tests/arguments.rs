@@ -90,6 +90,7 @@ fn all_commands_exist_and_have_help() {
             "cache ns inspect",
             "cache ns update",
             "cache ns rm",
+            "cache top",
             "cache bench",
             "login",
             "logout",

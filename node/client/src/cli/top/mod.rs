@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use longshore_core::{Instant, Runtime};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
-use screen::Screen;
+pub(super) use screen::Screen;
 use state::{Answer, Flow, State};
 
 use super::error::{CliError, Exit};

@@ -17,14 +17,14 @@ static OPEN: AtomicBool = AtomicBool::new(false);
 type Out<'a> = &'a mut Box<dyn Write + Send>;
 
 /// Restores the terminal when it is dropped, and before a panic prints its message.
-pub(super) struct Screen<'a> {
+pub(in crate::cli) struct Screen<'a> {
     terminal: Terminal<CrosstermBackend<Out<'a>>>,
 }
 
 impl<'a> Screen<'a> {
     /// # Errors
     /// If the process has no terminal, or it cannot be written to.
-    pub(super) fn open(out: Out<'a>) -> io::Result<Self> {
+    pub(in crate::cli) fn open(out: Out<'a>) -> io::Result<Self> {
         restore_on_panic();
         OPEN.store(true, Ordering::SeqCst);
         let opened = enable_raw_mode().and_then(|()| execute!(out, EnterAlternateScreen, Hide));
@@ -33,12 +33,12 @@ impl<'a> Screen<'a> {
     }
 
     /// Draws a frame in the size that the terminal has now.
-    pub(super) fn draw(&mut self, render: impl FnOnce(&mut Frame<'_>)) -> io::Result<()> {
+    pub(in crate::cli) fn draw(&mut self, render: impl FnOnce(&mut Frame<'_>)) -> io::Result<()> {
         self.terminal.draw(render).map(drop)
     }
 
     /// Lines of the screen.
-    pub(super) fn height(&self) -> u16 {
+    pub(in crate::cli) fn height(&self) -> u16 {
         self.terminal.size().map_or(0, |size| size.height)
     }
 }

@@ -5,6 +5,8 @@
 //! a node's belief about what *other* nodes hold. Acknowledgements are the replies that clients
 //! received.
 
+pub mod cache;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -372,6 +374,8 @@ pub enum Seen {
         call: CallId,
         outcome: Outcome,
     },
+    /// A client of Redis has got a reply, or has given up.
+    Cache(cache::CacheCall),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

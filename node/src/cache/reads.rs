@@ -1,0 +1,228 @@
+//! Reads of keys: from this node's replica once it is recent enough, or else from another one.
+
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use longshore_core::machine::{GroupError, LogTime};
+use longshore_core::{FormatLevel, GroupId, Instant, Runtime, mutant};
+use longshore_model::control::Consistency;
+use longshore_model::keys::{KeyError, StoredValue};
+use longshore_model::partition::PartitionState;
+
+use super::failure::{failure, timed_out};
+use super::floors::Floor;
+use super::peers::{Call, Found, KEYS_MAX};
+use super::plan::{Action, View};
+use super::runner::{GroupRun, Runner};
+use super::scope::Scope;
+use crate::ring::{PartitionReplica, PartitionRouterError};
+
+/// How long another replica may take before the next one is asked.
+const PEER_TIMEOUT: Duration = Duration::from_millis(600);
+/// Pause after no replica has answered.
+const PEER_PAUSE: Duration = Duration::from_millis(50);
+
+/// How recent a replica must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Need {
+    /// It has applied everything that was committed before the read.
+    Barrier,
+    /// It has applied this entry.
+    Index(u64),
+    /// It had every committed entry at most this long ago. `None`: any state will do.
+    AgeMs(Option<u64>),
+}
+
+/// The values of the first keys of a read: of one at least.
+type Values = Result<Vec<Option<StoredValue>>, PartitionRouterError>;
+
+impl Runner {
+    /// Runs the reads at the front of `run`, or some of them.
+    pub(super) async fn read(&self, scope: &Scope, group: GroupId, run: &mut GroupRun, deadline: Instant) {
+        let reads = run.tasks.iter().take_while(|(_, task)| matches!(task.action, Action::Read(_)));
+        let keys: Vec<&Bytes> = reads.take(KEYS_MAX).map(|(_, task)| &task.key).collect();
+        let values = match self.values(scope, group, &keys, deadline).await {
+            Ok(values) => values,
+            Err(error) => {
+                for _ in 0..keys.len() {
+                    run.tasks.pop_front().into_iter().for_each(|(at, _)| run.reply(at, failure(&error)));
+                }
+                return;
+            }
+        };
+        scope.usage.read(keys.iter().zip(&values).map(|(key, found)| (&key[..], found.is_some())));
+        for mut found in values {
+            let Some((at, task)) = run.tasks.pop_front() else { return };
+            let Action::Read(view) = task.action else { continue };
+            let needs_value = matches!(view, View::Value | View::Length);
+            let unpacked = match found.as_mut().filter(|found| found.is_packed && needs_value) {
+                Some(found) => Box::pin(self.router.unpack(&scope.namespace, &task.key, found)).await,
+                None => Ok(()),
+            };
+            run.reply(at, unpacked.map_or_else(|error| failure(&error), |()| view.show(found)));
+            if run.is_full() {
+                return;
+            }
+        }
+    }
+
+    async fn values(&self, scope: &Scope, group: GroupId, keys: &[&Bytes], deadline: Instant) -> Values {
+        let get_all = |now, state: &PartitionState| -> Result<Vec<_>, KeyError> {
+            keys.iter().map(|key| self.local_writes.get(now, state, &scope.namespace, key)).collect()
+        };
+        let here = self.read_here(scope, group, deadline, get_all).await?;
+        scope.usage.answered(here.is_some(), keys.len());
+        match here {
+            Some(values) => Ok(values?),
+            None => Box::pin(self.values_from_afar(scope, group, keys, deadline)).await,
+        }
+    }
+
+    fn need(&self, scope: &Scope, floor: &Floor, replica: Option<&PartitionReplica>) -> Need {
+        // A client of a cluster moves between nodes without a token, so only the leader is sure to
+        // have its writes.
+        let is_shared = scope.slots.as_ref().is_some_and(|slots| slots.is_shared()) && !scope.reads_any_slot;
+        let has_passed_barrier = || replica.is_some_and(|replica| replica.age().is_some());
+        match scope.consistency() {
+            Consistency::Strong => {
+                mutant!("strong-reads-from-any-replica" => return Need::AgeMs(None));
+                Need::Barrier
+            }
+            Consistency::Session if is_shared && !replica.is_some_and(|r| r.is_leader()) => Need::Barrier,
+            // It has just been opened, and may lack what WAIT has seen on all replicas.
+            Consistency::Session if replica.is_some() && !has_passed_barrier() => Need::Barrier,
+            Consistency::Session if floor.needs_barrier(has_passed_barrier) => Need::Barrier,
+            Consistency::Session => Need::Index(floor.index()),
+            Consistency::Eventual => Need::AgeMs(scope.rules.options.staleness_max_ms),
+        }
+    }
+
+    /// Reads from this node's replica. `None`: it has none that can answer.
+    pub(super) async fn read_here<T>(
+        &self,
+        scope: &Scope,
+        group: GroupId,
+        deadline: Instant,
+        read: impl Fn(LogTime, &PartitionState) -> T,
+    ) -> Result<Option<T>, PartitionRouterError> {
+        let Some(replica) = self.router.serving_replica(group) else { return Ok(None) };
+        let floor = scope.floors.of(group);
+        let (before, need) = (floor.before_read(), self.need(scope, floor, Some(&replica)));
+        if !self.is_met(need, group, &replica) {
+            let met = Runtime::timeout_at(deadline, Box::pin(self.meet(need, group, &replica))).await;
+            match met.unwrap_or_else(|_| Err(timed_out(group))) {
+                Ok(()) => {}
+                // It has moved to another node.
+                Err(GroupError::Stopped { .. }) => return Ok(None),
+                Err(error) => return Err(self.router.explain(group, error)),
+            }
+        }
+        let now = replica.log_time();
+        mutant!("expire-by-the-wall-clock" => {
+            let now = LogTime(now.0.saturating_add_signed(self.core.monitor.ahead_ms().unwrap_or(0)));
+            return Ok(Some(replica.with_state(|state| read(now, state))))
+        });
+        let found = replica.with_state(|state| read(now, state));
+        // Not before the state was read: the floor must cover what was seen.
+        floor.after_read(before, need, replica.applied_index());
+        Ok(Some(found))
+    }
+
+    fn is_met(&self, need: Need, group: GroupId, replica: &PartitionReplica) -> bool {
+        match (need, replica) {
+            (Need::Barrier, _) => false,
+            (Need::Index(index), _) => replica.applied_index() >= index,
+            (Need::AgeMs(Some(ms)), _) => replica.age().is_some_and(|age| age <= Duration::from_millis(ms)),
+            // After a start, the state can be days old.
+            (Need::AgeMs(None), _) => replica.age().is_some() || !self.router.may_have_quorum(group),
+        }
+    }
+
+    /// Waits until the replica is recent enough. A leader holds back the news of a commit for some
+    /// milliseconds, so it is asked. If an index does not exist, a barrier replaces it.
+    pub(super) async fn meet(
+        &self,
+        need: Need,
+        group: GroupId,
+        replica: &PartitionReplica,
+    ) -> Result<(), GroupError> {
+        if need == Need::Barrier {
+            return replica.read_barrier().await.map(drop);
+        }
+        let until_met = async {
+            loop {
+                let seen = replica.version();
+                if self.is_met(need, group, replica) {
+                    return;
+                }
+                replica.changed(seen).await;
+            }
+        };
+        let ask = async {
+            // One answer is usually enough for all that wait.
+            let _turn = self.barriers[group.0 as usize % self.barriers.len()].lock().await;
+            match self.is_met(need, group, replica) {
+                true => Ok(()),
+                false => replica.read_barrier().await.map(drop),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = until_met => Ok(()),
+            asked = ask => asked,
+        }
+    }
+
+    /// Reads without a replica: from the near cache, or from other nodes.
+    async fn values_from_afar(
+        &self,
+        scope: &Scope,
+        group: GroupId,
+        keys: &[&Bytes],
+        deadline: Instant,
+    ) -> Values {
+        let floor = scope.floors.of(group);
+        let (before, need) = (floor.before_read(), self.need(scope, floor, None));
+        let late = |_| self.router.explain(group, timed_out(group));
+        if !self.router.knows(FormatLevel::V0_9) {
+            floor.read_elsewhere();
+            let found = self.router.get(scope.namespace.to_string(), keys[0].to_vec());
+            return Ok(vec![Runtime::timeout_at(deadline, found).await.map_err(late)??]);
+        }
+        let near = |key: &&Bytes| self.near.get(&scope.namespace, key, need, Some(floor.index()));
+        let values: Vec<_> = keys.iter().map_while(near).collect();
+        if !values.is_empty() {
+            return Ok(values);
+        }
+        let call = Call::read(group, &scope.namespace, keys, need);
+        let is_eventual = matches!(need, Need::AgeMs(_));
+        loop {
+            let asked = Instant::now();
+            if let Some(found) =
+                Runtime::timeout_at(deadline, self.ask_replicas(group, &call)).await.ok().flatten()
+            {
+                floor.after_read(before, need, found.index);
+                if scope.consistency() != Consistency::Strong {
+                    self.near.insert(&scope.namespace, keys, &found, asked);
+                }
+                return Ok(found.values);
+            }
+            let older = is_eventual.then(|| self.near.get(&scope.namespace, keys[0], need, None));
+            if let Some(value) = older.flatten() {
+                return Ok(vec![value]);
+            }
+            Runtime::timeout_at(deadline, Runtime::sleep(PEER_PAUSE)).await.map_err(late)?;
+        }
+    }
+
+    /// Asks the living replicas of a group one after another, its leader first.
+    pub(super) async fn ask_replicas(&self, group: GroupId, call: &Call) -> Option<Found> {
+        for node in self.router.living_replicas(group).into_iter().filter(|node| *node != self.core.me) {
+            if let Some(found) = self.ask(node, call, PEER_TIMEOUT).await {
+                return Some(found);
+            }
+        }
+        None
+    }
+}

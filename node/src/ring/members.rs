@@ -1,0 +1,49 @@
+//! Who has the replicas of a group, according to this node's ring record and failure detector. All
+//! of it is a hint.
+
+use longshore_core::detector::PeerState;
+use longshore_core::{GroupId, NodeId};
+
+use super::{PartitionReplica, PartitionRouter};
+
+impl PartitionRouter {
+    /// The nodes of the group's voters.
+    pub(crate) fn members(&self, group: GroupId) -> Vec<NodeId> {
+        let nodes = self.core.group.with_state(|state| Some(state.ring.as_ref()?.placement(group)?.nodes()));
+        nodes.unwrap_or_default()
+    }
+
+    /// The node that last reported to lead the group.
+    pub(crate) fn reported_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.core.group.with_state(|state| state.led.by_group().get(&group).map(|leader| leader.node))
+    }
+
+    /// The members that are not suspected, the leader first.
+    pub(crate) fn living_replicas(&self, group: GroupId) -> Vec<NodeId> {
+        let (mut nodes, leader) = (self.members(group), self.reported_leader(group));
+        nodes.retain(|node| self.core.peer_state(*node) == PeerState::Alive);
+        nodes.sort_by_key(|node| Some(*node) != leader);
+        nodes
+    }
+
+    /// Whether this node hears a majority of the group's members.
+    pub(crate) fn may_have_quorum(&self, group: GroupId) -> bool {
+        2 * self.living_replicas(group).len() > self.members(group).len()
+    }
+
+    /// This node's replica of a group, unless it is a new one that still gets the group's state.
+    pub(crate) fn serving_replica(&self, group: GroupId) -> Option<PartitionReplica> {
+        let is_member = |replica: &PartitionReplica| {
+            self.core.group.with_state(|state| {
+                let placement = state.ring.as_ref().and_then(|ring| ring.placement(group));
+                placement.is_some_and(|placement| placement.members.contains_key(&replica.replica()))
+            })
+        };
+        self.replica(group).filter(is_member)
+    }
+
+    /// All replicas of this node.
+    pub(crate) fn all_replicas(&self) -> Vec<(GroupId, PartitionReplica)> {
+        self.replicas.all()
+    }
+}
