@@ -105,6 +105,16 @@ fn assert_cache(http: &Http, folder: &Path) {
     assert_eq!((pages.eviction, pages.max_bytes), (EvictionPolicy::Lru, 64 << 20));
     let (value, _) = http.get_key("pages", "home").expect("the node answers").expect("the key exists");
     assert_eq!(value, "welcome ".repeat(100));
+    // Since release 0.9.0.
+    if std::fs::read_to_string(folder.join("namespaces")).expect("it is text").contains("carts") {
+        let carts = namespaces.iter().find(|one| one.name == "carts").expect("it has settings");
+        assert!(carts.encrypt && carts.has_dictionary && carts.keys == Some(1_001), "{carts:?}");
+        for (key, customer) in [("cart-1", 1), ("last", 0)] {
+            let (value, _) = http.get_key("carts", key).expect("the node answers").expect("the key exists");
+            let rest = r#""items":["rope","anchor"],"currency":"EUR","state":"open""#;
+            assert_eq!(value, format!(r#"{{"customer":{customer},{rest}}}"#));
+        }
+    }
 }
 
 /// Releases before 0.4.0 have no users.
