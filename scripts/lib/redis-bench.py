@@ -3,17 +3,13 @@
 Starts a redis-server that syncs every write and a fleet of three nodes, and runs each load on both in turns. Prints the medians
 and the median of the ratios. Exits with 1 if a target is missed."""
 
-import json
-import re
 import statistics
 import subprocess
 import sys
-import tempfile
-import time
-from pathlib import Path
 
-ROUNDS = 3
-ADDRESSES = ["127.0.71.1", "127.0.71.2", "127.0.71.3"]
+from fleet import ADDRESSES, running_fleet
+
+ROUNDS = 5
 REDIS_PORT = 7999
 MILLION = ["-r", "1000000"]
 # Name, arguments of redis-benchmark, target.
@@ -25,41 +21,6 @@ LOADS = [
     ("SET, -P 16", ["-t", "set", "-n", "300000", "-P", "16"], 0.5),
     ("SET, -P 16, a million keys", ["-t", "set", "-n", "200000", "-P", "16", *MILLION], 0.5),
 ]
-
-
-def until(what, condition):
-    end = time.monotonic() + 60
-    while time.monotonic() < end:
-        found = condition()
-        if found:
-            return found
-        time.sleep(0.2)
-    sys.exit(f"waited too long for {what}")
-
-
-def start_fleet(longshore, folder, processes):
-    def ask(*words):
-        return subprocess.run([longshore, "--data-dir", folder / "1", *words], capture_output=True, text=True).stdout
-
-    def start(number, *words):
-        options = ["--data-dir", folder / str(number), "--name", f"p{number}", "--listen", f"{ADDRESSES[number - 1]}:7400"]
-        options += ["--api", "none", "--api-tls", "none", "--docker", "none"]
-        log = open(folder / f"{number}.log", "w")
-        processes.append(subprocess.Popen([longshore, *words, *options], stdout=log, stderr=log))
-
-    start(1, "init")
-    token = until("the first node", lambda: re.search(r"LSJ1\S*", ask("token", "create", "--uses", "0")))
-    for number in (2, 3):
-        start(number, "join", "--token", token.group(), f"{ADDRESSES[0]}:7400")
-
-    def is_settled():
-        ring = ask("ring", "show", "--format", "json")
-        return ring and json.loads(ring)["settled"] and len(json.loads(ask("node", "ls", "--format", "json"))["nodes"]) == 3
-
-    until("the ring to settle", is_settled)
-    # Leaders are spread some seconds later.
-    leaders = lambda: {line.split()[2] for line in ask("group", "ls").splitlines()[1:]}
-    until("the leaders to be spread", lambda: len(leaders()) == 3)
 
 
 def measure(host, port, arguments):
@@ -84,17 +45,9 @@ def compare():
     return missed
 
 
-with tempfile.TemporaryDirectory(prefix="longshore-redis-") as folder:
-    processes = []
-    try:
-        server = ["redis-server", "--port", str(REDIS_PORT), "--save", "", "--appendonly", "yes", "--appendfsync", "always"]
-        processes.append(subprocess.Popen([*server, "--dir", folder], stdout=subprocess.DEVNULL))
-        start_fleet(sys.argv[1], Path(folder), processes)
-        missed = compare()
-    finally:
-        for process in processes:
-            process.terminate()
-        for process in processes:
-            process.wait()
+with running_fleet(sys.argv[1]) as fleet:
+    server = ["redis-server", "--bind", "127.0.0.1", "--port", str(REDIS_PORT), "--save", "", "--dir", fleet.folder]
+    fleet.start("redis", *server, "--appendonly", "yes", "--appendfsync", "always")
+    missed = compare()
 if missed:
     sys.exit(f"missed: {'; '.join(missed)}")

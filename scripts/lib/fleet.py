@@ -1,0 +1,68 @@
+"""A fleet of three nodes on loopback addresses, for benchmarks."""
+
+import contextlib
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+ADDRESSES = ["127.0.71.1", "127.0.71.2", "127.0.71.3"]
+
+
+def until(what, condition):
+    end = time.monotonic() + 60
+    while time.monotonic() < end:
+        found = condition()
+        if found:
+            return found
+        time.sleep(0.2)
+    sys.exit(f"waited too long for {what}")
+
+
+class Fleet:
+    def __init__(self, longshore, folder):
+        self.longshore, self.folder, self.processes = longshore, folder, []
+
+    def start(self, name, *command):
+        """Starts a process that ends with the fleet."""
+        log = open(self.folder / f"{name}.log", "w")
+        self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+
+    def ask(self, *words):
+        """What a command prints on the first node."""
+        return subprocess.run([self.longshore, "--data-dir", self.folder / "1", *words], capture_output=True, text=True).stdout
+
+    def show(self, *words):
+        """The same as JSON, or None if the command fails."""
+        return json.loads(self.ask(*words, "--format", "json") or "null")
+
+    def start_node(self, number, *words):
+        options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{ADDRESSES[number - 1]}:7400"]
+        self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", "none")
+
+    def form(self):
+        self.start_node(1, "init")
+        token = until("the first node", lambda: re.search(r"LSJ1\S*", self.ask("token", "create", "--uses", "0")))
+        for number in (2, 3):
+            self.start_node(number, "join", "--token", token.group(), f"{ADDRESSES[0]}:7400")
+        until("three nodes", lambda: len(self.show("node", "ls")["nodes"]) == 3)
+        until("the ring to settle", lambda: self.show("ring", "show")["settled"])
+        # Leaders are spread some seconds later.
+        until("the leaders to be spread", lambda: len({line.split()[2] for line in self.ask("group", "ls").splitlines()[1:]}) == 3)
+
+
+@contextlib.contextmanager
+def running_fleet(longshore):
+    with tempfile.TemporaryDirectory(prefix="longshore-bench-") as folder:
+        fleet = Fleet(longshore, Path(folder))
+        try:
+            fleet.form()
+            yield fleet
+        finally:
+            for process in fleet.processes:
+                process.terminate()
+            for process in fleet.processes:
+                process.wait()
