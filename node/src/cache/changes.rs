@@ -52,7 +52,7 @@ impl Runner {
         }
     }
 
-    /// Lets this node's replica accept changes by itself. `why`: the error for those that it cannot.
+    /// Lets this node's replica accept changes by itself. `why`: the error for the others.
     async fn change_alone(
         &self,
         scope: &Scope,

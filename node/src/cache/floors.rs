@@ -109,7 +109,7 @@ impl Floor {
     }
 
     /// Whether a replica must first catch up with the whole group, although it has the index.
-    /// `has_passed_one`: whether it has done so since the node started, which covers the first mark.
+    /// `has_passed_one`: whether it has since the node started, which covers the first mark.
     pub(super) fn needs_barrier(&self, has_passed_one: impl FnOnce() -> bool) -> bool {
         let marks = self.marks();
         self.covered.load(Ordering::Acquire) < marks && !(marks == 1 && has_passed_one())

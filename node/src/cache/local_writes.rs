@@ -161,7 +161,7 @@ impl LocalWrites {
         Some(self.router.replica(group).filter(|_| !self.waits(group))?.applied_index())
     }
 
-    /// Accepts commands on keys of one namespace. `floor`: the last entry that its sessions have seen.
+    /// Accepts commands on keys of one namespace. `floor`: the last entry its sessions saw.
     ///
     /// # Errors
     /// The reply to all of them.

@@ -1,7 +1,7 @@
 //! The near cache: values that this node has read from other nodes, because it has no replica of
 //! their group.
 //!
-//! Nobody tells this node of changes. So a value is used for [`LIFE`] only, which is as long as a
+//! This node hears of no changes. So a value is used for [`LIFE`] only, which is as long as a
 //! follower may lag. After that, only `eventual` reads get it, if no replica answers.
 
 use std::hash::{BuildHasherDefault, DefaultHasher};

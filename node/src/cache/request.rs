@@ -32,7 +32,7 @@ pub(super) enum Request {
     TooLarge,
 }
 
-/// The stream is not in Redis's protocol, so the connection must end. The texts are Redis's, if any.
+/// The stream is not in Redis's protocol, so the connection must end. Most texts are Redis's own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProtocolError {
     #[error("Protocol error: too big inline request")]

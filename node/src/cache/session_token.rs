@@ -1,7 +1,7 @@
 //! A session that moves to another host takes what it has seen with it, in a token of text.
 //!
 //! Contents: the format (2), 4 bytes that identify the fleet, the number of its recoveries, and for
-//! each group with a floor its number and the index, as LEB128. The index 0 stands for a state whose
+//! each group with a floor its number and the index, as LEB128. Index 0 stands for a state whose
 //! index is not known. Format 1 lacks the recoveries.
 
 use data_encoding::BASE64URL_NOPAD;

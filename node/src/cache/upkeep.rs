@@ -33,7 +33,7 @@ impl Runner {
             Runtime::sleep(if has_settings { PAUSE } else { IDLE_PAUSE }).await;
             let replicas = self.router.all_replicas();
             let steps = replicas.iter().map(|(group, replica)| async {
-                // Reads without a quorum need a replica that has been up to date once, and `eventual`
+                // Reads without a quorum need a replica that was up to date once, and `eventual`
                 // ones need to know when. This does not wake a group at rest.
                 let must_check = has_eventual || (has_clients && replica.age().is_none());
                 if must_check && self.router.may_have_quorum(*group) {
@@ -59,7 +59,7 @@ impl Runner {
         replica.propose(partition::Command::ForgetHistories { index }).await.ok().map(drop)
     }
 
-    /// Tells the leaders of groups which of their keys were read here, since they choose what to evict.
+    /// Tells the leaders which of their keys were read here, since they choose what to evict.
     async fn report_hits(&self) {
         let mut calls = Vec::new();
         for (namespace, usage) in self.usage.all() {

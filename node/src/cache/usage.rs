@@ -22,7 +22,7 @@ const SAMPLE_BYTES_MAX: usize = 128;
 /// Most hot keys of a namespace, and most namespaces, in a report.
 const HOT_KEYS_MAX: usize = 16;
 const REPORTED_MAX: usize = 256;
-/// One hit in 2^4 is told to the leader, up to this many bytes between two reports.
+/// The leader learns of one hit in 2^4, up to this many bytes between two reports.
 const HIT_LEVEL: u32 = 4;
 const HIT_BYTES_MAX: usize = 256 << 10;
 /// Namespaces above this number are forgotten once no connection uses them.

@@ -7,7 +7,7 @@
 //! | 1 | flags: compressed (1), with the namespace's dictionary (2), encrypted (4) |
 //! | 16 + 8 | if encrypted: the salt of the writer's subkey, and its counter as the nonce |
 //! | 4 | if compressed: the original length, which limits decompression |
-//! | rest | the value or its zstd frame. Encryption covers this and the length, and adds a tag of 16 |
+//! | rest | the value or its zstd frame. Encryption covers it and the length, and adds 16 bytes |
 //!
 //! Must never: use a nonce twice with a key, or store a value of an encrypted namespace as it is.
 

@@ -39,7 +39,7 @@ pub(super) fn draw(plan: &mut Plan) {
     }
 }
 
-/// Cuts one host off until the faults end. It may lose power meanwhile, with writes that only it has.
+/// Cuts one host off until the faults end. It may lose power while only it has some writes.
 fn one_partition(dice: &mut Dice, plan: &Plan, loses_power: bool) -> Vec<ScheduledFault> {
     let host = dice.within(1..=plan.fleet.hosts.len() as u64) as HostId;
     let at_ms = dice.within(1_000..=plan.fault_ms / 2);

@@ -29,7 +29,7 @@ pub struct Options {
     pub profile: Profile,
     /// Number of hosts. `None`: drawn from the seed.
     pub nodes: Option<u32>,
-    /// Duration of the fault phase, at least [`FAULT_MIN_MS`]. `None`: [`FAULT_MS`], or less in the profile `cache`.
+    /// Duration of the fault phase, at least [`FAULT_MIN_MS`]. `None`: the profile's default.
     pub fault_ms: Option<u64>,
     pub transport: TransportKind,
 }

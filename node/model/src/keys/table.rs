@@ -194,7 +194,7 @@ impl Keys {
         Ok(KeyReply::Set { version, replaced, ttl_ms })
     }
 
-    /// Removes expired keys if the namespace has no room for a new one. Live keys must not make room
+    /// Removes expired keys if the namespace has no room for another. Live keys must not make room
     /// for them.
     fn sweep_if_full(&mut self, at: Target<'_>, value_len: usize) {
         let Some(share) = at.share else { return };
