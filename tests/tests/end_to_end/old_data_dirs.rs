@@ -71,7 +71,8 @@ fn assert_usable(archive: &Path) {
 fn assert_policy(peer: &Peer, expected: Option<String>) {
     let run = |args: &[&str]| peer.cli(args.iter().copied()).run().ok().to_owned();
     run(&["audit", "verify"]);
-    let events = run(&["audit", "ls", "--since", "24h"]);
+    // The events are as old as the release.
+    let events = run(&["audit", "ls", "--since", "3650d"]);
     let shown = run(&["policy", "show"]);
     let Some(expected) = expected else {
         assert!(shown.is_empty(), "{shown}");
