@@ -11,11 +11,13 @@ use std::time::Duration;
 use longshore_core::FormatLevel;
 use longshore_core::ids::GroupId;
 use longshore_core::machine::COMMAND_BYTES_MAX;
-use longshore_core::machine::GroupError;
+use longshore_core::machine::{GroupError, StateMachine};
 use longshore_core::{Blob, Instant, Runtime};
 
 use super::changes::ChangeNotifier;
+use super::codec;
 use super::queue::{Outcome, ProposalQueue};
+use super::router::Router;
 use super::session::{Begin, Session, Ticket};
 use super::types::{Op, OpReply};
 use crate::transport::BoxFuture;
@@ -85,6 +87,22 @@ impl<'a> RetryBackoff<'a> {
             () = Runtime::sleep_until(until) => {}
         }
     }
+}
+
+/// Applies a command exactly once, if the whole fleet knows it, and measures how long that takes.
+pub(super) async fn propose<M: StateMachine>(
+    target: Arc<dyn ProposalTarget>,
+    router: &Router,
+    command: M::Command,
+    deadline: Option<Instant>,
+) -> Result<M::Reply, GroupError> {
+    router.formats.check(M::level_of(&command))?;
+    let begun = Instant::now();
+    let reply = execute(target, codec::encode(&command), deadline).await?;
+    router.measures.commits.observe(begun.elapsed());
+    codec::decode(&reply).map_err(|e| GroupError::OutcomeUnknown {
+        detail: format!("the command was applied, but this version cannot decode the reply: {e}"),
+    })
 }
 
 /// Applies an encoded command exactly once and returns the encoded reply.

@@ -12,7 +12,6 @@ use longshore_core::{FormatLevel, Instant};
 use longshore_storage::LogStore;
 
 use super::client;
-use super::codec;
 use super::config::Timings;
 use super::core::{Core, CoreOptions};
 use super::restart::GroupImage;
@@ -202,13 +201,7 @@ impl<M: StateMachine> Group<M> {
         command: M::Command,
         deadline: Option<Instant>,
     ) -> Result<M::Reply, GroupError> {
-        self.core.router.formats.check(M::level_of(&command))?;
-        let begun = Instant::now();
-        let reply = client::execute(self.core.clone(), codec::encode(&command), deadline).await?;
-        self.core.router.measures.commits.observe(begun.elapsed());
-        codec::decode(&reply).map_err(|e| GroupError::OutcomeUnknown {
-            detail: format!("the command was applied, but this version cannot decode the reply: {e}"),
-        })
+        client::propose::<M>(self.core.clone(), &self.core.router, command, deadline).await
     }
 
     /// The format level at which the group's state is encoded, as far as this replica has applied

@@ -2,7 +2,7 @@
 //!
 //! The leader has a connection to few of them. Hundreds of handshakes at once would delay its first
 //! commits, and its heartbeats for so long that it could be suspected. So the learners take turns.
-//! One that sends a request has a connection and a client that waits: its turn is at once.
+//! A learner that sends a request skips the queue: it is connected, and a client waits for it.
 //!
 //! Must never: delay a message to a voter.
 

@@ -120,13 +120,7 @@ impl<M: StateMachine> RemoteGroup<M> {
         command: M::Command,
         deadline: Option<Instant>,
     ) -> Result<M::Reply, GroupError> {
-        self.remote.route.router.formats.check(M::level_of(&command))?;
-        let begun = Instant::now();
-        let reply = client::execute(self.remote.clone(), codec::encode(&command), deadline).await?;
-        self.remote.route.router.measures.commits.observe(begun.elapsed());
-        codec::decode(&reply).map_err(|e| GroupError::OutcomeUnknown {
-            detail: format!("the command was applied, but this version cannot decode the reply: {e}"),
-        })
+        client::propose::<M>(self.remote.clone(), &self.remote.route.router, command, deadline).await
     }
 
     pub(super) fn route(&self) -> &Arc<LeaderRoute> {
