@@ -41,7 +41,8 @@ impl Keys {
         check_namespace(&scan.namespace)?;
         let shard = self.range.index_of(scan.partition);
         let shard = &self.shards[shard.ok_or(KeyError::NotHere { partition: scan.partition })?];
-        let entries = shard.namespace(&scan.namespace).into_iter().flat_map(|namespace| &namespace.entries);
+        let entries =
+            shard.namespace(&scan.namespace).into_iter().flat_map(|namespace| namespace.entries.unordered());
         let remaining = entries.filter(|(_, entry)| entry.version > scan.after && entry.is_live(now));
         let mut keys: Vec<_> = remaining.map(|(key, entry)| (entry.version, key)).collect();
         let wanted = (scan.about as usize).max(keys.len() / SHARE_MIN).clamp(1, SCAN_KEYS_MAX);

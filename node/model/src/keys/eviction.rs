@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 
+use super::entries::KeyName;
 use super::limits::{GROUP_BYTES_MAX, KeyError};
-use super::shard::{KeyLocation, KeyName, Namespace};
+use super::shard::{KeyLocation, Namespace};
 use super::table::{ExpiryKey, Keys};
 
 /// The part of a partition that is removed at a time when a write needs room.
@@ -120,12 +121,14 @@ impl Keys {
     pub fn victims(&self, now: LogTime, namespace: &str, choice: Choice, bytes: u64) -> Vec<Victim> {
         let namespaces = self.shards.iter().filter_map(|shard| shard.namespace(namespace));
         let has_victims = |namespace: &&Namespace| {
-            choice != Choice::Expiry || namespace.entries.values().any(|entry| entry.expires.is_some())
+            choice != Choice::Expiry
+                || namespace.entries.unordered().any(|(_, entry)| entry.expires.is_some())
         };
         let largest = namespaces.filter(has_victims).max_by_key(|namespace| namespace.bytes);
         let Some(largest) = largest else { return Vec::new() };
         let bytes = bytes.min(largest.bytes / 4);
-        let mut entries: Vec<_> = largest.entries.iter().filter(|(_, entry)| entry.is_live(now)).collect();
+        let mut entries: Vec<_> =
+            largest.entries.unordered().filter(|(_, entry)| entry.is_live(now)).collect();
         if choice == Choice::Expiry {
             entries.retain(|(_, entry)| entry.expires.is_some());
             entries.sort_unstable_by_key(|(_, entry)| (entry.expires, entry.version));
@@ -199,7 +202,7 @@ impl Keys {
         };
         let Some(largest) = (0..self.shards.len()).max_by_key(bytes) else { return false };
         let Some(found) = self.shards[largest].namespace(namespace) else { return false };
-        let others = found.entries.iter().filter(|(key, _)| key[..] != *spared);
+        let others = found.entries.unordered().filter(|(key, _)| key[..] != *spared);
         let mut oldest: Vec<(u64, KeyName)> = others.map(|(key, e)| (e.version, key.clone())).collect();
         if oldest.is_empty() {
             return false;

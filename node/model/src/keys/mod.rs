@@ -8,6 +8,7 @@
 mod by_version;
 pub mod command;
 mod encoding;
+mod entries;
 mod eviction;
 mod history;
 pub mod limits;

@@ -2,7 +2,7 @@
 //!
 //! A page says up to which key it is complete, so that pages of several groups can be merged up to
 //! the lowest such key. Invariant: a page has a bounded number of keys and bytes, and takes bounded
-//! time even if many keys have expired.
+//! time even if many keys have expired. Only the first scan of a namespace sorts its keys.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,10 +14,11 @@ use longshore_core::Blob;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionId;
 
+use super::entries::{KeyName, Range};
 use super::limits::{
     KEY_BYTES_MAX, KeyError, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, SCAN_KEYS_MAX, check_key, check_namespace,
 };
-use super::shard::{Entry, KeyName, Namespace};
+use super::shard::{Entry, Namespace};
 use super::table::Keys;
 
 /// The value of a key. It shares its bytes with the state, without a copy.
@@ -101,12 +102,12 @@ impl PageEntry {
 /// The remaining keys of one partition.
 struct Cursor<'a> {
     head: (&'a KeyName, &'a Entry),
-    rest: std::collections::btree_map::Range<'a, KeyName, Entry>,
+    rest: Range<'a, Entry>,
 }
 
 impl<'a> Cursor<'a> {
     fn new(namespace: &'a Namespace, from: Bound<&[u8]>) -> Option<Self> {
-        let mut rest = namespace.entries.range::<[u8], _>((from, Bound::Unbounded));
+        let mut rest = namespace.entries.range_from(from);
         Some(Self { head: rest.next()?, rest })
     }
 }

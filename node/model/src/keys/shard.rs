@@ -1,4 +1,4 @@
-//! The keys of one partition, ordered by (namespace, key), with their number and memory.
+//! The keys of one partition, by namespace, with their number and memory.
 //!
 //! Invariants: `keys` and `bytes` match the contents of the maps; no namespace is empty; every
 //! entry has a version of its own, at most `last_version`.
@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use byteview::ByteView;
 use longshore_core::Blob;
 use longshore_core::machine::LogTime;
 
+use super::entries::{Entries, KeyName};
 use super::eviction::{Heat, LocalNumber};
 use super::limits::{EXPIRY_OVERHEAD_BYTES, KEY_OVERHEAD_BYTES, NAMESPACE_OVERHEAD_BYTES};
 
@@ -50,10 +50,6 @@ fn namespace_bytes(name: &str) -> u64 {
     NAMESPACE_OVERHEAD_BYTES + name.len() as u64
 }
 
-/// The name of a key. Up to 20 bytes are in the search tree itself, so that comparing them needs no
-/// other memory. That is what most of the time of a read or write went into.
-pub(super) type KeyName = ByteView;
-
 /// The location of a key. It shares the bytes of long names with the maps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KeyLocation {
@@ -64,7 +60,8 @@ pub(super) struct KeyLocation {
 /// The keys of one namespace in a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Namespace {
-    pub(super) entries: BTreeMap<KeyName, Entry>,
+    name: Arc<str>,
+    pub(super) entries: Entries<Entry>,
     /// Counted memory, without that of the namespace itself.
     pub(super) bytes: u64,
     /// The version of the last entry that was examined for eviction. The next search goes on after
@@ -72,22 +69,6 @@ pub(super) struct Namespace {
     pub(super) hand: LocalNumber,
     /// Keys that writes have removed to make room, since the node last asked.
     pub(super) evicted: LocalNumber,
-}
-
-impl Namespace {
-    /// Inserts or replaces an entry. Returns the shared key, if the entry expires, and the previous
-    /// entry.
-    fn insert(&mut self, key: &[u8], entry: Entry) -> (Option<KeyName>, Option<Entry>) {
-        let is_indexed = entry.expires.is_some();
-        // Most writes replace a value, for which one search is enough.
-        if !is_indexed && let Some(present) = self.entries.get_mut(key) {
-            return (None, Some(std::mem::replace(present, entry)));
-        }
-        let known = self.entries.get_key_value(key).map(|(known, _)| known.clone());
-        let key = known.unwrap_or_else(|| KeyName::from(key));
-        let old = self.entries.insert(key.clone(), entry);
-        (is_indexed.then_some(key), old)
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -129,21 +110,22 @@ impl Shard {
         entry: Entry,
     ) -> (Option<KeyLocation>, Option<Entry>) {
         assert!(entry.version <= self.last_version, "version {} was never assigned", entry.version);
-        let namespace = match self.namespaces.get_key_value(namespace) {
-            Some((known, _)) => known.clone(),
+        let found = match self.namespaces.get_mut(namespace) {
+            Some(found) => found,
             None => {
                 self.bytes += namespace_bytes(namespace);
-                Arc::from(namespace)
+                let name = Arc::<str>::from(namespace);
+                self.namespaces.entry(name.clone()).or_insert(Namespace { name, ..Namespace::default() })
             }
         };
-        let found = self.namespaces.entry(namespace.clone()).or_default();
-        let new_bytes = entry.bytes(key.len());
-        let (shared, old) = found.insert(key, entry);
+        let (new_bytes, expires) = (entry.bytes(key.len()), entry.expires.is_some());
+        let (name, old) = found.entries.insert(key, entry);
+        let location = expires.then(|| KeyLocation { namespace: found.name.clone(), key: name.clone() });
         let old_bytes = old.as_ref().map_or(0, |old| old.bytes(key.len()));
         found.bytes = found.bytes + new_bytes - old_bytes;
         self.bytes = self.bytes + new_bytes - old_bytes;
         self.keys += u64::from(old.is_none());
-        (shared.map(|key| KeyLocation { namespace, key }), old)
+        (location, old)
     }
 
     pub(super) fn remove(&mut self, namespace: &str, key: &[u8]) -> Option<Entry> {
@@ -168,11 +150,9 @@ impl Shard {
         key: &[u8],
         expires: Option<LogTime>,
     ) -> Option<(KeyLocation, u64, Option<LogTime>)> {
-        let (namespace, found) = self.namespaces.get_key_value(namespace)?;
-        let (key, _) = found.entries.get_key_value(key)?;
-        let location = KeyLocation { namespace: namespace.clone(), key: key.clone() };
-        let found = self.namespaces.get_mut(&location.namespace)?;
-        let entry = found.entries.get_mut(&location.key)?;
+        let found = self.namespaces.get_mut(namespace)?;
+        let (key, entry) = found.entries.get_mut(key)?;
+        let location = KeyLocation { namespace: found.name.clone(), key: key.clone() };
         let old_bytes = entry.bytes(location.key.len());
         let before = std::mem::replace(&mut entry.expires, expires);
         let new_bytes = entry.bytes(location.key.len());

@@ -37,7 +37,7 @@ impl Keys {
             out.record(&Written::Partition { partition, last_version, writes });
             for (name, namespace) in shard.namespaces() {
                 out.record(&Written::Namespace { name });
-                for (key, e) in &namespace.entries {
+                for (key, e) in namespace.entries.sorted() {
                     let (version, expires) = (e.version, e.expires);
                     out.record(&match e.is_packed {
                         true => Written::PackedKey { key, value: &e.value, version, expires },

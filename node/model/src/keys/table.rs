@@ -1,4 +1,4 @@
-//! All keys of a group: commands, expiry and accounting. Takes O(log n) for each affected key.
+//! All keys of a group: commands, expiry and accounting. At most O(log n) for each affected key.
 //!
 //! Invariants: `bytes` is the sum over the shards and at most [`GROUP_BYTES_MAX`]; `expiries` has
 //! exactly the entries that expire; each key is in the partition of its hash. Must never: decide by
