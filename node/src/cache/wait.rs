@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
+use longshore_raft::transport::{Lane, TransportError};
 
 use super::arguments::integer;
 use super::failure::failure;
@@ -18,12 +19,15 @@ use super::reply::Reply;
 use super::runner::Runner;
 use super::scope::Scope;
 use crate::membership::formats::until_agreed;
+use crate::wire;
 
 /// The longest wait, also for the timeout 0. The node does not see a client leave meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Time limit of one question to a replica, and the pause before the next one.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_PAUSE: Duration = Duration::from_millis(100);
+/// More than the clocks of two nodes drift apart during [`near::LIFE`].
+const DRIFT_MAX: Duration = Duration::from_millis(1);
 
 impl Runner {
     /// `WAIT replicas timeout`: the followers that have applied all writes of the connection.
@@ -61,11 +65,10 @@ impl Runner {
         }
         until_agreed(&self.core, FormatLevel::V0_9).await.map_err(Reply::error)?;
         let mut confirmed: BTreeMap<GroupId, usize> = written.keys().map(|group| (*group, 0)).collect();
+        let asked_nodes: BTreeMap<_, _> =
+            written.keys().map(|group| (*group, self.router.members(*group))).collect();
         let of_group = |(&group, &index): (&GroupId, &Option<u64>)| {
-            self.router
-                .members(group)
-                .into_iter()
-                .map(move |node| self.until_applied(node, group, index, deadline))
+            asked_nodes[&group].iter().map(move |node| self.until_applied(*node, group, index, deadline))
         };
         let mut asked: FuturesUnordered<_> = written.iter().flat_map(of_group).collect();
         let followers =
@@ -75,12 +78,47 @@ impl Runner {
         {
             *confirmed.entry(group).or_default() += 1;
         }
-        let nodes = self.core.group.with_state(|state| state.membership.members().count());
-        if wanted > 0 && written.keys().any(|group| self.router.members(*group).len() < nodes) {
-            // Nodes without a replica may have copied an older value just before.
-            Runtime::sleep_until(deadline.min(Instant::now() + near::LIFE)).await;
+        let (followers, nodes) =
+            (followers(&confirmed), self.core.group.with_state(|state| state.membership.members().count()));
+        let are_all = asked_nodes.values().any(|members| members.len() == followers + 1);
+        if followers == 0 || !are_all || asked_nodes.values().all(|members| members.len() == nodes) {
+            return Ok(followers);
         }
-        Ok(followers(&confirmed))
+        // The client will conclude that every host shows its writes.
+        let is_true = Runtime::timeout_at(deadline, self.until_others_are_current(&asked_nodes)).await;
+        Ok(followers - usize::from(is_true != Ok(true)))
+    }
+
+    /// Waits until no node besides the `asked` members of the groups can answer with an older
+    /// state. Returns false if a group has other members by now.
+    async fn until_others_are_current(&self, asked: &BTreeMap<GroupId, Vec<NodeId>>) -> bool {
+        while self.core.group.read_barrier().await.is_err() {
+            Runtime::sleep(ASK_PAUSE).await;
+        }
+        if asked.iter().any(|(group, members)| self.router.members(*group) != *members) {
+            return false;
+        }
+        for &group in asked.keys() {
+            for node in self.router.former_members(group) {
+                while !self.router.is_given_up(node) && self.may_serve(node, group).await {
+                    Runtime::sleep(ASK_PAUSE).await;
+                }
+            }
+        }
+        // Nodes without a replica may have copied an older value just before.
+        Runtime::sleep(near::LIFE + DRIFT_MAX).await;
+        true
+    }
+
+    /// Whether a node may answer reads from a replica: one that was removed gets no more entries,
+    /// and its node can hear of the removal much later.
+    async fn may_serve(&self, node: NodeId, group: GroupId) -> bool {
+        if node == self.core.me {
+            return self.router.serving_replica(group).is_some();
+        }
+        let call = wire::encode(&Call::read(group, "", &[], Need::Index(0)));
+        let reply = self.transport.request(node, Lane::Control, call, ASK_TIMEOUT).await;
+        !matches!(reply, Err(TransportError::Refused { .. }))
     }
 
     /// Returns the group once the replica on `node` has applied the entry. `None`: the write has

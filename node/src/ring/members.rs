@@ -13,6 +13,22 @@ impl PartitionRouter {
         nodes.unwrap_or_default()
     }
 
+    /// The nodes that have not yet confirmed that they have deleted a former replica of the group.
+    pub(crate) fn former_members(&self, group: GroupId) -> Vec<NodeId> {
+        let nodes = self.core.group.with_state(|state| {
+            Some(state.ring.as_ref()?.placement(group)?.tombstones.values().copied().collect())
+        });
+        nodes.unwrap_or_default()
+    }
+
+    /// Whether a node has failed and the ring does not count on its return.
+    pub(crate) fn is_given_up(&self, node: NodeId) -> bool {
+        let is_usable = self.core.group.with_state(|state| {
+            state.ring.iter().flat_map(|ring| ring.nodes()).any(|spec| spec.node == node && spec.usable)
+        });
+        !is_usable && self.core.peer_state(node) == PeerState::Failed
+    }
+
     /// The node that last reported to lead the group.
     pub(crate) fn reported_leader(&self, group: GroupId) -> Option<NodeId> {
         self.core.group.with_state(|state| state.led.by_group().get(&group).map(|leader| leader.node))

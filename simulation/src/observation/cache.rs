@@ -65,7 +65,7 @@ pub enum Answer {
     Unavailable,
     /// No reply, or one that says so.
     Unknown,
-    /// Another error, or a value that nobody wrote.
+    /// Another error, or a value that no client wrote.
     Wrong(String),
 }
 

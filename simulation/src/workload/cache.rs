@@ -257,6 +257,6 @@ fn serial_of(space: Space, text: &[u8]) -> Answer {
     let digits = text.split(|byte| *byte == b'.').next().unwrap_or_default();
     match std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()) {
         Some(number) if digits == text || text == value(space, number) => Answer::Number(number),
-        _ => Answer::Wrong(format!("a value of {} bytes that nobody wrote", text.len())),
+        _ => Answer::Wrong(format!("a value of {} bytes that no client wrote", text.len())),
     }
 }

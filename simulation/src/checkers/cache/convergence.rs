@@ -22,7 +22,7 @@ pub(super) fn converged(calls: &[CacheCall], course: &Course) -> Result<bool, St
         return Ok(true);
     }
     let wanted = value.map_or(Op::Del, Op::Set);
-    let mut why = "nobody wrote that".to_owned();
+    let mut why = "no client wrote that".to_owned();
     for write in writes().filter(|write| write.op == wanted && write.answer != Answer::Unavailable) {
         match writes().find(|later| later.is_done() && replaces(later, write, calls, course)) {
             Some(later) => why = format!("{write} was replaced by {later}"),
