@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::core::Core;
+use super::estimate::TimeReport;
 use super::queue::{self, Outcome};
 use super::router::RoutedReplica;
 use super::snapshot_transfer::Receiver;
@@ -311,7 +312,8 @@ impl RoutedReplica for Core {
             }
             GroupBody::TransferLeader { from, to, last, now } => {
                 self.inbox.spawn_reply(replier, async move {
-                    core.state.observe_time(now);
+                    let index = last.map_or(0, |last| last.index);
+                    core.state.observe_time(TimeReport::OfLeader { now, index });
                     let rpc = wire::transfer_request(from, to, last);
                     match Box::pin(core.raft.handle_transfer_leader(rpc)).await {
                         Ok(result) => Reply::TransferLeader(result.err().map(|e| e.to_string())),

@@ -12,6 +12,7 @@
 pub(crate) mod codec;
 pub mod compaction;
 pub mod config;
+mod estimate;
 pub mod formats;
 mod gossip;
 pub mod group;

@@ -35,6 +35,7 @@ use openraft::raft::{
 use super::acknowledged::Acknowledged;
 use super::ballots::VoteTracker;
 use super::config::{APPEND_PIPELINE_BYTES_MAX, APPEND_PIPELINE_MAX, APPEND_TIMEOUT};
+use super::estimate::TimeReport;
 use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
 use super::link::{LinkError, ReplicaLink};
@@ -191,8 +192,9 @@ impl Client {
         let reply = self.link.ask(Lane::Control, body, timeout).await;
         // A replica that has just caught up knows only the log time of old entries. It must not
         // lead with that.
-        if let Ok(Reply::Voted { now, .. }) = &reply {
-            self.context.state.observe_time(*now);
+        if let Ok(Reply::Voted { now, last, .. }) = &reply {
+            let index = last.map_or(0, |last| last.index);
+            self.context.state.observe_time(TimeReport::OfVoter { now: *now, index });
         }
         reply.map_err(|e| self.link.rpc_error(e, action, timeout))
     }

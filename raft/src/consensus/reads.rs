@@ -17,6 +17,7 @@ use openraft::{ReadPolicy, ServerState};
 use super::client::{self, ProposalTarget, RetryBackoff};
 use super::confirm::LeadershipConfirmer;
 use super::core::Core;
+use super::estimate::TimeReport;
 use super::link::LinkError;
 use super::types::Vote;
 use super::wire::{GroupBody, LeadershipClaim, ReadIndexRequest, Refusal, Reply};
@@ -254,7 +255,7 @@ impl Core {
         let (read, leader) = match reply {
             Ok(Reply::ReadIndex { index, now }) => {
                 self.route.served(target);
-                self.state.observe_time(now);
+                self.state.observe_time(TimeReport::OfLeader { now, index });
                 return ReadIndex::At { index, now };
             }
             Ok(Reply::NotLeader { leader }) => (ReadIndex::NotLeader(leader), leader),

@@ -36,6 +36,7 @@ use tokio::sync::Mutex;
 use super::changes::ChangeNotifier;
 use super::clients::{self, ClientSessions, Verdict};
 use super::codec;
+use super::estimate::{Estimate, TimeReport};
 use super::formats::Formats;
 use super::snapshots::Snapshots;
 use super::types::{
@@ -153,8 +154,8 @@ pub(crate) struct Applied {
     pub(crate) membership: StoredMembership,
     /// That of the last entry with a time stamp.
     time: LogTime,
-    /// The latest log time learned from an entry or a leader, and when. Reads add the time since.
-    observed: (LogTime, Instant),
+    /// What reads and a new leader take for the log time.
+    estimate: Estimate,
     /// Commands applied by this process, a measure of the group's load. Not part of the state.
     pub(crate) commands: u64,
     /// The group's format level: how its state is encoded, and which commands it may contain.
@@ -169,17 +170,12 @@ impl Applied {
     /// The current log time as estimated by this replica.
     pub(crate) fn now(&self) -> LogTime {
         longshore_mutant::mutant!("log-time-stops-in-an-idle-group" => return self.time);
-        let (time, at) = self.observed;
-        LogTime(time.0 + at.elapsed().as_millis() as u64)
+        self.estimate.now()
     }
 
-    fn advance_time(&mut self, to: LogTime) {
+    fn advance_time(&mut self, to: LogTime, index: u64) {
         self.time = self.time.max(to);
-        // A newer stamp replaces the estimate, even if that sets it back: errors of a fast local
-        // clock must not add up. An older stamp comes from an entry that was applied late.
-        if to > self.observed.0 {
-            self.observed = (to, Instant::now());
-        }
+        self.estimate.take_stamp(self.time, index);
     }
 
     /// Everything that a snapshot holds, encoded.
@@ -234,7 +230,7 @@ impl Applied {
     }
 
     fn apply_batch(&mut self, index: u64, time: LogTime, steps: Vec<Step>) -> Vec<OpReply> {
-        self.advance_time(time);
+        self.advance_time(time, index);
         self.commands += steps.len() as u64;
         let time = self.time;
         let positions = 0..steps.len() as u32;
@@ -319,7 +315,7 @@ impl State {
             last: None,
             membership: StoredMembership::default(),
             time: LogTime(0),
-            observed: (LogTime(0), Instant::now()),
+            estimate: Estimate::new(LogTime(0), 0),
             commands: 0,
             level: FormatLevel::V0_1,
             known: formats.known(),
@@ -351,15 +347,12 @@ impl State {
         applied.decode_ops(next, ops).map(drop)
     }
 
-    /// Learns the log time from a leader. The entries of a quiescent group do not tell it: a
+    /// Learns the log time from another replica. The entries of a quiescent group do not tell it: a
     /// replica that was away would return keys that have expired.
-    pub(crate) fn observe_time(&self, now: LogTime) {
+    pub(crate) fn observe_time(&self, report: TimeReport) {
         // Usually this is no news. The read lock then suffices, and applying entries need not wait.
-        if now > self.applied.read().now() {
-            let mut applied = self.applied.write();
-            if now > applied.now() {
-                applied.observed = (now, Instant::now());
-            }
+        if self.applied.read().estimate.is_news(report) {
+            self.applied.write().estimate.take_report(report);
         }
     }
 
@@ -452,7 +445,7 @@ impl RaftStateMachine<Types> for State {
         applied.clients = image.clients;
         applied.last = meta.last_log_id;
         applied.membership = meta.last_membership.clone();
-        applied.advance_time(image.time);
+        applied.advance_time(image.time, meta.last_log_id.map_or(0, |last| last.index));
         drop(applied);
         self.changes.bump();
         Ok(())

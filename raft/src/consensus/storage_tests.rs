@@ -20,6 +20,7 @@ use proptest::prelude::*;
 
 use super::changes::ChangeNotifier;
 use super::codec;
+use super::estimate::TimeReport;
 use super::formats::Formats;
 use super::log::GroupLog;
 use super::snapshots::{MemorySnapshots, Snapshots, StoredSnapshot};
@@ -205,14 +206,20 @@ fn log_time_follows_latest_stamp() {
     runtime.block_on(async {
         let mut state = state(Arc::default());
         apply(&mut state, vec![entry(1, 1_000, vec![])]).await;
-        state.observe_time(LogTime(9_000));
+        state.observe_time(TimeReport::OfLeader { now: LogTime(9_000), index: 2 });
         apply(&mut state, vec![entry(2, 2_000, vec![])]).await;
         assert_eq!(state.applied.read().now(), LogTime(9_000), "the entry's stamp is older");
         tokio::time::advance(Duration::from_millis(500)).await;
-        state.observe_time(LogTime(9_400));
+        state.observe_time(TimeReport::OfLeader { now: LogTime(9_400), index: 2 });
         assert_eq!(state.applied.read().now(), LogTime(9_500), "the leader's time is older");
         apply(&mut state, vec![entry(3, 9_450, vec![])]).await;
         assert_eq!(state.applied.read().now(), LogTime(9_450), "this node's clock was fast");
+        state.observe_time(TimeReport::OfVoter { now: LogTime(20_000), index: 2 });
+        assert_eq!(state.applied.read().now(), LogTime(9_450), "the voter has not seen the last stamp");
+        state.observe_time(TimeReport::OfVoter { now: LogTime(20_000), index: 3 });
+        assert_eq!(state.applied.read().now(), LogTime(20_000));
+        apply(&mut state, vec![entry(4, 9_600, vec![])]).await;
+        assert_eq!(state.applied.read().now(), LogTime(9_600), "a leader was elected who had lost time");
     });
 }
 

@@ -19,6 +19,7 @@ use longshore_core::ids::{NodeId, ReplicaId};
 use longshore_core::machine::Member;
 
 use super::core::{Core, jitter};
+use super::estimate::TimeReport;
 use super::reads::ReadIndex;
 use super::wire::{GroupBody, Reply};
 use crate::transport::Lane;
@@ -139,8 +140,8 @@ impl Core {
         // Learns how much log time has passed while this replica was away. A quiescent group has no
         // entries that tell it.
         for (_, reply) in &replies {
-            if let Some(Reply::ReadIndex { now, .. }) = reply {
-                self.state.observe_time(*now);
+            if let Some(Reply::ReadIndex { now, index }) = reply {
+                self.state.observe_time(TimeReport::OfLeader { now: *now, index: *index });
             }
         }
         let is_suspect = |node| self.router.is_suspect(node);

@@ -32,7 +32,7 @@ pub(super) const DISK_VERSION: u8 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct WLogId {
     term: u64,
-    index: u64,
+    pub(crate) index: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

@@ -45,7 +45,7 @@ impl State {
         let (level, image) = Image::decode(applied.known, data).map_err(invalid)?;
         applied.machine = applied.machine.restore(&image.machine).map_err(invalid)?;
         (applied.level, applied.clients) = (level, image.clients);
-        applied.advance_time(image.time);
+        applied.advance_time(image.time, 0);
         Ok(())
     }
 
