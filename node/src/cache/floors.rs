@@ -65,16 +65,11 @@ impl Floors {
 }
 
 impl NamespaceFloors {
-    /// The floors that are not 0, with their index if it is known.
-    pub(super) fn all(&self) -> impl Iterator<Item = (GroupId, Option<u64>)> {
-        let groups = (1..=GROUPS_MAX as u32).map(GroupId);
-        groups.filter_map(|group| {
-            let floor = self.of(group);
-            let is_known = !floor.needs_barrier(|| false);
-            // The floor of an unused group never changes.
-            let is_used = floor.index() > 0 || floor.marks() > 1;
-            is_used.then(|| (group, Some(floor.index()).filter(|_| is_known)))
-        })
+    /// The index of a group's floor, if it is known. It is not before the first read: a session may
+    /// have used the group before this node restarted.
+    pub(super) fn known(&self, group: GroupId) -> Option<u64> {
+        let floor = self.of(group);
+        (!floor.needs_barrier(|| false)).then(|| floor.index())
     }
 
     pub(super) fn of(&self, group: GroupId) -> &Floor {

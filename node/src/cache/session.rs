@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 use super::about;
 use super::arguments::integer;
 use super::commands::{quoted, unknown_subcommand, wrong_number};
+use super::failure::failure;
 use super::login::Login;
 use super::plan::refusal;
 use super::reply::{OK, Reply};
@@ -219,7 +220,9 @@ impl Session {
                 });
             }
             (b"token", []) => {
-                return Ok(Reply::text(session_token::encode(server.fleet(), &self.scope.floors)));
+                let groups = server.runner().router.groups().map_err(|error| failure(&error))?;
+                let token = session_token::encode(server.fleet(), groups.groups(), &self.scope.floors);
+                return Ok(Reply::text(token));
             }
             (b"token", [token]) => self.go_on(server, token)?,
             (b"age", []) => return server.runner().age().await,

@@ -1,7 +1,7 @@
 //! A session that moves to another host takes what it has seen with it, in a token of text.
 //!
 //! Contents: the format (2), 4 bytes that identify the fleet, the number of its recoveries, and for
-//! each group with a floor its number and the index, as LEB128. Index 0 stands for a state whose
+//! each group its number and the index, as LEB128. Index 0 stands for a state whose
 //! index is not known. Format 1 lacks the recoveries.
 
 use data_encoding::BASE64URL_NOPAD;
@@ -28,13 +28,17 @@ pub(super) enum TokenError {
 pub(super) type FleetStamp = ([u8; 4], u64);
 
 /// What the sessions of a namespace have seen.
-pub(super) fn encode((fleet, generation): FleetStamp, floors: &NamespaceFloors) -> String {
+pub(super) fn encode(
+    (fleet, generation): FleetStamp,
+    groups: impl Iterator<Item = GroupId>,
+    floors: &NamespaceFloors,
+) -> String {
     let mut bytes = vec![FORMAT];
     bytes.extend(fleet);
     write(&mut bytes, generation);
-    for (group, index) in floors.all() {
+    for group in groups {
         write(&mut bytes, u64::from(group.0));
-        write(&mut bytes, index.unwrap_or(0));
+        write(&mut bytes, floors.known(group).unwrap_or(0));
     }
     BASE64URL_NOPAD.encode(&bytes)
 }
@@ -106,11 +110,12 @@ mod tests {
             floor.after_read(floor.before_read(), Need::Barrier, u64::from(group) * 1_000_000);
         }
         here.of(GroupId(3)).read_elsewhere();
-        let token = encode(([7; 4], 1), &here);
+        let token = encode(([7; 4], 1), (1..=9).map(GroupId), &here);
         assert!((50..=220).contains(&token.len()), "{}", token.len());
         apply(token.as_bytes(), ([7; 4], 1), &there).unwrap();
         assert_eq!(there.of(GroupId(8)).index(), 8_000_000);
         assert_eq!((there.of(GroupId(3)).marks(), there.of(GroupId(4)).marks()), (2, 1));
+        assert_eq!(there.of(GroupId(9)).marks(), 2, "it may have been used before a restart");
         assert_eq!(apply(token.as_bytes(), ([8; 4], 1), &there), Err(TokenError::OtherFleet));
         assert_eq!(apply(token.as_bytes(), ([7; 4], 2), &there), Err(TokenError::Recovered));
     }
