@@ -140,9 +140,9 @@ pub(super) fn talk_at(peer: &Peer, port: u16, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect((host(peer), port)).expect("the cache accepts connections");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit can be set");
     stream.write_all(bytes).expect("the cache reads");
-    let mut seen = String::new();
-    stream.read_to_string(&mut seen).expect("the cache closes the connection after QUIT");
-    seen
+    let mut seen = Vec::new();
+    stream.read_to_end(&mut seen).expect("the cache closes the connection after QUIT");
+    String::from_utf8_lossy(&seen).into_owned()
 }
 
 /// Each command gets one reply, whatever the others are. Otherwise a client would take the reply to

@@ -44,8 +44,8 @@ fn check_commands(connection: &mut dyn ConnectionLike) {
     }
 }
 
-/// What go-redis, lettuce and StackExchange.Redis send before their first command, and how each
-/// reply must begin so that they go on.
+/// What go-redis, lettuce and StackExchange.Redis send with a password or a name, and how each reply
+/// must begin so that they go on.
 const HANDSHAKES: [&[(&str, &str)]; 3] = [
     &[
         ("hello 3 auth go any", "%7"),
@@ -85,6 +85,31 @@ fn check_handshakes(peer: &Peer) {
     }
 }
 
+/// Replays what these clients have sent with their default options. The real ones went on after
+/// the errors that are allowed here, which Redis 7.0 gives too.
+fn replay_recordings(peer: &Peer) {
+    const ALLOWED: [&str; 4] = [
+        "-err unknown subcommand 'maint_notifications'",
+        "-err unknown command 'sentinel'",
+        "-err this instance has cluster support disabled",
+        "-moved ",
+    ];
+    let folder =
+        std::fs::read_dir(longshore_tests::binary::workspace().join("tests/data/redis-handshakes")).unwrap();
+    let files = folder.map(|entry| entry.unwrap().path()).filter(|path| !path.ends_with(".gitattributes"));
+    let files: Vec<_> = files.filter(|path| !path.ends_with("README.md")).collect();
+    assert_eq!(files.len(), 30);
+    for file in files {
+        let is_plain = file.file_name().unwrap().to_string_lossy().contains("-plain");
+        let sent = [std::fs::read(&file).unwrap(), b"QUIT\r\n".to_vec()].concat();
+        let seen = talk_at(peer, if is_plain { PORT } else { PORT + 1 }, &sent).to_lowercase();
+        let is_refusal =
+            |line: &&str| line.starts_with('-') && !ALLOWED.iter().any(|ok| line.starts_with(ok));
+        assert_eq!(seen.split("\r\n").find(is_refusal), None, "{}", file.display());
+        assert!(seen.len() > 10 && seen.ends_with("+ok\r\n"), "{}: {seen}", file.display());
+    }
+}
+
 #[test]
 fn clients_of_a_cluster_are_sent_to_leaders_and_go_on_when_one_dies() {
     let _machine = machine::lock_shared();
@@ -97,6 +122,7 @@ fn clients_of_a_cluster_are_sent_to_leaders_and_go_on_when_one_dies() {
         check_commands(&mut ClusterClient::new([url(PORT + 1)]).unwrap().get_connection().unwrap());
     }
     check_handshakes(first);
+    replay_recordings(first);
     let gets: String = (0..30).map(|key| format!("GET k{key}\r\n")).collect();
     let seen = talk_at(first, PORT + 1, format!("{gets}MGET a b\r\nREADONLY\r\n{gets}QUIT\r\n").as_bytes());
     let (before, after) = seen.split_once("-CROSSSLOT").expect("a and b are in different slots");

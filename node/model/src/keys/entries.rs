@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn emptied_table_returns_its_memory() {
         let mut entries = Entries::default();
-        (0..10_000u32).for_each(|n| drop(entries.insert(&n.to_be_bytes(), n)));
+        (0..10_000u32).for_each(|n| _ = entries.insert(&n.to_be_bytes(), n));
         (10..10_000u32).for_each(|n| assert_eq!(entries.remove(&n.to_be_bytes()), Some(n)));
         assert!(entries.by_name.capacity() <= 30, "{}", entries.by_name.capacity());
     }

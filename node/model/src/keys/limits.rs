@@ -44,10 +44,9 @@ pub const BATCH_KEYS_MAX: usize = 512;
 /// the 1 GiB that a transfer may have.
 pub const GROUP_BYTES_MAX: u64 = 256 << 20;
 
-/// Memory of a key besides its own bytes and its value: tree nodes, reference counts, rounding by
-/// the allocator. Measured with glibc: 175 to 220 bytes after a read of the value. The maximum
-/// occurs when keys arrive in order and leave nodes half full. Larger than the key's encoding, so a
-/// snapshot is smaller than the counted bytes.
+/// Memory of a key besides its own bytes and its value: its place in the tables, reference counts,
+/// rounding by the allocator. Larger than the key's encoding, so a snapshot is smaller than the
+/// counted bytes.
 pub const KEY_OVERHEAD_BYTES: u64 = 224;
 /// Memory of an expiring key in the index by time. Measured: 110 bytes.
 pub const EXPIRY_OVERHEAD_BYTES: u64 = 112;
