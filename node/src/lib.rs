@@ -32,6 +32,7 @@ mod node_store;
 mod observed_replica;
 mod operations;
 mod packing;
+mod points;
 mod policy;
 mod recovery;
 mod ring;

@@ -13,7 +13,7 @@ use longshore_client::config::{JoinConfig, NodeConfig};
 use longshore_core::token::JoinToken;
 use longshore_node::logging;
 use longshore_node::node::{Exit as Ended, Start};
-use longshore_node::system::{ServeError, restore, serve, stored_name};
+use longshore_node::system::{ServeError, guard, restore, serve, stored_name};
 use longshore_raft::transport::user_pki::EcdsaKey;
 
 /// A node allocates for every message, and glibc's allocator takes 8 % of a busy node's time. Huge
@@ -47,6 +47,11 @@ impl ServerCommands for Server {
         on_step: &mut OnStep<'_>,
     ) -> Result<RestoredFleet, CliError> {
         runtime()?.block_on(restore(&config, &source, on_step))
+    }
+
+    fn guard(&self, data_dir: &std::path::Path, on_ready: &mut dyn FnMut()) -> std::io::Error {
+        let Err(error) = guard::serve(data_dir, on_ready);
+        error
     }
 
     fn commit(&self) -> Option<&'static str> {

@@ -48,10 +48,12 @@ pub(crate) enum Kind {
     Traces = 0xDF,
     /// A request of another node's cache.
     Cache = 0xE0,
+    /// A request about recovery points.
+    Points = 0xE1,
 }
 
 impl Kind {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -68,6 +70,7 @@ impl Kind {
         Self::Metrics,
         Self::Traces,
         Self::Cache,
+        Self::Points,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -193,7 +196,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE1]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE2]] {
             assert_eq!(Kind::of(other), None);
         }
     }

@@ -23,7 +23,8 @@ def until(what, condition):
 
 
 class Fleet:
-    def __init__(self, longshore, folder):
+    def __init__(self, longshore, folder, engines):
+        self.engines = [f"unix://{socket}" for socket in engines] or ["none"] * 3
         self.longshore, self.folder, self.processes = longshore, folder, []
 
     def start(self, name, *command):
@@ -41,7 +42,7 @@ class Fleet:
 
     def start_node(self, number, *words):
         options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{ADDRESSES[number - 1]}:7400"]
-        self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", "none")
+        self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", self.engines[number - 1])
 
     def form(self):
         self.start_node(1, "init")
@@ -55,9 +56,10 @@ class Fleet:
 
 
 @contextlib.contextmanager
-def running_fleet(longshore):
+def running_fleet(longshore, engines=()):
+    """`engines`: the socket of a Docker Engine for each node."""
     with tempfile.TemporaryDirectory(prefix="longshore-bench-") as folder:
-        fleet = Fleet(longshore, Path(folder))
+        fleet = Fleet(longshore, Path(folder), engines)
         try:
             fleet.form()
             yield fleet

@@ -100,6 +100,9 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     if let Err(error) = workload::create_namespaces(world).await {
         return Some(error);
     }
+    if let Err(error) = workload::start_applications(world).await {
+        return Some(error);
+    }
     let mut clients = Workload::start(world, logins.as_ref());
     world.inject_faults().await;
     world.heal();

@@ -33,6 +33,7 @@ pub mod peer;
 pub mod probe;
 pub mod procfs;
 pub mod prometheus;
+pub mod protected;
 pub mod registry;
 pub mod ring;
 pub mod screen;

@@ -109,12 +109,13 @@ const IMPURE_STD: &[&str] = &["fs", "thread", "process", "env", "io"];
 pub const LAYERS: &[(&str, &[&str])] = &[
     ("mutant", &[]),
     ("storage", &["mutant"]),
+    ("volumes", &[]),
     ("core", &["mutant"]),
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
     ("client", &["core", "model"]),
-    ("node", &["mutant", "storage", "core", "raft", "model", "client"]),
-    ("simulation", &["mutant", "storage", "core", "raft", "model", "client", "node"]),
+    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "client"]),
+    ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "client", "node"]),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];
 

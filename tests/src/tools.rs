@@ -23,6 +23,8 @@ pub enum Tool {
     /// Clients of Redis: `redis-cli` and `redis-benchmark`, and redis-py and ioredis, which
     /// [`redis_clients`] finds.
     Redis,
+    /// The servers of PostgreSQL and Redis.
+    Databases,
     /// Root, for tests of files that another user may not access.
     Root,
 }
@@ -36,6 +38,7 @@ impl Tool {
             Self::Prometheus => "prometheus",
             Self::Browser => "browser",
             Self::Redis => "redis",
+            Self::Databases => "databases",
             Self::Root => "root",
         }
     }
@@ -58,6 +61,9 @@ impl Tool {
             Self::Faketime => faketime_library()
                 .is_none()
                 .then(|| "libfaketimeMT.so.1 is missing (Debian package faketime)".to_owned()),
+            Self::Databases => {
+                lacks("pg_ctlcluster", "postgresql").or_else(|| lacks("redis-server", "redis-server"))
+            }
             Self::Root => not_root(),
         }
     }

@@ -16,6 +16,7 @@ pub mod keys;
 pub mod operations;
 pub mod partition;
 pub mod policy;
+pub mod sessions;
 
 #[cfg(test)]
 #[path = "../../../tests/src/recorded.rs"]

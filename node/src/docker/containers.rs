@@ -76,6 +76,21 @@ pub struct ListedVolume {
     pub driver: String,
 }
 
+/// A container that has a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeUser {
+    pub id: String,
+    pub name: String,
+    pub state: ContainerState,
+    /// The image that it was created from, whatever its name stands for by now.
+    pub image_id: String,
+    /// Its main process on the host; 0 if it has none.
+    pub pid: u32,
+    pub may_write: bool,
+    /// `None`: it has no health check. False also before the first check has passed.
+    pub is_healthy: Option<bool>,
+}
+
 /// The subject of an engine event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changed {

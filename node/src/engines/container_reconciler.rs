@@ -38,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Time limit for a group's verdicts. A later reply may be outdated: by then, another node may have
 /// been assigned the work and have started it. It also keeps a group without a quorum from delaying
 /// the next reconciliation.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most verdict requests at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 /// Health values that the engine reports.
@@ -64,8 +64,6 @@ pub(crate) struct ContainerReconciler {
     restarts: Mutex<BTreeMap<String, Restarts>>,
     /// Healthy containers whose health is reported, or need not be.
     healthy: Mutex<BTreeSet<String>>,
-    /// Containers with a step in progress. A slow stop must not delay other containers.
-    busy: Mutex<BTreeSet<String>>,
 }
 
 /// Restarts of a copy: their number and the time of the last one.
@@ -97,8 +95,8 @@ impl ContainerReconciler {
         stop: CancellationToken,
     ) -> Option<Arc<Self>> {
         let engine = core.engine.clone()?;
-        let (restarts, healthy, busy) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Some(Arc::new(Self { core, front, engine, expected, stop, restarts, healthy, busy }))
+        let (restarts, healthy) = (Mutex::default(), Mutex::default());
+        Some(Arc::new(Self { core, front, engine, expected, stop, restarts, healthy }))
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -158,18 +156,16 @@ impl ContainerReconciler {
         if *owner != self.core.me && found.verdict != Verdict::Remove {
             return;
         }
-        if !self.busy.lock().insert(container.id.clone()) {
-            return;
-        }
+        // Each container has a task of its own: a slow stop must not delay the others.
+        let Some(reserved) = self.expected.reserve(&container.id) else { return };
         let this = Arc::clone(self);
         Runtime::run_task("reconcile a container", async move {
-            let id = found.managed.container.id.clone();
             let again = tokio::select! {
                 biased;
                 () = this.stop.cancelled() => None,
                 again = this.execute(found) => again,
             };
-            this.busy.lock().remove(&id);
+            drop(reserved);
             if let Some(again) = again {
                 Runtime::sleep(again).await;
                 this.expected.look();

@@ -46,7 +46,18 @@ pub(crate) struct ExpectedContainers {
     /// Running containers, with the event session in which they were last seen running.
     up: Mutex<BTreeMap<String, u64>>,
     event_session: AtomicU64,
+    /// Containers that some task is changing.
+    reserved: Mutex<BTreeSet<String>>,
     changed: Notify,
+}
+
+/// The right to start and stop a container, until this is dropped.
+pub(crate) struct Reserved(Arc<ExpectedContainers>, String);
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.0.reserved.lock().remove(&self.1);
+    }
 }
 
 impl ExpectedContainers {
@@ -57,6 +68,12 @@ impl ExpectedContainers {
     /// Makes the reconciler run: something may have changed.
     pub(crate) fn look(&self) {
         self.changed.notify_one();
+    }
+
+    /// `None`: another task has reserved the container.
+    pub(crate) fn reserve(self: &Arc<Self>, container: &str) -> Option<Reserved> {
+        let is_free = self.reserved.lock().insert(container.to_owned());
+        is_free.then(|| Reserved(Arc::clone(self), container.to_owned()))
     }
 
     fn expect(&self, copies: Vec<Origin>) {
@@ -103,7 +120,7 @@ impl ExpectedContainers {
     }
 
     /// Records that a container was stopped on request.
-    pub(super) fn was_stopped(&self, container: &str) {
+    pub(crate) fn was_stopped(&self, container: &str) {
         self.up.lock().remove(container);
     }
 

@@ -20,7 +20,7 @@ pub(crate) use calls::{
     CallError, CallErrorKind, ContainerUsage, EngineCall, EngineReply, Listing, OutputPiece, Staleness,
     StreamEnd,
 };
-pub(crate) use container_reconciler::ContainerReconciler;
-pub(crate) use expected_containers::ExpectedContainers;
+pub(crate) use container_reconciler::{ContainerReconciler, VERDICT_TIMEOUT};
+pub(crate) use expected_containers::{ExpectedContainers, Reserved};
 pub(crate) use fleet::{EngineStream, Engines, StreamInput};
 pub(crate) use rpc_server::EngineRpcServer;

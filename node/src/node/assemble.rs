@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::NodeError;
 use super::files::{SNAPSHOT_DIR, log_config};
 use super::founding::found;
+use super::intake::MessageHandler;
 use super::run::Running;
 use super::secure_api::{SecureApiServer, Served};
 use super::start::Started;
@@ -46,7 +47,8 @@ use crate::membership::{
 use crate::metrics::{MetricsClient, MetricsServer, Sources as MetricsSources};
 use crate::node_store::{NodeStore, StoredNode};
 use crate::observed_replica::{ObservedPeers, ObservedReplica};
-use crate::operations::{Dispatcher, Executor, MessageHandler, Offers, Rescheduler, ShutdownNotices};
+use crate::operations::{Dispatcher, Executor, Offers, Rescheduler, ShutdownNotices};
+use crate::points::{PointPeers, Points, PointsOptions, Scheduler};
 use crate::policy::PolicyCache;
 use crate::ports::{ApiEndpoint, NodeOptions, Ports, Seed, StartedCommitter};
 use crate::recovery::{PendingRestart, Surveyor};
@@ -108,6 +110,7 @@ pub(super) async fn assemble(
     let metrics_server = MetricsServer::new();
     let tracer = Arc::new(Tracer::new(node.identity.fleet(), &options.traces));
     let cache_peers = Arc::new(CachePeers::default());
+    let point_peers = Arc::new(PointPeers::default());
     let message_handler = Arc::new(MessageHandler {
         router: Arc::clone(&router),
         offers: Arc::clone(&offers),
@@ -124,6 +127,7 @@ pub(super) async fn assemble(
         metrics: Arc::clone(&metrics_server),
         tracer: Arc::clone(&tracer),
         cache: Arc::clone(&cache_peers),
+        points: Arc::clone(&point_peers),
     });
     let admission = Admission::closed();
     let gatekeeper =
@@ -339,6 +343,24 @@ pub(super) async fn assemble(
     ) {
         Runtime::run_loop("container reconciler", container_reconciler.run());
     }
+    let points = Points::new(PointsOptions {
+        core: Arc::clone(&core),
+        router: partition_router.clone(),
+        transport: Arc::clone(&transport),
+        expected: Arc::clone(&expected),
+        volumes: ports.volumes,
+        disk: Arc::clone(&disk),
+        floor,
+        timings: options.point_timings,
+        stop: tasks.clone(),
+    });
+    point_peers.open(&points);
+    run_until_stopped("pack collector", &tasks, Arc::clone(&points).collect());
+    run_until_stopped(
+        "point scheduler",
+        &tasks,
+        Scheduler::new(Arc::clone(&points), Arc::clone(&replicas)).run(),
+    );
     let executor = Executor::new(
         Arc::clone(&core),
         partition_router,
@@ -383,6 +405,7 @@ pub(super) async fn assemble(
         saver,
         metrics: MetricsClient::new(me, Arc::clone(&metrics_server), Arc::clone(&transport)),
         last_hour,
+        points,
         cache: Arc::clone(&cache),
     };
     let service = Arc::new(Service::new(Arc::clone(&core), Arc::clone(&replicas), work, Arc::clone(&left)));

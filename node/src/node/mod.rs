@@ -9,6 +9,7 @@ mod error;
 mod files;
 mod founding;
 mod ignored_settings;
+mod intake;
 mod restore;
 mod run;
 mod secure_api;

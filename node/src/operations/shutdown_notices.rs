@@ -31,7 +31,7 @@ impl ShutdownNotices {
         Arc::new(Self(Mutex::default()))
     }
 
-    pub(super) fn receive(&self, from: NodeId) {
+    pub(crate) fn receive(&self, from: NodeId) {
         tracing::debug!(%from, "received a shutdown notice");
         self.0.lock().insert(from, Instant::now() + RETURN_TIMEOUT);
     }

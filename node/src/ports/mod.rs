@@ -10,6 +10,7 @@ mod observer;
 mod options;
 mod secure_api;
 mod traces;
+mod volumes;
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
 pub use secure_api::{OnRefused, SecureApi};
 pub use traces::{CollectorReply, TraceCollector};
+pub use volumes::{PAUSE_MAX, Pause, PointTimings, VolumeError, VolumeHost, VolumeResult};
 
 use crate::docker::ContainerEngine;
 
@@ -66,6 +68,8 @@ pub struct Ports {
     pub network: Arc<dyn Network>,
     /// None with `--docker none`.
     pub engine: Option<Arc<dyn ContainerEngine>>,
+    /// The volumes of that engine.
+    pub volumes: Option<Arc<dyn VolumeHost>>,
     /// Measures the load of the node's host.
     pub host: Arc<dyn HostProbe>,
     pub doors: Vec<ApiEndpoint>,

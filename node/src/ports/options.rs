@@ -9,6 +9,8 @@ use longshore_client::config::{
 use longshore_core::membership::NodeProfile;
 use longshore_raft::consensus::config::Timings;
 
+use super::PointTimings;
+
 /// The version of this program.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -31,6 +33,7 @@ pub struct NodeOptions {
     pub timings: Timings,
     /// Raft timings of groups with partitions.
     pub partition_timings: Timings,
+    pub point_timings: PointTimings,
     /// In a fleet of up to this many nodes, everybody exchanges heartbeats with everybody.
     pub small_fleet: usize,
     /// Size of the data in a segment of the log.

@@ -24,6 +24,7 @@ mod planner;
 mod policy_revision;
 mod replica_mover;
 mod replicas;
+mod sessions;
 mod sweeper;
 mod work;
 

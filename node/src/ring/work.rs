@@ -39,6 +39,15 @@ pub(crate) struct NodeWork {
     pub(crate) open: Vec<OpenPart>,
     /// Copies that neither end nor move.
     pub(crate) staying: Vec<StayingCopy>,
+    /// Copies that move with their volumes if the node is alive and drained. They are open too.
+    pub(crate) moving: Vec<StayingCopy>,
+}
+
+impl NodeWork {
+    /// The copies that cannot run again if the node is lost now.
+    pub(crate) fn with_volumes(self) -> Vec<StayingCopy> {
+        self.staying.into_iter().chain(self.moving).collect()
+    }
 }
 
 /// A copy of a run that stays on its node because its named volumes are there.
@@ -101,15 +110,28 @@ impl PartitionRouter {
         let asked = groups.map(|partition| async move {
             let operations = self.operations_at(partition, active(None)).await?.operations;
             let kept = self.kept_at(partition).await?;
-            let copies = kept.iter().flat_map(|kept| up_on(kept, node));
+            let has_volumes =
+                |kept: &Kept| !kept.volumes().is_empty() && kept.copies.iter().any(|copy| copy.node == node);
+            let movable =
+                if kept.iter().any(has_volumes) { self.movable_at(partition).await? } else { Vec::new() };
+            let (moving, kept): (Vec<_>, Vec<_>) =
+                kept.into_iter().partition(|kept| has_volumes(kept) && movable.contains(&kept.session));
+            let copies =
+                kept.iter().flat_map(|kept| up_on(kept, node)).chain(moving.iter().map(with_its_session));
             let open = operations.iter().flat_map(|o| open_on(o, node)).chain(copies);
             let staying = kept.iter().flat_map(|kept| staying_on(kept, &operations, node));
-            Ok::<_, PartitionRouterError>(NodeWork { open: open.collect(), staying: staying.collect() })
+            let moving = moving.iter().flat_map(|kept| staying_on(kept, &[], node)).collect();
+            Ok::<_, PartitionRouterError>(NodeWork {
+                open: open.collect(),
+                staying: staying.collect(),
+                moving,
+            })
         });
         let mut asked = futures_util::stream::iter(asked).buffered(GROUPS_AT_ONCE);
         let mut all = NodeWork::default();
         while let Some(work) = asked.next().await {
-            let NodeWork { open, staying } = work?;
+            let NodeWork { open, staying, moving } = work?;
+            all.moving.extend(moving);
             all.open.extend(open);
             all.staying.extend(staying);
         }
@@ -163,6 +185,12 @@ fn staying_on(kept: &Kept, operations: &[Operation], node: NodeId) -> impl Itera
     let name = |(index, _)| kept.spec.container_name(kept.run, index as u32);
     let staying = copies.map(name).map(|container| StayingCopy { container, volumes: volumes.clone() });
     staying.collect::<Vec<_>>().into_iter()
+}
+
+/// The one copy of a run that moves with its session.
+fn with_its_session(kept: &Kept) -> OpenPart {
+    let subject = kept.spec.container_name(kept.run, 0);
+    OpenPart { sub: kept.copies[0].part, kind: "run", subject, is_running: true }
 }
 
 /// Copies of a run that are up on a node and will be replaced elsewhere.

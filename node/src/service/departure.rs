@@ -32,7 +32,7 @@ impl DepartureService for Service {
     async fn node_work(&self, node: String) -> Result<NodeWorkView, ApiError> {
         self.linearize().await?;
         let id = self.resolve(&node)?;
-        let NodeWork { open, staying } = self.router.work_of(id).await.map_err(operation_error)?;
+        let NodeWork { open, staying, .. } = self.router.work_of(id).await.map_err(operation_error)?;
         let view = self.view_of(id)?;
         Ok(NodeWorkView {
             node: view.name,
@@ -130,7 +130,7 @@ impl DepartureService for Service {
             new_leader,
             unfinished: work.as_ref().map(|work| work.open.len() as u32),
             parts: work.as_ref().map(|work| part_views(&work.open)).unwrap_or_default(),
-            staying: work.map(|work| staying_views(work.staying)).unwrap_or_default(),
+            staying: work.map(|work| staying_views(work.with_volumes())).unwrap_or_default(),
         })
     }
 }
@@ -226,7 +226,7 @@ impl Service {
     async fn loss(&self, id: NodeId) -> LossView {
         let work = Runtime::timeout(LISTING_TIMEOUT, self.router.work_of(id)).await.ok().and_then(Result::ok);
         let parts = work.as_ref().map(|work| work.open.len() as u32);
-        let staying = work.map(|work| staying_views(work.staying)).unwrap_or_default();
+        let staying = work.map(|work| staying_views(work.with_volumes())).unwrap_or_default();
         let (groups, groups_waiting) =
             self.with_ring(|observed| Ok(observed.lost_with(id))).unwrap_or_default();
         LossView { groups, groups_waiting, parts, staying }

@@ -33,6 +33,7 @@ mod operations;
 mod output;
 mod overview;
 mod placing;
+mod points;
 mod policy;
 mod policy_checks;
 mod problems;
@@ -46,6 +47,9 @@ mod ring_plan;
 mod ring_watch;
 mod runs;
 mod secure_api;
+mod session_jobs;
+mod session_views;
+mod sessions;
 mod snapshot;
 mod status;
 mod tokens;
@@ -76,6 +80,7 @@ use crate::engines::{Engines, ExpectedContainers};
 use crate::history::HistoryClient;
 use crate::metrics::MetricsClient;
 use crate::operations::{Offers, RecentPlacements};
+use crate::points::Points;
 use crate::recovery::Surveyor;
 use crate::ring::{PartitionRouter, Replicas};
 use caller::Caller;
@@ -106,6 +111,7 @@ pub(crate) struct ServiceDependencies {
     pub(crate) metrics: MetricsClient,
     pub(crate) last_hour: Arc<LastHour>,
     pub(crate) cache: Arc<CacheRunner>,
+    pub(crate) points: Arc<Points>,
 }
 
 /// Implements the API for one client. Cheap to clone.

@@ -54,7 +54,7 @@ impl OperationService for Service {
         let session = self.session_of(request.session.as_deref(), key.as_deref())?;
         self.permit(need, Target { session: Some(session.as_str()), ..Target::default() }).await?;
         let requested = self.requested(request.action.clone(), &request.on, copies, &session).await;
-        let (requested, unreadable) = match requested {
+        let (mut requested, unreadable) = match requested {
             Ok(requested) => (requested, None),
             // With a key, the operation may already exist, even if its containers no longer do.
             Err(error) if key.is_some() && !matches!(error.code, ErrorCode::Invalid | ErrorCode::Denied) => {
@@ -68,6 +68,7 @@ impl OperationService for Service {
             let message = format!("the operation has {works} items; the limit is {works_max}");
             return Err(ApiError::new(ErrorCode::Invalid, message).hint("submit several operations"));
         }
+        let wanted = self.at_home(wanted, &request, &mut requested, &session).await?;
         let taken = self.taken_ports(&request, &requested).await;
         let OperationRequest { strategy, timeout_ms, .. } = request;
         let key = checked_key(&session, key)?;
@@ -459,7 +460,7 @@ fn default_session(key: Option<&str>) -> SessionId {
     SessionId::made_of(&bytes)
 }
 
-fn invalid_session(error: model::SessionNameError) -> ApiError {
+pub(super) fn invalid_session(error: model::SessionNameError) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
 }
 

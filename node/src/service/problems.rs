@@ -46,6 +46,7 @@ codes! {
     ClockWrong "clock-wrong" Clock Error "The clock of a host is before the start of its certificate.";
     VolumeAway "volume-away" Work Warning "A container waits for the host that has its volume.";
     VolumeLost "volume-lost" Work Error "A container's volume was lost with its host.";
+    NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     WorkWaits "work-waits" Work Warning "Work has not started for a long time.";
     PolicyUnreadable "policy-unreadable" Work Error "A node cannot read the policy, and refuses changes.";
     ApiClosed "api-closed" Work Error "A node does not serve users over the network.";
@@ -55,7 +56,14 @@ codes! {
 impl Code {
     /// Whether the whole fleet has the problem, and no node in particular.
     pub(crate) fn is_of_fleet(self) -> bool {
-        matches!(self, Self::NoLeader | Self::GroupsWithoutQuorum | Self::GroupsFew | Self::AllPeersAway)
+        matches!(
+            self,
+            Self::NoLeader
+                | Self::GroupsWithoutQuorum
+                | Self::GroupsFew
+                | Self::AllPeersAway
+                | Self::NotProtected
+        )
     }
 }
 

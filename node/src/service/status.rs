@@ -14,7 +14,9 @@ use longshore_model::control::ControlState;
 
 use super::Service;
 use super::health::{Member, rate, scores};
+use super::points::point_problems;
 use super::problems::{Code, Problem};
+use super::session_views::unprotected;
 use super::views::{engine_view, leader_name, list_names, role};
 use crate::metrics::HealthSource;
 use crate::ring::PartitionReplica;
@@ -31,7 +33,13 @@ const MEMORY_LOW_PART: u64 = 20;
 #[async_trait]
 impl StatusService for Service {
     async fn status(&self) -> Result<StatusView, ApiError> {
-        Ok(self.status_with(&self.problems().await))
+        let (problems, mut gaps) = (self.problems_without_far_gaps().await, self.work.points.gaps_here());
+        gaps.extend(self.work.points.gaps_afar().await);
+        gaps.sort_by(|a, b| (!a.is_failure, &a.session).cmp(&(!b.is_failure, &b.session)));
+        Ok(StatusView {
+            unprotected: gaps.into_iter().map(unprotected).collect(),
+            ..self.status_with(&problems)
+        })
     }
 
     async fn health(&self) -> Result<HealthView, ApiError> {
@@ -104,6 +112,7 @@ impl Service {
                 uptime_ms: (Instant::now() - self.core.started).as_millis() as u64,
                 clock_skew_max_ms,
                 warnings,
+                unprotected: Vec::new(),
             }
         })
     }
@@ -123,6 +132,14 @@ impl Service {
 
     /// Everything that an operator must know about, as far as this node knows.
     pub(super) async fn problems(&self) -> Vec<Problem> {
+        let (mut problems, gaps) =
+            (self.problems_without_far_gaps().await, self.work.points.gaps_afar().await);
+        problems.extend(self.with_mutes(point_problems(&gaps).collect()));
+        problems
+    }
+
+    /// The same without sessions in groups that have no replica here.
+    async fn problems_without_far_gaps(&self) -> Vec<Problem> {
         let mut problems = self.problems_here();
         problems.extend(self.volume_problems().await);
         self.with_mutes(problems)
@@ -140,6 +157,7 @@ impl Service {
             .map(|error| Problem::new(Code::PolicyUnreadable, error.to_string(), "").of([self.core.me]));
         let skew = self.clock_skew_ms().filter(|ms| ms.abs() >= SKEW_WARNING_MS);
         let mut problems = consensus_problems(&status, self.core.me);
+        problems.extend(point_problems(&self.work.points.gaps_here()));
         self.core.group.with_state(|state| {
             problems.extend(self.upgrade_problem(state));
             problems.extend(self.peer_problem(state));
@@ -166,6 +184,8 @@ impl Service {
     fn is_warning(&self, problem: &Problem) -> bool {
         match problem.code {
             Code::EngineAway | Code::MemoryLow => problem.nodes.contains(&self.core.me),
+            // It has a place of its own.
+            Code::NotProtected => false,
             _ => true,
         }
     }

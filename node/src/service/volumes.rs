@@ -120,17 +120,19 @@ impl Service {
             let message = format!("cannot check whether runs have volumes on {name}: {}", error.message);
             ApiError { message, ..error }.hint(format!("try again when all groups have a quorum, {hint}"))
         })?;
-        if work.staying.is_empty() {
+        let staying = work.with_volumes();
+        if staying.is_empty() {
             return Ok(());
         }
-        let copies: Vec<String> = staying_views(work.staying).iter().map(ToString::to_string).collect();
+        let copies: Vec<String> = staying_views(staying).iter().map(ToString::to_string).collect();
         let copies: Vec<&str> = copies.iter().map(String::as_str).collect();
         let message = format!(
             "{name} has volumes of runs, which could never run again without them: {}",
             list_names(&copies)
         );
-        Err(ApiError::new(ErrorCode::Conflict, message)
-            .hint(format!("copy their data first and remove them with `longshore op rm`, {hint}")))
+        Err(ApiError::new(ErrorCode::Conflict, message).hint(format!(
+            "move them with `longshore session move`, or remove them with `longshore op rm`, {hint}"
+        )))
     }
 }
 

@@ -9,7 +9,9 @@
 mod cache;
 mod cgroups;
 mod collector;
+mod freezer;
 mod gateway;
+pub mod guard;
 mod host;
 mod lock;
 mod network;
@@ -18,6 +20,7 @@ mod process;
 mod restore;
 mod secure_api;
 mod serve;
+mod volumes;
 
 pub use lock::{DataDirLock, LockError};
 pub use restore::restore;

@@ -28,6 +28,7 @@ use super::lock::{DataDirLock, LockError};
 use super::network::UdpNetwork;
 use super::notify;
 use super::secure_api::TlsPort;
+use super::volumes::LocalVolumes;
 use crate::docker::{BollardEngine, ContainerEngine};
 use crate::logging::LogHandle;
 use crate::node::{Event, Exit, Node, NodeError, Start};
@@ -136,6 +137,12 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         inventory: tables_in(config.host.data_dir.join(INVENTORY_DIR)),
         network: Arc::new(network),
         engine,
+        volumes: engine_socket.as_ref().map(|socket| {
+            Arc::new(LocalVolumes {
+                engine: BollardEngine::new(socket),
+                data_dir: config.host.data_dir.clone(),
+            }) as _
+        }),
         host: Arc::new(ProcHost::new(&config.host.data_dir)),
         doors,
         secure_api: config.host.api_tls.map(|address| Arc::new(TlsPort(address)) as _),
@@ -199,6 +206,7 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
             ),
             ..Timings::partition()
         },
+        point_timings: Default::default(),
         small_fleet: SMALL_FLEET,
         segment_bytes: SEGMENT_BYTES,
         given: config.given.clone(),

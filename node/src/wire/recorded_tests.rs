@@ -22,6 +22,7 @@ fn first_bytes_are_as_recorded() {
         ("metrics", Kind::Metrics),
         ("traces", Kind::Traces),
         ("cache", Kind::Cache),
+        ("points", Kind::Points),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

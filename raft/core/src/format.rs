@@ -13,7 +13,8 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 9] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"];
+const RELEASES: [&str; 10] =
+    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
 
 impl FormatLevel {
     /// The formats of release 0.1.0.
@@ -34,6 +35,8 @@ impl FormatLevel {
     pub const V0_8: Self = Self(8);
     /// Adds compressed and encrypted values, writes without a quorum, and messages of the cache.
     pub const V0_9: Self = Self(9);
+    /// Adds the records of sessions, and recovery points.
+    pub const V0_10: Self = Self(10);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 

@@ -25,6 +25,7 @@
 //! | [`terms`] | no replica campaigns when a majority would not elect it |
 //! | [`versions`] | versions of keys only increase |
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
+//! | [`points`] | applications start on what they had written, once; listed points survive a holder |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
@@ -44,6 +45,7 @@ pub mod mutes;
 pub mod operations;
 pub mod oracle;
 pub mod pins;
+pub mod points;
 pub mod policy;
 pub mod raft;
 pub mod ring;
@@ -84,6 +86,12 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         Box::new(versions::Versions::new()),
         Box::new(linearizability::Linearizability::new()),
     ];
+    if plan.load.points.is_some() {
+        // These know only the operations of clients, and that volumes never move.
+        let others = [containers::NAME, operations::NAME];
+        all.retain(|checker| !others.contains(&checker.name()));
+        all.push(Box::new(points::Points::default()));
+    }
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

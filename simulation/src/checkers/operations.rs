@@ -27,7 +27,7 @@ use crate::observation::{
 };
 use crate::plan::{Fault, HostId, Plan};
 
-const NAME: &str = "operations";
+pub(super) const NAME: &str = "operations";
 /// Most pulls that a node runs at once. Others wait.
 const PULLS_AT_ONCE: usize = 4;
 /// Margin for the pull itself and for elections.

@@ -74,6 +74,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         ring: None,
         users: None,
         cache: None,
+        points: None,
         calms: Vec::new(),
     };
     Plan {

@@ -86,6 +86,7 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
         cache: Vec::new(),
         gateway: None,
         collector: None,
+        volumes: None,
         observer: Some(shown.clone()),
     };
     let options = NodeOptions {
@@ -109,6 +110,7 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
         small_fleet: SMALL_FLEET,
         segment_bytes: 256 << 10,
         given: Default::default(),
+        point_timings: Default::default(),
     };
     let how = if number == 0 { Start::Init } else { Start::Run { seeds: Vec::new() } };
     let node = Node::run(ports, options, how, Arc::new(|_| {}), CancellationToken::new());

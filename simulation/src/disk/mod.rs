@@ -40,6 +40,9 @@ use crate::event;
 use crate::plan::{HostId, Latency};
 use crate::random::draw;
 
+/// Where a node keeps the packs of recovery points.
+const PACK_DIR: &str = "points";
+
 /// Creates the tables of one process. They are lost with it, since a node can rebuild all its
 /// tables.
 pub fn tables_of_a_process() -> OpenTables {
@@ -256,6 +259,25 @@ impl HostDisk {
         }
         state.generation += 1;
         state.latest_log_writes.clear();
+    }
+
+    /// Flips a bit in a random pack of recovery points, or in each of them.
+    pub fn rot_packs(&self, all: bool, random: &mut SmallRng) {
+        let state = self.fault("rot of packs");
+        let paths = state
+            .disk
+            .list(PACK_DIR)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|name| format!("{PACK_DIR}/{name}"));
+        let first_part = |path: String| Some((state.disk.written_parts(&path).ok()?.first()?.clone(), path));
+        let mut packs: Vec<_> = paths.filter_map(first_part).collect();
+        if !all && !packs.is_empty() {
+            packs = vec![packs.swap_remove(random.random_range(0..packs.len()))];
+        }
+        for (part, path) in packs {
+            state.disk.flip_bit(&path, random.random_range(part), 0).expect("durable bytes exist");
+        }
     }
 
     /// Flips a random bit in the durable data of the log or of a snapshot. Returns `false` if there

@@ -12,6 +12,7 @@
 mod connection;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -156,6 +157,7 @@ struct Shared {
     released: Notify,
     /// Notified when hanging pulls must fail.
     pulls_released: Notify,
+    volumes: volumes::Volumes,
 }
 
 struct EngineBehaviour {
@@ -220,6 +222,7 @@ impl HostEngine {
                 chance,
                 released,
                 pulls_released,
+                volumes: volumes::Volumes::default(),
             }),
         }
     }
@@ -243,6 +246,7 @@ impl HostEngine {
     pub fn lose_power(&self) {
         self.fault("power loss");
         self.shared.fake.power_loss();
+        self.shared.volumes.lose_power();
         self.report_condition();
     }
 

@@ -6,6 +6,7 @@
 //! received.
 
 pub mod cache;
+pub mod points;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -376,6 +377,7 @@ pub enum Seen {
     },
     /// A client of Redis has got a reply, or has given up.
     Cache(cache::CacheCall),
+    Points(points::PointEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

@@ -119,6 +119,9 @@ impl Plan {
             check_latency(&users.changes).map_err(|what| format!("load: users: changes: {what}"))?;
         }
         let mut last_ms = 0;
+        if let Some(points) = &load.points {
+            check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
+        }
         if let Some(cache) = &load.cache {
             ensure(cache.clients <= CLIENTS_MAX, || {
                 format!("load: cache: clients must be at most {CLIENTS_MAX}")

@@ -9,7 +9,9 @@ use super::essentials::{self, RequiredFaults};
 use super::fair::{check_fairness, tolerated_failures};
 use super::hold::Hold;
 use super::profile::Profile;
-use super::{HostId, Plan, ScheduledFault, TransportKind, cache, hosts, recovery, shape, storm, upgrade};
+use super::{
+    HostId, Plan, ScheduledFault, TransportKind, cache, hosts, points, recovery, shape, storm, upgrade,
+};
 
 /// Default duration of the fault phase.
 pub const FAULT_MS: u64 = 120_000;
@@ -39,7 +41,11 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
     let profile = options.profile;
     let fault_ms = options
         .fault_ms
-        .unwrap_or(if profile == Profile::Cache { cache::FAULT_MS } else { FAULT_MS })
+        .unwrap_or(match profile {
+            Profile::Cache => cache::FAULT_MS,
+            Profile::Points => points::FAULT_MS,
+            _ => FAULT_MS,
+        })
         .max(FAULT_MIN_MS);
     let nodes = options.nodes.map(|nodes| nodes.clamp(1, super::check::HOSTS_MAX as u32));
     let mut plan = Plan {
@@ -86,6 +92,8 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         recovery::draw(&mut plan);
     } else if profile == Profile::Cache {
         cache::draw(&mut plan);
+    } else if profile == Profile::Points {
+        points::draw(&mut plan);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);
     }

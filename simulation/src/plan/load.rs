@@ -37,6 +37,9 @@ pub struct Load {
     /// Clients of Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheLoad>,
+    /// Applications with recovery points, and their operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub points: Option<PointLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -83,6 +86,16 @@ pub struct CacheLoad {
     pub fills: bool,
     /// The only fault is one partition. Then the later of two concurrent writes must win.
     pub has_one_partition: bool,
+}
+
+/// The operator of applications with recovery points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PointLoad {
+    /// Pause between two commands.
+    pub think: Latency,
+    /// The packs of one host rot.
+    pub rots: bool,
 }
 
 /// A period without new calls. Times are relative to the formation of the fleet.

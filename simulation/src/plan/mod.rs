@@ -14,6 +14,7 @@ pub mod fair;
 pub mod hold;
 mod hosts;
 mod load;
+mod points;
 pub mod profile;
 mod recovery;
 #[cfg(test)]
@@ -32,7 +33,7 @@ use crate::observation::{Key, STEADY, VOLATILE};
 pub(crate) use self::check::CLIENTS_MAX;
 pub use self::check::HOSTS_MAX;
 use self::hold::Hold;
-pub use self::load::{CacheLoad, Calm, Load, RingLoad, UserLoad};
+pub use self::load::{CacheLoad, Calm, Load, PointLoad, RingLoad, UserLoad};
 pub use crate::observation::HostId;
 pub use crate::random::Latency;
 

@@ -42,10 +42,12 @@ pub enum Profile {
     Access,
     /// Clients of Redis, with clocks an hour apart, while hosts are cut off, paused or killed
     Cache,
+    /// Recovery points, restores, moves and failovers, while hosts fail, fill up or rot
+    Points,
 }
 
 impl Profile {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -61,6 +63,7 @@ impl Profile {
         Self::Recovery,
         Self::Access,
         Self::Cache,
+        Self::Points,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -80,12 +83,22 @@ impl Profile {
             Self::Recovery => "recovery",
             Self::Access => "access",
             Self::Cache => "cache",
+            Self::Points => "points",
         }
     }
 
     /// Whether clients use ring keys.
     pub const fn uses_ring(self) -> bool {
-        matches!(self, Self::Ring | Self::Storm | Self::Hosts | Self::Upgrade | Self::Recovery | Self::Cache)
+        matches!(
+            self,
+            Self::Ring
+                | Self::Storm
+                | Self::Hosts
+                | Self::Upgrade
+                | Self::Recovery
+                | Self::Cache
+                | Self::Points
+        )
     }
 
     /// Kinds of faults with their average number in two minutes, in thousandths. The swarm profile
@@ -184,6 +197,19 @@ impl Profile {
                 (Kind::PowerLoss, 4_000),
                 (Kind::Restart, 1_500),
                 (Kind::Weigh, 1_500),
+            ],
+            Self::Points => &[
+                (Kind::Isolate, 3_000),
+                (Kind::Split, 1_000),
+                (Kind::OneWay, 1_000),
+                (Kind::Pause, 2_000),
+                (Kind::Kill, 6_000),
+                (Kind::PowerLoss, 6_000),
+                (Kind::Restart, 1_500),
+                (Kind::LongDeath, 1_000),
+                (Kind::Drain, 1_000),
+                (Kind::FullDisk, 1_000),
+                (Kind::EngineDown, 1_000),
             ],
             Self::Access => &[
                 (Kind::Isolate, 4_000),

@@ -240,6 +240,7 @@ impl Scenario {
                 ring: None,
                 users: None,
                 cache: None,
+                points: None,
                 calms: Vec::new(),
             },
             faults: Vec::new(),

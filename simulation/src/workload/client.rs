@@ -403,6 +403,10 @@ impl SimClient {
             let (what, key) = (Call::Read { key: key.clone() }, key.clone());
             self.call("last read", what, |node| calls::read(node, key)).await;
         }
+        // The operations of applications and of their restores have no serial.
+        if self.world.plan.load.points.is_some() {
+            return;
+        }
         self.host = host;
         let groups = self.groups();
         self.call("last list", Call::ListOperations, |node| calls::list_operations(node, groups)).await;

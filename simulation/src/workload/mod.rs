@@ -9,6 +9,7 @@ mod cache;
 mod calls;
 mod client;
 mod mutes;
+mod points;
 mod resp;
 mod runs;
 mod users;
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use self::cache::CacheClient;
 pub use self::cache::create_namespaces;
 use self::client::{Keys, SimClient};
+pub use self::points::start_applications;
 pub use self::users::{Logins, introduce_users};
 use crate::plan::CLIENTS_MAX;
 use crate::random;
@@ -85,6 +87,11 @@ impl Workload {
                 workload.add(world, 0, name, |_, stop| client.run(load, stop));
             }
         }
+        if let Some(load) = world.plan.load.points {
+            workload.add(world, 0, "o1".to_owned(), |_, stop| {
+                points::Operator::run(Arc::clone(world), load, stop)
+            });
+        }
         workload
     }
 
@@ -136,6 +143,7 @@ pub async fn read_everything(world: &Arc<World>) {
         client.read_everything_at(host).await;
     }
     cache::read_everything(world).await;
+    points::read_everything(world).await;
     if let Some(host) = world.healthy().first().filter(|_| world.plan.load.users.is_some()) {
         client.export_events_at(*host).await;
     }

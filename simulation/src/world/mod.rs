@@ -11,6 +11,7 @@ mod cache;
 mod faults;
 mod host;
 mod load;
+mod points;
 mod process;
 mod recovery;
 

@@ -32,6 +32,7 @@ use crate::plan::{HostId, UNUSED_RING};
 use crate::random;
 use crate::recorder::Recorder;
 use crate::runtime::{self, Context};
+use longshore_node::ports::PointTimings;
 
 /// Pause before the service manager restarts a failed process.
 const RESTART_PAUSE: Duration = Duration::from_millis(1_000);
@@ -53,6 +54,13 @@ pub(super) enum ProcessExit {
     Killed,
     Exited(Result<Exit, NodeError>),
 }
+
+/// Short, so that packs are checked and deleted within a run.
+const POINT_TIMINGS: PointTimings = PointTimings {
+    grace: Duration::from_secs(20),
+    survey_every: Duration::from_secs(5),
+    check_every: Duration::from_secs(30),
+};
 
 impl World {
     /// Starts the host's node unless it is running. The data folder decides whether it founds,
@@ -131,6 +139,7 @@ impl World {
             cache: cache.into_iter().collect(),
             gateway: None,
             collector: None,
+            volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
             observer: Some(Arc::new(observer)),
         });
         let timings = Timings {
@@ -172,6 +181,7 @@ impl World {
             small_fleet: if self.plan.fleet.gossips { 1 } else { SMALL_FLEET },
             segment_bytes: self.plan.fleet.segment_bytes,
             given: Default::default(),
+            point_timings: POINT_TIMINGS,
         };
         event!("start host {id} as {} ({})", options.profile.name, kind(&how));
         Some((process, ports, options, how))

@@ -42,6 +42,8 @@ mod metrics;
 mod old_data_dirs;
 mod operations;
 mod overhead;
+mod points;
+mod points_databases;
 mod policy;
 mod policy_on_engines;
 mod ports;

@@ -48,6 +48,7 @@ fn assert_usable(archive: &Path) {
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
+    assert_points(&peer, &folder);
     // The folder must also be usable after this release has written to it.
     peer.kill9();
     peer.restart();
@@ -56,6 +57,7 @@ fn assert_usable(archive: &Path) {
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
+    assert_points(&peer, &folder);
 
     // The join token still works, and so does the certificate authority that signs the new node's
     // certificate.
@@ -94,6 +96,24 @@ fn assert_monitoring(http: &Http, has_mutes: bool) {
     let traced: Vec<OperationView> = http.get("/v1/operations?session=traced").expect("it answers");
     let expected = if has_mutes { vec![("engine-away", Some(NAME))] } else { vec![] };
     assert_eq!((mutes, traced.len()), (expected, usize::from(has_mutes)));
+}
+
+/// Releases before 0.10.0 have no sessions and recovery points.
+fn assert_points(peer: &Peer, folder: &Path) {
+    let run = |args: &[&str]| peer.cli(args.iter().copied()).run().ok().to_owned();
+    let export = folder.join("shop.point");
+    if !export.exists() {
+        return assert_eq!(run(&["point", "ls", "--quiet"]), "");
+    }
+    assert_eq!(run(&["session", "get", "shop", "schema"]), "42\n");
+    run(&["point", "import", &export.to_string_lossy()]);
+    let (points, tar) = (run(&["point", "ls", "--quiet"]), folder.join("shop.tar"));
+    assert!(points.lines().count() >= 2, "{points}");
+    for point in points.lines() {
+        run(&["point", "export", point, "--tar", "--force", &tar.to_string_lossy()]);
+        let note = Command::new("tar").arg("-xOf").arg(&tar).arg("data/note").output().expect("tar runs");
+        assert_eq!(note.stdout, b"saved\n");
+    }
 }
 
 /// Releases before 0.8.0 have no settings of namespaces.
@@ -164,8 +184,8 @@ fn assert_complete(http: &Http) {
     assert_eq!((run.name.as_deref(), run.stopped, run.copies.len()), (Some("web"), false, 1));
     assert_ne!(run.copies[0].state, CopyStateView::Completed);
     let mut operations = http.operations(100).expect("the node answers");
-    // See `assert_policy` and `assert_monitoring`.
-    operations.retain(|operation| !["ci-1", "traced"].contains(&operation.session.as_str()));
+    // See `assert_policy`, `assert_monitoring` and `assert_points`.
+    operations.retain(|operation| !["ci-1", "traced", "shop"].contains(&operation.session.as_str()));
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
     };

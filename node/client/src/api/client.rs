@@ -17,7 +17,9 @@ mod policy;
 mod raw;
 mod recovery;
 mod ring;
+mod sessions;
 mod snapshot;
+mod transfers;
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -46,7 +48,7 @@ use super::uri::encode;
 pub use audit::AuditExport;
 pub use keys::KeyConnection;
 pub use raw::RawReply;
-pub use snapshot::SnapshotStream;
+pub use transfers::Download;
 
 /// Time limit for connecting. The node is usually on the same host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

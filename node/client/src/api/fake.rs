@@ -20,6 +20,7 @@ mod recovery;
 mod ring;
 mod ring_plan;
 mod runs;
+mod sessions;
 mod snapshot;
 mod status;
 mod tokens;

@@ -18,6 +18,7 @@ mod policy;
 mod recovery;
 mod registries;
 mod ring;
+mod sessions;
 mod snapshot;
 mod ui;
 
@@ -57,6 +58,7 @@ pub(super) use policy::*;
 pub(super) use recovery::*;
 pub(super) use registries::*;
 pub(super) use ring::*;
+pub(super) use sessions::*;
 pub(super) use snapshot::*;
 pub(super) use ui::*;
 
@@ -138,6 +140,19 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
     ("/v1/namespaces/{namespace}", &["get", "put", "patch", "delete"], || {
         get(inspect_namespace).put(create_namespace).patch(update_namespace).delete(remove_namespace)
     }),
+    ("/v1/sessions", &["get"], || get(list_sessions)),
+    ("/v1/sessions/{session}", &["get", "patch", "delete"], || {
+        get(inspect_session).patch(edit_session).delete(remove_session)
+    }),
+    ("/v1/sessions/{session}/state", &["get"], || get(session_state)),
+    ("/v1/sessions/{session}/points", &["get"], || get(list_points)),
+    ("/v1/sessions/{session}/job", &["post", "delete"], || post(begin_job).delete(cancel_job)),
+    (POINTS_PATH, &["post"], || post(import_point)),
+    ("/v1/points/{id}", &["get", "patch", "delete"], || {
+        get(inspect_point).patch(edit_point).delete(remove_point)
+    }),
+    ("/v1/points/{id}/verify", &["post"], || post(verify_point)),
+    ("/v1/points/{id}/export", &["post"], || post(export_point)),
     ("/v1/snapshot", &["post"], || post(save_snapshot)),
     ("/v1/audit", &["get"], || get(list_events)),
     ("/v1/audit/watch", &["get"], || get(watch_events)),
@@ -156,6 +171,7 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
 ];
 
 const CONTEXTS_PATH: &str = "/v1/contexts";
+const POINTS_PATH: &str = "/v1/points";
 
 /// How the body of a request is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,7 +186,7 @@ pub(super) enum BodyKind {
 
 pub(super) fn body_kind(path: &str) -> BodyKind {
     match path {
-        CONTEXTS_PATH => BodyKind::Stream,
+        CONTEXTS_PATH | POINTS_PATH => BodyKind::Stream,
         _ if path.starts_with("/v1/containers/") && path.ends_with("/attach") => BodyKind::Conversation,
         _ => BodyKind::Whole,
     }

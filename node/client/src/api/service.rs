@@ -63,6 +63,8 @@ pub trait FleetService:
     + GroupService
     + KeyService
     + NamespaceService
+    + SessionService
+    + PointService
     + SnapshotService
     + AccessService
     + AuditService
@@ -91,6 +93,8 @@ impl<T> FleetService for T where
         + GroupService
         + KeyService
         + NamespaceService
+        + SessionService
+        + PointService
         + SnapshotService
         + AccessService
         + AuditService
@@ -370,6 +374,34 @@ pub trait NamespaceService: Send + Sync + 'static {
     async fn remove_namespace(&self, name: String) -> Result<NamespaceView, ApiError>;
     /// Asks all nodes, and needs no quorum.
     async fn cache_activity(&self) -> Result<CacheActivity, ApiError>;
+}
+
+/// Sessions as the unit of backup, and their jobs.
+#[async_trait]
+pub trait SessionService: Send + Sync + 'static {
+    async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError>;
+    async fn inspect_session(&self, name: String) -> Result<SessionView, ApiError>;
+    async fn edit_session(&self, name: String, edit: SessionEdit) -> Result<SessionView, ApiError>;
+    /// Returns the session as it was. `force`: also if it has points.
+    async fn remove_session(&self, name: String, force: bool) -> Result<SessionView, ApiError>;
+    async fn session_state(&self, name: String) -> Result<SessionState, ApiError>;
+    /// Fails with `Busy` while the session has another job.
+    async fn begin_job(&self, name: String, submission: JobSubmission) -> Result<JobPlan, ApiError>;
+    async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError>;
+}
+
+/// Recovery points.
+#[async_trait]
+pub trait PointService: Send + Sync + 'static {
+    /// Oldest first.
+    async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError>;
+    async fn inspect_point(&self, id: String) -> Result<PointView, ApiError>;
+    async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError>;
+    async fn remove_point(&self, id: String) -> Result<PointView, ApiError>;
+    /// Returns before the holders have read it.
+    async fn verify_point(&self, id: String) -> Result<PointView, ApiError>;
+    async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError>;
+    async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError>;
 }
 
 /// Snapshots of the fleet's state.

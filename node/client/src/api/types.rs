@@ -19,6 +19,7 @@ mod policy;
 mod recovery;
 mod registries;
 mod ring;
+mod sessions;
 mod snapshot;
 
 pub use access::*;
@@ -36,6 +37,7 @@ pub use policy::*;
 pub use recovery::*;
 pub use registries::*;
 pub use ring::*;
+pub use sessions::*;
 pub use snapshot::*;
 
 /// Kind of an error, with its HTTP status and the exit code of the command line.
@@ -134,6 +136,9 @@ pub struct StatusView {
     pub clock_skew_max_ms: Option<i64>,
     /// Problems that an operator must solve; one sentence each.
     pub warnings: Vec<String>,
+    /// Sessions whose volumes could be lost, the most urgent first.
+    #[serde(default)]
+    pub unprotected: Vec<Unprotected>,
 }
 
 /// Health of the answering node.

@@ -13,6 +13,7 @@ use super::debug::DebugCommand;
 use super::events::EventsArgs;
 use super::gateway::GatewayCommand;
 use super::group::GroupCommand;
+use super::guard::GuardArgs;
 use super::health::HealthArgs;
 use super::launch::LaunchArgs;
 use super::leave::LeaveArgs;
@@ -20,6 +21,7 @@ use super::man::ManArgs;
 use super::metrics::MetricsArgs;
 use super::node::NodeCommand;
 use super::op::OpCommand;
+use super::points::{PointCommand, SessionCommand, VolumeCommand};
 use super::policy::PolicyCommand;
 use super::recover::RecoverCommand;
 use super::registry::{LoginArgs, LogoutArgs};
@@ -48,6 +50,7 @@ Examples:
   longshore top                           Live view of the fleet
   longshore op pull nginx:1.27            Pull an image on every node
   longshore node drain web-2              Take a host out of service
+  longshore point restore shop            Return a session to its newest recovery point
   longshore ring show                     Show which node leads which partitions
   longshore cache set config greeting hi  Set a key that every node can read
 
@@ -88,7 +91,9 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore status
-  longshore --host http://127.0.0.1:7400 status --format json")]
+  longshore --host http://127.0.0.1:7400 status --format json
+
+Exit code 1: a session lacks the recovery points that were asked for")]
     Status(FormatArgs),
     /// Say what is wrong with the fleet, and what to do about it
     #[command(after_help = "\
@@ -130,6 +135,21 @@ Examples:
     /// Manage images and containers on the fleet's Docker Engines
     #[command(subcommand)]
     Op(OpCommand),
+    /// Protect the volumes of containers, and move them to other nodes
+    #[command(subcommand)]
+    Session(SessionCommand),
+    /// Take, restore, test and export recovery points of volumes
+    #[command(subcommand)]
+    Point(PointCommand),
+    /// List volumes
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// Run the process that pauses containers for recovery points, and never for more than 5 s
+    #[command(after_help = "\
+Examples:
+  longshore guard
+  longshore guard install")]
+    Guard(GuardArgs),
     /// Show how partitions are spread over nodes, and control their moves
     #[command(subcommand)]
     Ring(RingCommand),

@@ -10,11 +10,15 @@ use super::attach::{self, AttachOptions};
 use super::docker_run::DockerRunArgs;
 use super::engines::render_runs;
 use super::error::{CliError, Exit};
+use super::points::ScheduleArgs;
 use super::session::Session;
 use super::streams::{self, Printer, without_dashes};
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use super::terminal::Terminal;
-use crate::api::types::{Action, CopyStateView, ExecRequest, OutputStream, RunChange, RunRequest, RunView};
+use crate::api::types::{
+    Action, CopyStateView, ExecRequest, OutputStream, PointSchedule, RunChange, RunRequest, RunView,
+    SessionEdit,
+};
 use crate::config::text;
 use crate::config::units::{parse_memory, parse_seconds};
 use crate::run_options::RunOptions;
@@ -34,6 +38,8 @@ pub(super) struct RunArgs {
     /// with a named volume waits for its host
     #[arg(long, alias = "keep", conflicts_with = "restart")]
     restart_on_failure: bool,
+    #[command(flatten)]
+    points: ScheduleArgs,
     /// Attach to this stream of the container, and wait until it ends; may be repeated
     #[arg(long, short, value_enum, ignore_case = true, value_name = "STREAM")]
     attach: Vec<StreamArg>,
@@ -156,8 +162,18 @@ pub(super) struct RemoveArgs {
 }
 
 pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), CliError> {
-    let RunArgs { image, command, name, restart_on_failure, attach, container, docker_run, place, how } =
-        args;
+    let RunArgs {
+        image,
+        command,
+        name,
+        restart_on_failure,
+        points,
+        attach,
+        container,
+        docker_run,
+        place,
+        mut how,
+    } = args;
     let env = variables(&container, session.terminal)?;
     let labels = labels(&container)?;
     let request = RunRequest {
@@ -180,12 +196,40 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
         options: docker_run.with_files()?,
         keep: restart_on_failure,
     };
+    if let Some(schedule) = points.schedule() {
+        protect(session, schedule, &request, &mut how).await?;
+    }
     let is_set = |name| is_set(&request.options, name);
     if !how.is_detached() && (!attach.is_empty() || is_set("interactive") || is_set("tty")) {
         return run_attached(session, request, place, how, &attach).await;
     }
     let action = Action::Run(Box::new(request));
     submit::submit_and_follow(session, action, StrategyArg::Distributed, place, how).await
+}
+
+/// Gives the run's session a schedule of recovery points, unless it has one.
+async fn protect(
+    session: &mut Session<'_>,
+    schedule: PointSchedule,
+    request: &RunRequest,
+    how: &mut SubmitArgs,
+) -> Result<(), CliError> {
+    let usage = |needs: &str| CliError::new(Exit::Usage, format!("--points needs {needs}"));
+    let is_named = |volume: &String| volume.contains(':') && !volume.starts_with(['/', '.']);
+    if !request.volumes.iter().any(is_named) && !request.options.contains_key("mount") {
+        return Err(usage("a named volume").hint("add one, such as -v data:/var/lib/data"));
+    }
+    if !request.keep {
+        return Err(usage("--restart-on-failure").hint("a restore starts only what the fleet keeps up"));
+    }
+    let name = how.session_or(request.name.as_deref()).ok_or_else(|| usage("--session or --name"))?;
+    let edit = SessionEdit { points: Some(schedule), keep_schedule: true, ..SessionEdit::default() };
+    if session.client.edit_session(name, &edit).await?.schedule != Some(schedule) {
+        session
+            .terminal
+            .report(&format!("note: {name} keeps its schedule; `longshore session set` changes it\n"));
+    }
+    Ok(())
 }
 
 /// Whether a boolean option is given and true.

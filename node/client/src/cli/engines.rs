@@ -20,9 +20,9 @@ const ID_DIGITS: usize = 12;
 pub(super) struct EngineListArgs {
     /// Only this node (name, id or self)
     #[arg(long, value_name = "NODE")]
-    on: Option<String>,
+    pub(super) on: Option<String>,
     #[command(flatten)]
-    list: ListArgs,
+    pub(super) list: ListArgs,
 }
 
 #[derive(Debug, Args)]

@@ -32,6 +32,7 @@ mod events;
 mod follow;
 mod gateway;
 mod group;
+mod guard;
 mod health;
 mod launch;
 mod launch_hosts;
@@ -43,6 +44,7 @@ mod new_file;
 mod node;
 mod op;
 mod output;
+mod points;
 mod policy;
 mod progress;
 mod reconnection;
@@ -153,6 +155,16 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         },
         Command::Debug(command) => Session::with(&global, terminal, async |s| debug::debug(s, command).await),
         Command::Gateway(command) => gateway::gateway(&global, command, terminal),
+        Command::Point(command) => {
+            Session::with(&global, terminal, async |s| points::point(s, command).await)
+        }
+        Command::Session(command) => {
+            Session::with(&global, terminal, async |s| points::sessions(s, command).await)
+        }
+        Command::Volume(command) => {
+            Session::with(&global, terminal, async |s| points::volumes(s, command).await)
+        }
+        Command::Guard(args) => guard::guard(&global, &args, terminal, server),
         Command::Leave(args) => Session::with(&global, terminal, async |s| leave::leave(s, args).await),
     }
 }

@@ -24,6 +24,12 @@ Examples:
   longshore node ls --format json"
     )]
     Ls(ListArgs),
+    /// Bring up all sessions of a dead host from their recovery points; later writes are lost
+    #[command(after_help = "\
+Examples:
+  longshore node fence cedar --dry-run
+  longshore node fence cedar --confirmed-off")]
+    Fence(super::points::FenceArgs),
     /// Show one node
     #[command(after_help = "\
 Examples:
@@ -203,6 +209,7 @@ pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Res
             session.print(&format!("{} ({}): {}\n", view.id, view.name, changed(&view, &update)))
         }
         NodeCommand::Drain(args) => drain::drain(session, args).await.map_err(with_list_hint),
+        NodeCommand::Fence(args) => super::points::fence(session, args).await,
         NodeCommand::Rm { node, force, yes } => {
             if force {
                 let removal =

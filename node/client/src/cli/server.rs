@@ -47,6 +47,10 @@ pub trait ServerCommands {
         source: RestoreSource,
         on_step: &mut OnStep<'_>,
     ) -> Result<RestoredFleet, CliError>;
+    /// Runs the guard of a data folder. Returns only if that fails.
+    fn guard(&self, _data_dir: &std::path::Path, _on_ready: &mut dyn FnMut()) -> io::Error {
+        io::ErrorKind::Unsupported.into()
+    }
     /// The commit that the binary was built from, if it is known.
     fn commit(&self) -> Option<&'static str> {
         None

@@ -18,7 +18,7 @@ use crate::config::{SYSTEM_DATA_DIR, Settings};
 /// The unit of the Debian package.
 pub(super) const UNIT: &str = "longshore.service";
 /// Exists while systemd runs (sd_booted(3)).
-const SYSTEMD: &str = "/run/systemd/system";
+pub(super) const SYSTEMD: &str = "/run/systemd/system";
 const FLAG: &str = "--service";
 
 /// Repeats this process's command line without `--service` until the node is ready, then starts

@@ -1,14 +1,19 @@
 //! `longshore status`.
 
 use super::args::FormatArgs;
-use super::error::CliError;
-use super::output;
+use super::error::{CliError, Exit};
 use super::session::Session;
+use super::{output, points};
 use crate::api::types::StatusView;
 
 pub(super) async fn status(session: &mut Session<'_>, args: FormatArgs) -> Result<(), CliError> {
     let status = session.client.status().await?;
-    session.show(args.format, &status, |status, _| render(status))
+    session
+        .show(args.format, &status, |status, _| points::unprotected(&status.unprotected) + &render(status))?;
+    match status.unprotected.iter().any(|gap| gap.is_failure) {
+        true => Err(CliError::quiet(Exit::Failed)),
+        false => Ok(()),
+    }
 }
 
 pub(super) fn render(status: &StatusView) -> String {

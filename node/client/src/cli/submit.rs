@@ -172,6 +172,12 @@ pub(super) struct SubmitArgs {
 }
 
 impl SubmitArgs {
+    /// The session that was named. Without one, `default` becomes its name.
+    pub(super) fn session_or(&mut self, default: Option<&str>) -> Option<&str> {
+        self.session = self.session.take().or(default.map(str::to_owned));
+        self.session.as_deref()
+    }
+
     pub(super) fn is_detached(&self) -> bool {
         self.detach
     }

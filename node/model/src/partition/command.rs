@@ -12,6 +12,7 @@ use crate::image::ImageReference;
 use crate::keys::{Evicts, KeyCommand, KeyError, KeyReply, LocalWrite, Share};
 use crate::operations::{Client, OperationCommand, OperationReply, SessionId, SubmitError};
 use crate::policy::LimitReached;
+use crate::sessions::{SessionCommand, SessionError, SessionReply};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
@@ -66,6 +67,7 @@ pub enum PartitionCommand {
         writes: Vec<LocalWrite>,
         share: Option<Share>,
     },
+    Session(Box<SessionCommand>),
 }
 
 /// Commands on keys.
@@ -153,4 +155,5 @@ pub enum Reply {
         refused: u32,
     },
     HistoriesForgotten,
+    Session(Result<SessionReply, SessionError>),
 }

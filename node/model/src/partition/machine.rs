@@ -14,10 +14,11 @@ use crate::image::ImageReference;
 use crate::keys::{KeyStats, Keys};
 use crate::operations::table::Finished;
 use crate::operations::{
-    Client, OperationCommand, OperationId, OperationKind, OperationReply, Operations, Origin, Requester,
-    SessionId, Submission, SubmitError, UpkeepChange, UpkeepError, Verdict,
+    Client, CopyId, OperationCommand, OperationId, OperationKind, OperationReply, Operations, Origin,
+    Requester, SessionId, Submission, SubmitError, UpkeepChange, UpkeepError, Verdict,
 };
 use crate::policy::LimitReached;
+use crate::sessions::Sessions;
 
 /// Version of the encoded state in release 0.1.0. Each format level increases it.
 const STATE_VERSION: u16 = 7;
@@ -42,6 +43,8 @@ pub struct PartitionState {
     /// The newest revision of the policy that the group knows.
     pub(super) policy_revision: u64,
     pub(super) limits: LimitState,
+    /// Encoded since release 0.10.0.
+    pub(super) sessions: Sessions,
 }
 
 /// A summary of a group's state.
@@ -79,6 +82,7 @@ impl PartitionState {
             long_checked: LogTime(0),
             policy_revision: 0,
             limits: LimitState::default(),
+            sessions: Sessions::default(),
         }
     }
 
@@ -117,8 +121,21 @@ impl PartitionState {
             |run: OperationId| run.index <= self.restarted_after && !self.operations.keeps(run);
         match origin.kept {
             Some(copy) if record_may_be_lost(copy.run) => Verdict::Leave,
-            _ => self.operations.verdict(origin, node),
+            _ => match self.operations.verdict(origin, node) {
+                Verdict::Keep if self.is_held(origin.kept) => Verdict::Wait,
+                verdict => verdict,
+            },
         }
+    }
+
+    /// Whether a job of its session keeps a copy stopped.
+    fn is_held(&self, copy: Option<CopyId>) -> bool {
+        copy.and_then(|copy| self.operations.kept_run(copy.run)).is_some_and(|run| self.sessions.holds(run))
+    }
+
+    /// As of the last command.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
     /// As of the last command.
@@ -193,6 +210,13 @@ impl PartitionState {
             PartitionCommand::Keys(batch) => self.change_keys(at, batch, false),
             PartitionCommand::StampedKeys(batch) => self.change_keys(at, batch, true),
             PartitionCommand::Merge { writes, share } => self.merge(at, writes, share),
+            PartitionCommand::Session(command) => {
+                let id = OperationId { index: at.index, position: at.position, partition: request.partition };
+                let unix_ms = command.unix_ms;
+                let replied = self.sessions.apply(id, at.time, &mut self.operations, *command);
+                self.record_ended(at.time, unix_ms);
+                Reply::Session(replied)
+            }
         }
     }
 
@@ -218,6 +242,12 @@ impl PartitionState {
             }
             OperationCommand::Relocate { moves } => {
                 OperationReply::Relocated(self.operations.relocate(&moves, now))
+            }
+            OperationCommand::Repair { replaced, .. } if self.is_held(Some(replaced.copy)) => {
+                OperationReply::Repaired(None)
+            }
+            OperationCommand::CopyNews { origin, .. } if self.is_held(origin.kept) => {
+                OperationReply::Noted(false)
             }
             OperationCommand::Repair { submission, replaced } => {
                 let (unix_ms, event) = (submission.unix_ms, events::accepted(&submission));
@@ -469,6 +499,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::Key(command) => command.level(),
             PartitionCommand::Keys(batch) => batch.level(),
             PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
+            PartitionCommand::Session(_) => FormatLevel::V0_10,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)
@@ -503,6 +534,9 @@ impl StateMachine for PartitionState {
         if level >= FormatLevel::V0_9 {
             self.keys.write_histories(&mut blocks);
         }
+        if level >= FormatLevel::V0_10 {
+            self.sessions.write(&mut blocks);
+        }
         blocks.finish()
     }
 
@@ -535,6 +569,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_9 {
             state.keys.read_histories(&mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_10 {
+            state.sessions = Sessions::read(range, &mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

@@ -8,6 +8,7 @@ use super::{PartitionId, PartitionState, PartitionStatus};
 use crate::audit::{AuditAnswer, AuditRead};
 use crate::keys::{KeyError, Page, Scan, StoredValue, VersionPage, VersionScan};
 use crate::operations::{Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, Verdict};
+use crate::sessions::{SessionAnswer, SessionRead};
 
 /// A query with the epoch and partition that its sender assumed.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -47,6 +48,8 @@ pub enum Read {
     NamespaceSize {
         namespace: String,
     },
+    /// Since release 0.10.0.
+    Sessions(SessionRead),
 }
 
 /// Most containers in one query.
@@ -77,6 +80,7 @@ pub enum Answer {
         keys: u64,
         bytes: u64,
     },
+    Sessions(SessionAnswer),
 }
 
 impl Queries for PartitionState {
@@ -115,6 +119,7 @@ impl Queries for PartitionState {
                 keys: self.key_count(now, &namespace),
                 bytes: self.namespace_bytes(&namespace),
             },
+            Read::Sessions(read) => Answer::Sessions(self.sessions.answer(now, &self.operations, read)),
             Read::Audit(read) => Answer::Audit(self.audit().answer(&read)),
             Read::Operations(filter) => Answer::Operations(self.operations().list(&filter)),
         }

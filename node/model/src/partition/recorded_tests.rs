@@ -13,6 +13,8 @@ use crate::keys::*;
 use crate::operations::placement::PlacementConstraints;
 use crate::operations::*;
 use crate::recorded::{Records, each};
+use crate::sessions::recorded_tests::update;
+use crate::sessions::{SessionCommand, SessionRead, SessionReply};
 
 const PARTITION: PartitionId = PartitionId(7);
 
@@ -60,6 +62,7 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
                 share: None
             }
         ),
+        ("partition-command.session", PartitionCommand::Session(session())),
         ("partition-command.open-session", PartitionCommand::OpenSession(Box::new(opening()))),
         ("partition-command.engine-request", PartitionCommand::EngineRequest(Box::new(engine_request()))),
         (
@@ -134,6 +137,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("reply.policy-revision", Reply::PolicyRevision { current: 345 }),
         ("reply.engine-request", Reply::EngineRequest(Err(SubmitError::PolicyChanged { current: 349 }))),
         ("reply.merged", Reply::Merged { index: 361, refused: 362 }),
+        ("reply.session", Reply::Session(Ok(SessionReply::Done))),
         ("reply.histories-forgotten", Reply::HistoriesForgotten),
         ("reply.keys", Reply::Keys { index: 351, replies: vec![Err(KeyError::NotFound)] }),
     ]
@@ -168,6 +172,7 @@ fn reads() -> Vec<(&'static str, Read)> {
                 about: 353
             })
         ),
+        ("read.sessions", Read::Sessions(SessionRead::Page { after: None, concerning: None })),
         ("read.namespace-size", Read::NamespaceSize { namespace: "app".into() }),
     ]
 }
@@ -194,6 +199,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
             "answer.version-page",
             Answer::VersionPage(Ok(VersionPage { keys: vec![(354, vec![5].into())], next: Some(355) }))
         ),
+        ("answer.sessions", Answer::Sessions(Vec::new())),
         ("answer.namespace-size", Answer::NamespaceSize { keys: 356, bytes: 358 }),
     ]
 }
@@ -275,6 +281,18 @@ fn machine() -> PartitionState {
     log.machine
 }
 
+fn session() -> Box<SessionCommand> {
+    let session = "ci".parse().expect("valid session name");
+    Box::new(SessionCommand { session, change: update(), unix_ms: 363 })
+}
+
+fn with_session() -> PartitionState {
+    let at = ApplyContext { index: 600, position: 0, time: LogTime(200_000), level: FormatLevel::V0_10 };
+    let mut log = Log { machine: machine(), at };
+    assert_eq!(log.request(PartitionCommand::Session(session())), Reply::Session(Ok(SessionReply::Done)));
+    log.machine
+}
+
 #[test]
 fn partition_formats_match_the_records() {
     let mut records = Records::beside(file!());
@@ -300,6 +318,11 @@ fn partition_formats_match_the_records() {
     records.check(
         vec![("state-0.9", merged())],
         |machine| machine.snapshot(FormatLevel::V0_9),
+        PartitionState::restore,
+    );
+    records.check(
+        vec![("state-0.10", with_session())],
+        |machine| machine.snapshot(FormatLevel::V0_10),
         PartitionState::restore,
     );
     records.finish();

@@ -22,6 +22,7 @@ impl PartitionState {
             long_checked: self.long_checked,
             policy_revision: self.policy_revision,
             limits: self.limits.part(range),
+            sessions: self.sessions.part(range),
             ..Self::new(range)
         })
     }

@@ -23,6 +23,7 @@ mod replies_tests;
 mod talk;
 mod time;
 mod usage;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 use super::super::{EngineError, Usage};
 use super::{FakeEngine, State};
+use crate::docker::VolumeUser;
 
 /// Number of read calls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,6 +21,28 @@ pub(super) fn usage(state: &State, key: &str) -> Result<Usage, EngineError> {
 }
 
 impl FakeEngine {
+    /// The containers with named volumes, by id. The number of a container's starts stands for its
+    /// process.
+    pub fn volume_users(&self) -> Vec<(VolumeUser, Vec<String>)> {
+        let (state, mut all) = (self.state.lock(), Vec::new());
+        for (name, container) in &state.containers.by_name {
+            let volumes: Vec<String> =
+                container.request.spec.named_volumes().into_iter().map(str::to_owned).collect();
+            let user = VolumeUser {
+                id: container.id.clone(),
+                name: name.clone(),
+                state: container.state,
+                image_id: container.image.id.clone(),
+                pid: container.run as u32,
+                may_write: true,
+                is_healthy: None,
+            };
+            all.extend((!volumes.is_empty()).then_some((user, volumes)));
+        }
+        all.sort_by(|(a, _), (b, _)| a.id.cmp(&b.id));
+        all
+    }
+
     /// Number of read calls so far, including failed ones.
     pub fn asked(&self) -> QueryCounts {
         self.state.lock().query_counts

@@ -56,7 +56,7 @@ use crate::observation::{
 };
 use crate::plan::{Fault, HostId, Plan, TransportKind, Verdict};
 
-const NAME: &str = "containers";
+pub(super) const NAME: &str = "containers";
 /// Longer than any call of a healthy engine, and than a call that was already running when a slow
 /// engine became healthy.
 const STEADY_NS: u64 = 8_000_000_000;

@@ -31,6 +31,7 @@ impl StatusService for FakeFleet {
             uptime_ms: 3_723_000,
             clock_skew_max_ms: Some(-12),
             warnings: vec!["node gamma is suspected to be dead".into()],
+            unprotected: Vec::new(),
         })
     }
 

@@ -37,6 +37,7 @@ const START_OR_STOP: Need = AnyOf(Permissions::of(&[Permission::Run, Permission:
 const READ: Need = One(Permission::Read);
 const LOGS: Need = One(Permission::Logs);
 const EXEC: Need = One(Permission::Exec);
+const RUN: Need = One(Permission::Run);
 const STOP: Need = One(Permission::Stop);
 const BUILD: Need = One(Permission::Build);
 const KEYS: Need = One(Permission::Keys);
@@ -121,6 +122,19 @@ const NEEDS: &[(&str, &[&str], Need)] = &[
     ("/v1/cache/activity", &["get"], KEYS),
     ("/v1/namespaces", &["get"], KEYS),
     ("/v1/namespaces/{namespace}", &["get", "put", "patch", "delete"], KEYS),
+    ("/v1/sessions", &["get"], READ),
+    ("/v1/sessions/{session}", &["get"], READ),
+    ("/v1/sessions/{session}", &["patch"], RUN),
+    ("/v1/sessions/{session}", &["delete"], ADMIN),
+    ("/v1/sessions/{session}/state", &["get"], RUN),
+    ("/v1/sessions/{session}/points", &["get"], READ),
+    ("/v1/sessions/{session}/job", &["post"], RUN),
+    ("/v1/sessions/{session}/job", &["delete"], ADMIN),
+    ("/v1/points", &["post"], ADMIN),
+    ("/v1/points/{id}", &["get"], READ),
+    ("/v1/points/{id}", &["patch", "delete"], ADMIN),
+    ("/v1/points/{id}/verify", &["post"], ADMIN),
+    ("/v1/points/{id}/export", &["post"], ADMIN),
     ("/v1/snapshot", &["post"], ADMIN),
     ("/v1/nodes/{node}/metrics", &["get"], READ),
     ("/v1/targets", &["get"], READ),

@@ -8,7 +8,7 @@ use longshore_core::Runtime;
 use tokio::sync::mpsc;
 
 use super::{Progress, SaveArgs, SnapshotView, show, unusable};
-use crate::api::client::SnapshotStream;
+use crate::api::client::Download;
 use crate::api::snapshot::{Passphrase, SnapshotError, SnapshotReader, WORK_FACTOR, seal};
 use crate::api::types::SnapshotQuery;
 use crate::cli::error::{CliError, Exit};
@@ -56,7 +56,7 @@ type Step = (usize, usize, u64);
 /// Passes the pieces to the writer and reports progress. Stops reading when the writer has stopped.
 async fn send(
     session: &mut Session<'_>,
-    mut stream: SnapshotStream,
+    mut stream: Download,
     pieces: mpsc::Sender<Bytes>,
     mut steps_done: mpsc::UnboundedReceiver<Step>,
 ) -> Result<(), CliError> {
@@ -86,7 +86,7 @@ async fn send(
 }
 
 /// Passes one piece to the writer. Returns false after the last one.
-async fn next(stream: &mut SnapshotStream, pieces: Option<&mpsc::Sender<Bytes>>) -> Result<bool, CliError> {
+async fn next(stream: &mut Download, pieces: Option<&mpsc::Sender<Bytes>>) -> Result<bool, CliError> {
     let Some(pieces) = pieces else { return Ok(false) };
     // Reserve before reading: `select!` may drop this future, and a piece that was read would be
     // lost.

@@ -30,10 +30,13 @@ fn unknown_commands_get_suggestions() {
         (&["pull", "nginx"], "did you mean `longshore op pull`?"),
         (
             &["ls"],
-            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore group ls`?",
+            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore session ls`?",
         ),
         (&["transfr", "g1"], "did you mean `longshore group transfer`?"),
-        (&["remove"], "did you mean `longshore node rm` or `longshore op rm`?"),
+        (
+            &["remove"],
+            "did you mean `longshore node rm` or `longshore op rm` or `longshore session rm` or `longshore point rm`?",
+        ),
     ] {
         let error = parse(words(args)).unwrap_err();
         assert_eq!(error.exit_code(), 2, "{args:?}");

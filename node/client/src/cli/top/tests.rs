@@ -26,6 +26,7 @@ fn status() -> StatusView {
         uptime_ms: 1,
         clock_skew_max_ms: None,
         warnings: vec!["node gamma is suspected to be dead".into(), "the disk is slow".into()],
+        unprotected: Vec::new(),
     }
 }
 

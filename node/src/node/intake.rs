@@ -8,8 +8,6 @@ use longshore_core::NodeId;
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::{Handler, Lane, Replier};
 
-use super::offers::Offers;
-use super::shutdown_notices::ShutdownNotices;
 use crate::audit::AuditServer;
 use crate::builds::Contexts;
 use crate::cache::CachePeers;
@@ -19,6 +17,8 @@ use crate::images::Images;
 use crate::lineage::Lineage;
 use crate::load::Loads;
 use crate::metrics::MetricsServer;
+use crate::operations::{Offers, ShutdownNotices};
+use crate::points::PointPeers;
 use crate::recovery::Surveyor;
 use crate::traces::Tracer;
 use crate::wire::Kind;
@@ -40,6 +40,7 @@ pub(crate) struct MessageHandler {
     pub(crate) metrics: Arc<MetricsServer>,
     pub(crate) tracer: Arc<Tracer>,
     pub(crate) cache: Arc<CachePeers>,
+    pub(crate) points: Arc<PointPeers>,
 }
 
 impl Handler for MessageHandler {
@@ -69,6 +70,7 @@ impl Handler for MessageHandler {
             Some(Kind::Audit) => return self.audit.receive(&body, replier),
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
             Some(Kind::Cache) => return self.cache.receive(&body, replier),
+            Some(Kind::Points) => return self.points.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };

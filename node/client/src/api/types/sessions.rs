@@ -1,0 +1,256 @@
+//! Sessions as the unit of backup, their recovery points, and the jobs that take or restore one.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// How containers are kept from writing while a point is finished.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum PointConsistency {
+    /// Freeze them for a moment: the application finds what a power cut would have left
+    #[default]
+    Pause,
+    /// Stop them and start them again: the application has shut down cleanly
+    Stop,
+}
+
+/// When recovery points are taken, and how long they stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PointSchedule {
+    /// At least 10 s.
+    pub every_ms: u64,
+    /// At least `every_ms`, and at most 900 times as much.
+    pub keep_ms: u64,
+    #[serde(default)]
+    pub consistency: PointConsistency,
+}
+
+/// Changes a session, and creates its record if it has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct SessionEdit {
+    /// Only if the session has this version. 0: only if it has no record.
+    pub if_version: Option<u64>,
+    /// Keys of the state; `null` removes one. 64 KiB per value, 1 MiB in all.
+    pub state: BTreeMap<String, Option<String>>,
+    /// `null` removes a label.
+    pub labels: BTreeMap<String, Option<String>>,
+    pub points: Option<PointSchedule>,
+    /// `points` counts only for a session without a schedule.
+    pub keep_schedule: bool,
+    /// Ends the schedule. The points stay.
+    pub no_points: bool,
+    /// Most bytes of its volumes in a point; 0: no limit.
+    pub quota_bytes: Option<u64>,
+    /// The record goes once it has been without runs, points and changes for this long; 0: never.
+    pub ttl_ms: Option<u64>,
+}
+
+/// Whether a session may be removed although it has points.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema, utoipa::IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct SessionRemoval {
+    /// Removes its recovery points too.
+    pub force: bool,
+}
+
+/// A session: its stateful runs, and how they are protected.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SessionView {
+    pub name: String,
+    /// Rises with every change of the state. 0: it has runs, and no record.
+    pub version: u64,
+    pub labels: BTreeMap<String, String>,
+    pub schedule: Option<PointSchedule>,
+    pub quota_bytes: Option<u64>,
+    pub ttl_ms: Option<u64>,
+    /// Name of the node that has its volumes.
+    pub home: Option<String>,
+    /// Names of the containers of its kept runs with named volumes.
+    pub runs: Vec<String>,
+    /// For each volume: the name that users gave it, and its name on the engine.
+    pub volumes: BTreeMap<String, String>,
+    /// Number of its recovery points.
+    pub points: u32,
+    pub newest: Option<PointView>,
+    pub retained: Vec<RetainedVolume>,
+    /// The last few, oldest first. Only the last one can be running.
+    pub jobs: Vec<JobView>,
+    pub unprotected: Option<Unprotected>,
+}
+
+/// The state of a session.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SessionState {
+    pub version: u64,
+    pub state: BTreeMap<String, String>,
+}
+
+/// A volume that a restore, a move or a failover has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RetainedVolume {
+    pub node: String,
+    /// Its name on the engine.
+    pub name: String,
+    pub expires_in_ms: u64,
+}
+
+/// Why a session's data could be lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Unprotected {
+    pub session: String,
+    pub what: String,
+    /// The command that helps, or says more.
+    pub hint: String,
+    /// The session's schedule is not met. Otherwise it has none, or lacks a second holder.
+    pub is_failure: bool,
+}
+
+/// A copy of a session at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PointView {
+    /// Such as `pt-171-4211`.
+    pub id: String,
+    pub session: String,
+    pub taken_at_ms: u64,
+    pub age_ms: u64,
+    /// `policy`, `manual`, `move` or `import`.
+    pub reason: String,
+    pub label: Option<String>,
+    /// Bytes of its volumes, and bytes that each holder had to store for it.
+    pub bytes: u64,
+    pub new_bytes: u64,
+    /// How long its containers were paused or stopped.
+    pub paused_ms: u32,
+    pub holders: Vec<HolderView>,
+    /// It stays until it is unpinned.
+    pub pinned: bool,
+    /// No holder has an intact copy of all of it.
+    pub damaged: bool,
+}
+
+/// What a holder has of a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Holding {
+    Complete,
+    /// It reads everything again, because a user has asked for that.
+    Verifying,
+    /// It lacks a part, and tries to get it from the others.
+    Copying,
+}
+
+/// A node that stores a point.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HolderView {
+    pub node: String,
+    pub state: Holding,
+    pub responds: bool,
+    /// It has written or read every byte within this time.
+    pub verified_ago_ms: u64,
+    /// Damaged packs that it has replaced at its last check.
+    pub repaired: u32,
+}
+
+/// Changes a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PointEdit {
+    pub pinned: bool,
+}
+
+/// The format of an export.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema, utoipa::IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct PointExport {
+    /// An unencrypted tar with a folder for each volume, which cannot be imported.
+    pub tar: bool,
+}
+
+/// What a job does.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobKind {
+    /// Takes a recovery point.
+    #[default]
+    Point,
+    /// Restores a point. With that of another session, it makes this one as a copy.
+    Restore,
+    /// Restores a copy without a network, waits until it is healthy, and removes it.
+    Test,
+    /// Brings the session to another node, and loses nothing.
+    Move,
+    /// Restores a point on another node.
+    Failover,
+    /// Returns to the volumes that the last restore, move or failover has replaced.
+    Undo,
+    /// Only in replies.
+    Import,
+}
+
+/// Begins a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct JobSubmission {
+    pub kind: JobKind,
+    /// The point to restore. Default: the session's newest.
+    pub point: Option<String>,
+    /// Name or id of the node to go to. Default: the fleet chooses.
+    pub to: Option<String>,
+    /// Of a new point: at most 64 bytes.
+    pub label: Option<String>,
+    /// Of a new point. Default: that of the schedule.
+    pub consistency: Option<PointConsistency>,
+    /// Restores although the session's state or runs have changed since the point.
+    pub force: bool,
+    /// An operator has made sure that the session's host is off.
+    pub confirmed_off: bool,
+    /// Checks everything, and begins nothing.
+    pub dry_run: bool,
+}
+
+/// What a job is going to do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobPlan {
+    /// `null` for a dry run. A new point gets the same number, as `pt-...`.
+    pub job: Option<String>,
+    /// The session that has the job. That of a test is a new one.
+    pub session: String,
+    pub kind: JobKind,
+    /// Names of the node that the session is on, and of the one that it will be on.
+    pub from: Option<String>,
+    pub to: String,
+    /// What is restored. Writes since then are lost.
+    pub point: Option<PointView>,
+    /// Names of the containers.
+    pub runs: Vec<String>,
+    /// Changes of the state and the runs that it discards; one sentence each.
+    pub discards: Vec<String>,
+}
+
+/// A job, running or ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobView {
+    pub id: String,
+    pub kind: JobKind,
+    pub running: bool,
+    /// Names of all its steps, and the index of the present or last one.
+    pub steps: Vec<String>,
+    pub step: u32,
+    /// Name of the node that does this step.
+    pub node: String,
+    /// Such as `reading pgdata`.
+    pub doing: String,
+    /// All 0 if the step copies nothing.
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+    pub bytes_per_s: u64,
+    pub took_ms: u64,
+    /// Why it has failed, or why its last attempt has if it is running.
+    pub error: Option<String>,
+}

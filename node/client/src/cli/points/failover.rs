@@ -1,0 +1,98 @@
+//! `longshore session failover` and `longshore node fence`.
+
+use clap::Args;
+
+use super::jobs::{self, JobArgs};
+use super::render;
+use crate::api::types::*;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct FailoverArgs {
+    /// Name of the session
+    session: String,
+    /// Node to go to [default: a holder of the point]
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    /// Point to restore [default: the newest]
+    #[arg(long)]
+    point: Option<String>,
+    #[command(flatten)]
+    how: HowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct FenceArgs {
+    /// Name of the node
+    node: String,
+    #[command(flatten)]
+    how: HowArgs,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+struct HowArgs {
+    /// You have made sure that the host is off; otherwise two copies could run at once
+    #[arg(long)]
+    confirmed_off: bool,
+    /// Check everything and show the loss, without a change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+/// Shows the loss before anything can be refused or asked.
+pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> Result<(), CliError> {
+    let FailoverArgs { session: name, to, point, how } = args;
+    let (kind, confirmed_off) = (JobKind::Failover, how.confirmed_off);
+    let asked = JobSubmission { kind, to, point, confirmed_off, dry_run: true, ..JobSubmission::default() };
+    let plan = jobs::begin(session, &name, &asked).await?;
+    if how.dry_run {
+        return jobs::finish(session, &plan, how.job).await;
+    }
+    session.terminal.report(&render::plan(&plan));
+    let home = session.client.inspect_node(plan.from.as_deref().unwrap_or_default()).await;
+    if confirmed_off || home.is_ok_and(|home| home.state == NodeState::Alive) {
+        session.terminal.confirm("Fail over, and lose these writes?", how.yes)?;
+    }
+    let asked = JobSubmission { point: plan.point.map(|point| point.id), dry_run: false, ..asked };
+    let plan = jobs::begin(session, &name, &asked).await?;
+    jobs::finish(session, &plan, how.job).await
+}
+
+/// Fails over all sessions of a node, one after another.
+pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) -> Result<(), CliError> {
+    let node = session.client.inspect_node(&args.node).await?;
+    if node.state == NodeState::Alive {
+        return Err(CliError::new(Exit::Failed, format!("{} is not off: it responds", node.name))
+            .hint(format!("`longshore node drain {}` loses nothing", node.name)));
+    }
+    if !args.how.confirmed_off && !args.how.dry_run {
+        return Err(CliError::new(Exit::Usage, format!("{} may still run its containers", node.name))
+            .hint("make sure that the host is off, and add --confirmed-off"));
+    }
+    let mut all = session.client.list_sessions().await?;
+    all.retain(|view| view.home.as_ref() == Some(&node.name));
+    let mut failed = Vec::new();
+    for view in &all {
+        let one = FailoverArgs { session: view.name.clone(), to: None, point: None, how: args.how };
+        match failover(session, one).await {
+            Err(error) if error.exit == Exit::Interrupted => return Err(error),
+            Err(error) => {
+                session.terminal.report(&error.render(session.terminal.stderr_colour));
+                failed.push(view.name.as_str());
+            }
+            Ok(()) => {}
+        }
+    }
+    let exit = if failed.len() == all.len() { Exit::Failed } else { Exit::Partial };
+    match failed.is_empty() {
+        true if all.is_empty() => session.print(&format!("{} has no session with volumes\n", node.name)),
+        true => Ok(()),
+        false => Err(CliError::new(exit, format!("still on {}: {}", node.name, failed.join(", ")))),
+    }
+}

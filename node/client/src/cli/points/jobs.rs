@@ -1,0 +1,176 @@
+//! Begins a job, and shows its steps until it has ended. The job does not depend on this process.
+
+use std::time::Duration;
+
+use clap::Args;
+use longshore_core::{Instant, Runtime};
+
+use super::render;
+use crate::api::client::ClientError;
+use crate::api::types::*;
+use crate::cli::args::Format;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output;
+use crate::cli::session::Session;
+
+const POLL: Duration = Duration::from_millis(100);
+/// Between two lines about one step, if standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the node may fail to tell how the job is.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A check of a point reads from other nodes, and may ask a registry.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(180);
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(in crate::cli) struct JobArgs {
+    /// Return once it has begun; `longshore session inspect` shows how it goes on
+    #[arg(long, short)]
+    detach: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Format::Table)]
+    pub(super) format: Format,
+}
+
+/// Waits for a job that the session has already.
+pub(super) async fn begin(
+    session: &mut Session<'_>,
+    name: &str,
+    asked: &JobSubmission,
+) -> Result<JobPlan, CliError> {
+    let (client, mut has_waited) = (session.client.clone().with_reply_timeout(BEGIN_TIMEOUT), false);
+    loop {
+        match client.begin_job(name, asked).await {
+            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::Busy => {
+                if !std::mem::replace(&mut has_waited, true) {
+                    session.terminal.report(&format!("waiting: {}\n", output::one_line(&error.message)));
+                }
+                pause(session, 5 * POLL).await.ok_or_else(|| CliError::quiet(Exit::Interrupted))?;
+            }
+            begun => return Ok(begun?),
+        }
+    }
+}
+
+/// `None`: Ctrl-C.
+async fn pause(session: &mut Session<'_>, duration: Duration) -> Option<()> {
+    tokio::select! {
+        biased;
+        () = &mut session.interrupt => None,
+        () = Runtime::sleep(duration) => Some(()),
+    }
+}
+
+pub(super) async fn run(
+    session: &mut Session<'_>,
+    name: &str,
+    asked: &JobSubmission,
+    args: JobArgs,
+) -> Result<(), CliError> {
+    let plan = begin(session, name, asked).await?;
+    if plan.job.is_some() && plan.kind != JobKind::Point {
+        session.terminal.report(&render::plan(&plan));
+    }
+    finish(session, &plan, args).await
+}
+
+/// Follows the job of a plan, and prints the result.
+pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobArgs) -> Result<(), CliError> {
+    let Some(id) = &plan.job else {
+        return session.show(args.format, plan, |plan, _| render::plan(plan) + "Nothing was changed.\n");
+    };
+    if args.detach {
+        return session.show(args.format, plan, |_, _| format!("{id}\n"));
+    }
+    let mut progress = Progress::default();
+    let ended = follow(session, &plan.session, id, &mut progress).await;
+    progress.end_line(session);
+    let (view, job) = ended?;
+    if let Some(error) = &job.error {
+        let step = job.steps.get(job.step as usize).map_or("", String::as_str);
+        let message = format!(
+            "the {} has failed in the step `{step}`: {}",
+            render::kind(job.kind),
+            output::one_line(error)
+        );
+        let about = plan.point.as_ref().map_or(&plan.session, |point| &point.session);
+        return Err(
+            CliError::new(Exit::Failed, message).hint(format!("see `longshore session inspect {about}`"))
+        );
+    }
+    if matches!(job.kind, JobKind::Point | JobKind::Import) {
+        let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
+        return session.show(args.format, &point, |point, _| render::new_point(point));
+    }
+    session.show(args.format, &view, |view, _| render::done(plan, view, &job))
+}
+
+async fn follow(
+    session: &mut Session<'_>,
+    name: &str,
+    id: &str,
+    progress: &mut Progress,
+) -> Result<(SessionView, JobView), CliError> {
+    let goes_on =
+        |error: CliError| error.hint(format!("the job goes on: see `longshore session inspect {name}`"));
+    let mut heard = Instant::now();
+    loop {
+        match session.client.inspect_session(name).await {
+            Ok(view) => match view.jobs.iter().find(|job| job.id == id).cloned() {
+                Some(job) if job.running => {
+                    heard = Instant::now();
+                    progress.show(session, &job);
+                }
+                Some(job) => return Ok((view, job)),
+                None => {
+                    return Err(CliError::new(
+                        Exit::Failed,
+                        format!("{id} has ended, and is no longer on record"),
+                    ));
+                }
+            },
+            Err(error) if error.is_transient() && heard.elapsed() < SILENCE_MAX => {}
+            Err(error) => return Err(goes_on(error.into())),
+        }
+        pause(session, POLL).await.ok_or_else(|| goes_on(CliError::new(Exit::Interrupted, "interrupted")))?;
+    }
+}
+
+/// One line for each step. On a terminal, that of the present step changes in place.
+#[derive(Default)]
+struct Progress {
+    /// The step and the error that were shown last, and when.
+    shown: Option<((u32, Option<String>), Instant)>,
+    is_line_open: bool,
+}
+
+impl Progress {
+    fn show(&mut self, session: &mut Session<'_>, job: &JobView) {
+        // Steps that were over between two looks.
+        for step in self.shown.as_ref().map_or(0, |((step, _), _)| step + 1)..job.step {
+            self.end_line(session);
+            let name = job.steps.get(step as usize).map_or("", String::as_str);
+            session.terminal.report(&format!("[{}/{}] {name}\n", step + 1, job.steps.len()));
+        }
+        let (place, line) = ((job.step, job.error.clone()), render::step(job));
+        let since = self.shown.as_ref().filter(|(shown, _)| *shown == place).map(|(_, at)| at.elapsed());
+        if session.terminal.stderr_is_terminal {
+            if since.is_none() {
+                self.end_line(session);
+            }
+            // Without wrapping, so that the next line replaces all of it.
+            session.terminal.report(&format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h"));
+            self.is_line_open = true;
+        } else if since.is_none_or(|since| since >= LINE_INTERVAL) {
+            session.terminal.report(&format!("{line}\n"));
+        } else {
+            return;
+        }
+        self.shown = Some((place, Instant::now()));
+    }
+
+    fn end_line(&mut self, session: &mut Session<'_>) {
+        if std::mem::take(&mut self.is_line_open) {
+            session.terminal.report("\n");
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! `longshore point`: recovery points of named volumes. Also `session`, `volume` and `node fence`.
+
+mod failover;
+mod files;
+mod jobs;
+mod render;
+mod schedule;
+mod sessions;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+pub(super) use failover::{FenceArgs, fence};
+pub(super) use render::unprotected;
+pub(super) use schedule::ScheduleArgs;
+pub(super) use sessions::{SessionCommand, VolumeCommand, sessions, volumes};
+
+use super::args::{FormatArgs, ListArgs};
+use super::error::{CliError, Exit};
+use super::session::Session;
+use crate::api::types::*;
+use jobs::JobArgs;
+
+const VERIFY_POLL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Subcommand)]
+pub(super) enum PointCommand {
+    /// Copy the volumes and the state of a session to two other nodes, now
+    #[command(after_help = "\
+Examples:
+  longshore point create shop
+  longshore point create shop --label before-migration --consistency stop")]
+    Create(CreateArgs),
+    /// List recovery points: age, size, holders, and when they were last verified
+    #[command(
+        alias = "list",
+        after_help = "\
+Examples:
+  longshore point ls shop
+  longshore point ls"
+    )]
+    Ls {
+        /// Name of the session [default: all]
+        session: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Return a session to a point, or make a copy of it from one
+    #[command(after_help = "\
+New volumes are filled and checked beside the present ones, which stay for 24 hours:
+`longshore session undo` returns to them.
+
+Examples:
+  longshore point restore shop
+  longshore point restore pt-171-4211 --dry-run
+  longshore point restore pt-171-4211 --as shop-test")]
+    Restore(RestoreArgs),
+    /// Restore a copy without a network, wait until it is healthy, and remove it
+    #[command(after_help = "\
+Examples:
+  longshore point test shop
+  longshore point test pt-171-4211 --on birch")]
+    Test(SourceArgs),
+    /// Let the holders of a point read all of it, and repair it
+    #[command(after_help = "\
+Examples:
+  longshore point verify shop
+  longshore point verify pt-171-4211
+
+Exit code 1: a holder lacks a part, or does not respond")]
+    Verify(PointArgs),
+    /// Write a point to a file
+    #[command(after_help = "\
+Examples:
+  longshore point export shop shop.point
+  longshore point export pt-171-4211 --tar - | tar -tv
+  longshore point export shop --tar - | restic backup --stdin")]
+    Export(files::ExportArgs),
+    /// Read an export of this fleet, and list it as a pinned point of its session
+    #[command(after_help = "\
+Examples:
+  longshore point import shop.point")]
+    Import(files::ImportArgs),
+    /// Keep a point until it is unpinned
+    #[command(after_help = "\
+Examples:
+  longshore point pin pt-171-4211
+  longshore point pin --off pt-171-4211")]
+    Pin {
+        #[command(flatten)]
+        point: PointArgs,
+        /// Unpin it
+        #[arg(long)]
+        off: bool,
+    },
+    /// Remove points
+    #[command(
+        alias = "remove",
+        after_help = "\
+Examples:
+  longshore point rm pt-171-4211"
+    )]
+    Rm {
+        /// Ids of the points
+        #[arg(value_name = "POINT", required = true)]
+        points: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CreateArgs {
+    /// Name of the session
+    session: String,
+    /// A note on the point, of at most 64 bytes
+    #[arg(long)]
+    label: Option<String>,
+    /// How the containers are kept from writing [default: as in the session's schedule, or pause]
+    #[arg(long, value_enum)]
+    consistency: Option<PointConsistency>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PointArgs {
+    /// Id of a point, or the name of a session for its newest one
+    #[arg(value_name = "POINT|SESSION")]
+    point: String,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SourceArgs {
+    /// Id of a point, or the name of a session for its newest one
+    #[arg(value_name = "POINT|SESSION")]
+    point: String,
+    /// Node for a copy, or for a session without runs [default: a holder of the point]
+    #[arg(long, value_name = "NODE")]
+    on: Option<String>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Make a new session of this name, with other ports, and leave the original alone
+    #[arg(long = "as", value_name = "SESSION")]
+    copy: Option<String>,
+    /// Check everything and show what would happen, without a change
+    #[arg(long)]
+    dry_run: bool,
+    /// Also discard changes of the session's state and runs since the point
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
+    match command {
+        PointCommand::Create(CreateArgs { session: name, label, consistency, job }) => {
+            let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
+            jobs::run(session, &name, &submission, job).await
+        }
+        PointCommand::Ls { session: name, list } => ls(session, name, list).await,
+        PointCommand::Restore(RestoreArgs { source, copy, dry_run, force }) => {
+            let asked = JobSubmission { kind: JobKind::Restore, force, dry_run, ..JobSubmission::default() };
+            restore(session, source, copy, asked).await
+        }
+        PointCommand::Test(source) => {
+            restore(session, source, None, JobSubmission { kind: JobKind::Test, ..JobSubmission::default() })
+                .await
+        }
+        PointCommand::Verify(args) => verify(session, args).await,
+        PointCommand::Export(args) => files::export(session, args).await,
+        PointCommand::Import(args) => files::import(session, args).await,
+        PointCommand::Pin { point, off } => {
+            let id = find(session, &point.point).await?.id;
+            let view = session.client.pin_point(&id, !off).await?;
+            let not = if off { "no longer " } else { "" };
+            session.show(point.format.format, &view, |view, _| format!("{} is {not}pinned\n", view.id))
+        }
+        PointCommand::Rm { points } => {
+            for id in points {
+                let view = session.client.remove_point(&id).await?;
+                session.print(&format!("{} was removed\n", view.id))?;
+            }
+            Ok(())
+        }
+    }
+}
+
+/// The point with this id, or the newest one of the session with this name.
+async fn find(session: &Session<'_>, name: &str) -> Result<PointView, CliError> {
+    let numbers =
+        name.strip_prefix("pt-").filter(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'));
+    if numbers.is_some() {
+        return Ok(session.client.inspect_point(name).await?);
+    }
+    session.client.inspect_session(name).await?.newest.ok_or_else(|| {
+        CliError::new(Exit::Failed, format!("{name} has no intact recovery point"))
+            .hint(format!("see `longshore point ls {name}`"))
+    })
+}
+
+async fn ls(session: &mut Session<'_>, name: Option<String>, list: ListArgs) -> Result<(), CliError> {
+    let names = match name {
+        Some(name) => vec![name],
+        None => {
+            let all = session.client.list_sessions().await?.into_iter();
+            all.filter(|view| view.points > 0).map(|view| view.name).collect()
+        }
+    };
+    let mut points = Vec::new();
+    for name in names {
+        points.extend(session.client.list_points(&name).await?);
+    }
+    match list.quiet {
+        true => session.print(&points.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
+        false => session.show(list.format, &points, |points, colour| render::points(points, colour)),
+    }
+}
+
+async fn restore(
+    session: &mut Session<'_>,
+    source: SourceArgs,
+    copy: Option<String>,
+    asked: JobSubmission,
+) -> Result<(), CliError> {
+    let point = find(session, &source.point).await?;
+    if copy.as_ref() == Some(&point.session) {
+        return Err(CliError::new(Exit::Usage, "a copy needs another name than its original"));
+    }
+    let submission = JobSubmission { point: Some(point.id), to: source.on, ..asked };
+    jobs::run(session, &copy.unwrap_or(point.session), &submission, source.job).await
+}
+
+async fn verify(session: &mut Session<'_>, args: PointArgs) -> Result<(), CliError> {
+    let id = find(session, &args.point).await?.id;
+    let mut point = session.client.verify_point(&id).await?;
+    session.terminal.report(&format!("the holders are reading {id}\n"));
+    while point.holders.iter().any(|holder| holder.responds && holder.state == Holding::Verifying) {
+        longshore_core::Runtime::sleep(VERIFY_POLL).await;
+        point = session.client.inspect_point(&id).await?;
+    }
+    session.show(args.format.format, &point, |point, _| render::verified(point))?;
+    match point.holders.iter().all(|holder| holder.responds && holder.state == Holding::Complete) {
+        true => Ok(()),
+        false if point.damaged => Err(CliError::new(Exit::Failed, format!("{id} is damaged"))
+            .hint(format!("`longshore point create {}` stores everything again", point.session))),
+        false => Err(CliError::new(Exit::Failed, format!("not all holders have confirmed {id}"))),
+    }
+}

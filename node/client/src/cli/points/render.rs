@@ -1,0 +1,226 @@
+//! Sessions, points and jobs as text.
+
+use comfy_table::Color;
+
+use crate::api::types::*;
+use crate::cli::output::{self, Text, bytes, one_line, span};
+
+/// Most sessions that `status` names. `session ls` has all.
+const UNPROTECTED_SHOWN: usize = 10;
+
+pub(super) fn kind(kind: JobKind) -> String {
+    format!("{kind:?}").to_lowercase()
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    one_line(&names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", "))
+}
+
+/// What `status` begins with.
+pub(in crate::cli) fn unprotected(all: &[Unprotected]) -> String {
+    let line = |gap: &Unprotected| format!("  {}\n    {}\n", one_line(&gap.what), one_line(&gap.hint));
+    let lines: String = all.iter().take(UNPROTECTED_SHOWN).map(line).collect();
+    match all.len() {
+        0 => String::new(),
+        1..=UNPROTECTED_SHOWN => format!("not protected:\n{lines}\n"),
+        n => format!(
+            "not protected:\n{lines}  and {} more\n    longshore session ls\n\n",
+            n - UNPROTECTED_SHOWN
+        ),
+    }
+}
+
+fn holders(point: &PointView) -> String {
+    let holder = |holder: &HolderView| match holder.state {
+        _ if !holder.responds => format!("{} (away)", holder.node),
+        Holding::Copying => format!("{} (incomplete)", holder.node),
+        Holding::Complete | Holding::Verifying => holder.node.clone(),
+    };
+    point.holders.iter().map(holder).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn points(points: &[PointView], colour: bool) -> String {
+    let row = |point: &PointView| -> Vec<Text> {
+        let complete = point.holders.iter().filter(|holder| holder.state != Holding::Copying);
+        let verified = match complete.map(|holder| holder.verified_ago_ms).min().filter(|_| !point.damaged) {
+            Some(ms) => output::ago(ms).into(),
+            None => Text("damaged".to_owned(), Some(Color::Red)),
+        };
+        let label = point.label.as_deref().map_or_else(|| point.reason.clone(), one_line);
+        let note = if point.pinned { format!("{label}, pinned") } else { label };
+        let facts = [point.id.clone(), point.session.clone(), span(point.age_ms), bytes(point.bytes)];
+        let facts = facts.into_iter().chain([bytes(point.new_bytes), holders(point)]).map(Text::from);
+        facts.chain([verified, note.into()]).collect()
+    };
+    let head = ["POINT", "SESSION", "AGE", "SIZE", "NEW", "HOLDERS", "VERIFIED", "NOTE"];
+    output::table(&head, points.iter().map(row).collect(), colour)
+}
+
+pub(super) fn new_point(point: &PointView) -> String {
+    let paused = match point.reason.as_str() {
+        "import" => format!("of {}, pinned", point.session),
+        _ => format!("paused {:.2} s", f64::from(point.paused_ms) / 1e3),
+    };
+    let (id, size, new) = (&point.id, bytes(point.bytes), bytes(point.new_bytes));
+    let only = if point.holders.len() == 1 { "only " } else { "" };
+    format!("{id}: {size}, {new} new, {paused}, {only}on {}\n", holders(point))
+}
+
+pub(super) fn verified(point: &PointView) -> String {
+    let line = |holder: &HolderView| {
+        let state = match (holder.state, holder.repaired) {
+            _ if !holder.responds => "does not respond".to_owned(),
+            (Holding::Complete, 0) => "intact".to_owned(),
+            (Holding::Complete, n) => {
+                format!("intact, after it has replaced {}", output::count(n as usize, "damaged pack"))
+            }
+            _ => "lacks a part, and cannot get it".to_owned(),
+        };
+        format!("{}: {state}\n", holder.node)
+    };
+    point.holders.iter().map(line).collect()
+}
+
+/// Such as `[2/5] fill on birch: writing pgdata, 512 MiB of 1.00 GiB, 180 MiB/s, 3s left`.
+pub(super) fn step(job: &JobView) -> String {
+    let name = job.steps.get(job.step as usize).map_or("", String::as_str);
+    let mut line = format!("[{}/{}] {name} on {}", job.step + 1, job.steps.len(), job.node);
+    if !job.doing.is_empty() {
+        line += &format!(": {}", job.doing);
+    }
+    if job.total_bytes > 0 {
+        line += &format!(", {} of {}", bytes(job.done_bytes), bytes(job.total_bytes));
+    }
+    if let Some(seconds) = job.total_bytes.saturating_sub(job.done_bytes).checked_div(job.bytes_per_s) {
+        line +=
+            &format!(", {}/s, {} left", bytes(job.bytes_per_s), span((seconds + 1).saturating_mul(1_000)));
+    }
+    if let Some(error) = &job.error {
+        line += &format!("; tried again after: {error}");
+    }
+    one_line(&line)
+}
+
+pub(super) fn plan(plan: &JobPlan) -> String {
+    let place = match plan.from.as_ref().filter(|from| **from != plan.to) {
+        Some(from) => format!("from {from} to {}", plan.to),
+        None => format!("on {}", plan.to),
+    };
+    let of = plan.point.as_ref().map_or(&plan.session, |point| &point.session);
+    let copy = if *of == plan.session { String::new() } else { format!(" as {}", plan.session) };
+    let mut text = format!("{} of {of}{copy} ({}) {place}\n", kind(plan.kind), listed(&plan.runs));
+    if let Some(point) = &plan.point {
+        let taken = output::time(point.taken_at_ms);
+        text += &format!("  point {} of {taken}, {}\n", point.id, bytes(point.bytes));
+        if plan.from.is_some() {
+            let minutes = output::count(point.age_ms.div_ceil(60_000).max(1) as usize, "minute");
+            text += &format!("  writes of up to {minutes} are lost; the present volumes are retained\n");
+        }
+    }
+    text + &plan
+        .discards
+        .iter()
+        .map(|change| format!("  discards: {}\n", one_line(change)))
+        .collect::<String>()
+}
+
+pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String {
+    let took = format!("{:.1} s", job.took_ms as f64 / 1e3);
+    match (plan.kind, &plan.point) {
+        (JobKind::Test, Some(point)) => {
+            format!("{} was restored on {} and came up, in {took}\n", point.id, job.node)
+        }
+        _ if plan.from.is_none() => format!("{} runs on {}, after {took}\n", view.name, job.node),
+        _ => format!(
+            "{name} runs on {}, after {took}; `longshore session undo {name}` returns to the old volumes\n",
+            job.node,
+            name = view.name
+        ),
+    }
+}
+
+fn schedule(schedule: Option<PointSchedule>) -> String {
+    schedule.map_or("none".to_owned(), |PointSchedule { every_ms, keep_ms, consistency }| {
+        let stop = if consistency == PointConsistency::Stop { ", with a stop" } else { "" };
+        format!("every {}, kept {}{stop}", span(every_ms), span(keep_ms))
+    })
+}
+
+pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
+    let row = |view: &SessionView| -> Vec<Text> {
+        let protected = match &view.unprotected {
+            _ if view.runs.is_empty() => "-".into(),
+            None => Text("yes".to_owned(), Some(Color::Green)),
+            Some(gap) if gap.is_failure => Text("failing".to_owned(), Some(Color::Red)),
+            Some(_) if view.newest.is_some() => Text("partly".to_owned(), Some(Color::Yellow)),
+            Some(_) => Text("no".to_owned(), Some(Color::Yellow)),
+        };
+        let newest = view.newest.as_ref().map_or("-".to_owned(), |point| output::ago(point.age_ms));
+        let facts = [view.name.clone(), view.home.clone().unwrap_or("-".to_owned()), listed(&view.runs)];
+        let facts = facts.into_iter().chain([schedule(view.schedule), view.points.to_string(), newest]);
+        facts.map(Text::from).chain([protected]).collect()
+    };
+    let head = ["SESSION", "NODE", "RUNS", "SCHEDULE", "POINTS", "NEWEST", "PROTECTED"];
+    output::table(&head, all.iter().map(row).collect(), colour)
+}
+
+fn job(job: &JobView) -> String {
+    let state = match &job.error {
+        _ if job.running => step(job),
+        Some(error) => format!("failed: {}", one_line(error)),
+        None => format!("done in {:.1} s", job.took_ms as f64 / 1e3),
+    };
+    format!("{} {}: {state}", job.id, kind(job.kind))
+}
+
+pub(super) fn session(view: &SessionView) -> String {
+    let lines = |lines: Vec<String>| lines.join("\n");
+    let volume = |(given, name): (&String, &String)| {
+        if given == name { given.clone() } else { format!("{given} (as {name})") }
+    };
+    let retained =
+        |old: &RetainedVolume| format!("{} on {}, for {}", old.name, old.node, span(old.expires_in_ms));
+    let newest =
+        |point: &PointView| format!(", the newest {} on {}", output::ago(point.age_ms), holders(point));
+    let mut pairs = vec![
+        ("session", format!("{}, version {}", view.name, view.version)),
+        (
+            "not protected",
+            view.unprotected.iter().map(|gap| format!("{}\n{}", one_line(&gap.what), gap.hint)).collect(),
+        ),
+        ("node", view.home.clone().unwrap_or_default()),
+        ("runs", listed(&view.runs)),
+        ("volumes", lines(view.volumes.iter().map(volume).collect())),
+        ("schedule", schedule(view.schedule)),
+        ("points", format!("{}{}", view.points, view.newest.as_ref().map(newest).unwrap_or_default())),
+        ("retained", lines(view.retained.iter().map(retained).collect())),
+        ("labels", lines(view.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),
+        ("quota", view.quota_bytes.map(bytes).unwrap_or_default()),
+        ("ttl", view.ttl_ms.map(span).unwrap_or_default()),
+        ("jobs", lines(view.jobs.iter().map(job).collect())),
+    ];
+    pairs.retain(|(_, value)| !value.is_empty());
+    output::fields(&pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn step_says_what_it_copies_how_fast_and_for_how_long() {
+        let job = JobView {
+            steps: ["validate", "fill"].map(String::from).into(),
+            step: 1,
+            node: "birch".into(),
+            doing: "writing \x1b[2Jpgdata".into(),
+            done_bytes: 512 << 20,
+            total_bytes: 1 << 30,
+            bytes_per_s: 180 << 20,
+            ..JobView::default()
+        };
+        let line = step(&job);
+        assert!(line.starts_with("[2/2] fill on birch: writing ") && !line.contains('\x1b'), "{line}");
+        assert!(line.ends_with("pgdata, 512 MiB of 1.00 GiB, 180 MiB/s, 3s left"), "{line}");
+    }
+}

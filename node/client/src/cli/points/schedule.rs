@@ -1,0 +1,73 @@
+//! `--points every=15m,keep=24h`.
+
+use clap::Args;
+
+use crate::api::types::{PointConsistency, PointSchedule};
+use crate::config::units::parse_duration;
+
+const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
+/// Without `keep`, at least and at most so many points stay.
+const KEPT_BY_DEFAULT: (u64, u64) = (7, 900);
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(in crate::cli) struct ScheduleArgs {
+    /// Copy the session's named volumes to two other nodes regularly, such as every=15m,keep=24h
+    #[arg(long, value_name = "every=TIME[,keep=TIME]", value_parser = parse)]
+    points: Option<PointSchedule>,
+    /// How the containers are kept from writing while a point is finished [default: pause]
+    #[arg(long, value_enum, requires = "points")]
+    consistency: Option<PointConsistency>,
+}
+
+impl ScheduleArgs {
+    pub(in crate::cli) fn schedule(self) -> Option<PointSchedule> {
+        self.points
+            .map(|points| PointSchedule { consistency: self.consistency.unwrap_or_default(), ..points })
+    }
+}
+
+fn parse(text: &str) -> Result<PointSchedule, String> {
+    let (mut every_ms, mut keep_ms) = (None, None);
+    for part in text.split(',') {
+        let (name, value) = part.split_once('=').unwrap_or(("every", part));
+        let field = match name.trim().to_ascii_lowercase().as_str() {
+            "every" => &mut every_ms,
+            "keep" => &mut keep_ms,
+            _ => return Err(format!("{name:?} is neither `every` nor `keep`")),
+        };
+        let ms = u64::try_from(parse_duration(value.trim())?.as_millis()).unwrap_or(u64::MAX);
+        if field.replace(ms).is_some() {
+            return Err(format!("`{name}` is given twice"));
+        }
+    }
+    let every_ms: u64 = every_ms.ok_or("say how often, such as every=15m")?;
+    let (least, most) = KEPT_BY_DEFAULT;
+    let usual = KEEP_DEFAULT_MS.clamp(every_ms.saturating_mul(least), every_ms.saturating_mul(most));
+    Ok(PointSchedule { every_ms, keep_ms: keep_ms.unwrap_or(usual), consistency: PointConsistency::Pause })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn schedules_are_read_as_people_type_them() {
+        let minutes = |text| parse(text).map(|read| (read.every_ms / 60_000, read.keep_ms / 60_000));
+        assert_eq!(minutes("Keep=2h, every = 15m"), Ok((15, 120)));
+        assert_eq!(minutes("15m"), Ok((15, 1_440)));
+        assert_eq!(minutes("every=1m"), Ok((1, 900)));
+        assert_eq!(minutes("every=24h"), Ok((1_440, 7 * 1_440)));
+        for (text, words) in [("keep=1h", "how often"), ("evry=1h", "evry"), ("1h,every=2h", "twice")] {
+            assert!(minutes(text).unwrap_err().contains(words), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_a_schedule_or_refused(text in "((every|keep|=|,|[0-9]{1,20}|[smhd]|\\PC)){0,8}") {
+            let _ = parse(&text);
+        }
+    }
+}

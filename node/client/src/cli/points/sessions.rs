@@ -1,0 +1,293 @@
+//! `longshore session` and `longshore volume`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::failover::{FailoverArgs, failover};
+use super::jobs::{self, JobArgs};
+use super::render;
+use super::schedule::ScheduleArgs;
+use crate::api::types::*;
+use crate::cli::args::{FormatArgs, ListArgs};
+use crate::cli::engines::{self, EngineListArgs};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output::{self, Text};
+use crate::cli::session::Session;
+use crate::config::units::{parse_duration, parse_size};
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum SessionCommand {
+    /// Create a session; `op run --points` does that too
+    #[command(after_help = "\
+Examples:
+  longshore session create shop --points every=15m,keep=24h --label team=web")]
+    Create(EditArgs),
+    /// List the sessions with volumes or a record, and whether they are protected
+    #[command(
+        alias = "list",
+        after_help = "\
+Examples:
+  longshore session ls"
+    )]
+    Ls(ListArgs),
+    /// Show a session: its volumes, points and last jobs
+    #[command(after_help = "\
+Examples:
+  longshore session inspect shop")]
+    Inspect(NameArgs),
+    /// Change the schedule, the state or the labels of a session
+    #[command(after_help = "\
+Examples:
+  longshore session set shop --points every=15m,keep=24h
+  longshore session set shop schema=42 --unset draft --if-version 7")]
+    Set(EditArgs),
+    /// Print the state of a session, or one of its values
+    #[command(after_help = "\
+Examples:
+  longshore session get shop
+  longshore session get shop schema")]
+    Get {
+        #[command(flatten)]
+        name: NameArgs,
+        /// Key of the state [default: all]
+        key: Option<String>,
+    },
+    /// Remove the record of a session; its runs and volumes stay
+    #[command(
+        alias = "remove",
+        after_help = "\
+Examples:
+  longshore session rm shop-test --force"
+    )]
+    Rm {
+        /// Name of the session
+        session: String,
+        /// Remove its recovery points too
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Bring a session to another node with its volumes; nothing is lost
+    #[command(after_help = "\
+The volumes are copied while the containers run. These stop only for the last changes.
+
+Examples:
+  longshore session move shop --to birch")]
+    Move {
+        /// Name of the session
+        session: String,
+        /// Node to go to [default: a holder of the newest point]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        #[command(flatten)]
+        job: JobArgs,
+    },
+    /// Bring up the session of a dead host from a recovery point; later writes are lost
+    #[command(after_help = "\
+Examples:
+  longshore session failover shop --dry-run
+  longshore session failover shop --confirmed-off --to birch")]
+    Failover(FailoverArgs),
+    /// Return to the volumes that the last restore, move or failover has replaced
+    #[command(after_help = "\
+Writes since then stay in the present volumes, to which another undo returns.
+
+Examples:
+  longshore session undo shop")]
+    Undo {
+        /// Name of the session
+        session: String,
+        #[command(flatten)]
+        job: JobArgs,
+    },
+    /// End the session's point, restore or move where it is
+    #[command(after_help = "\
+Examples:
+  longshore session cancel shop")]
+    Cancel(NameArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum VolumeCommand {
+    /// List the volumes of all nodes
+    #[command(
+        alias = "list",
+        after_help = "\
+Examples:
+  longshore volume ls
+  longshore volume ls --retained"
+    )]
+    Ls {
+        /// Only those that a restore, a move or a failover has replaced, with their expiry
+        #[arg(long)]
+        retained: bool,
+        #[command(flatten)]
+        list: EngineListArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct NameArgs {
+    /// Name of the session
+    session: String,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct EditArgs {
+    #[command(flatten)]
+    name: NameArgs,
+    /// Keys of the state, which every point contains
+    #[arg(value_name = "KEY=VALUE", value_parser = pair)]
+    state: Vec<(String, String)>,
+    /// Remove a key of the state; may be repeated
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
+    /// Set a label; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    label: Vec<(String, String)>,
+    /// Remove a label; may be repeated
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+    #[command(flatten)]
+    schedule: ScheduleArgs,
+    /// Take no more points; those that exist stay
+    #[arg(long, conflicts_with = "points")]
+    no_points: bool,
+    /// Most data in the volumes of a point; 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    quota: Option<usize>,
+    /// Remove the record once it has been without runs, points and changes for this long; 0s: never
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    /// Only if the state has this version
+    #[arg(long, value_name = "N")]
+    if_version: Option<u64>,
+}
+
+fn pair(text: &str) -> Result<(String, String), String> {
+    text.split_once('=')
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .ok_or("write KEY=VALUE".into())
+}
+
+impl EditArgs {
+    fn edit(&self) -> SessionEdit {
+        let edits = |set: &[(String, String)], unset: &[String]| {
+            let set = set.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+            unset.iter().map(|key| (key.clone(), None)).chain(set).collect()
+        };
+        SessionEdit {
+            if_version: self.if_version,
+            state: edits(&self.state, &self.unset),
+            labels: edits(&self.label, &self.label_rm),
+            points: self.schedule.schedule(),
+            keep_schedule: false,
+            no_points: self.no_points,
+            quota_bytes: self.quota.map(|bytes| bytes as u64),
+            ttl_ms: self.ttl.map(|ttl| ttl.as_millis() as u64),
+        }
+    }
+}
+
+pub(in crate::cli) async fn sessions(
+    session: &mut Session<'_>,
+    command: SessionCommand,
+) -> Result<(), CliError> {
+    let job_of = |kind, to| JobSubmission { kind, to, ..JobSubmission::default() };
+    let (view, format) = match command {
+        SessionCommand::Ls(list) => return ls(session, list).await,
+        SessionCommand::Get { name, key } => return get(session, name, key).await,
+        SessionCommand::Rm { session: name, force, yes } => return remove(session, &name, force, yes).await,
+        SessionCommand::Move { session: name, to, job } => {
+            return jobs::run(session, &name, &job_of(JobKind::Move, to), job).await;
+        }
+        SessionCommand::Undo { session: name, job } => {
+            return jobs::run(session, &name, &job_of(JobKind::Undo, None), job).await;
+        }
+        SessionCommand::Failover(args) => return failover(session, args).await,
+        SessionCommand::Create(args) => (create(session, &args).await?, args.name.format),
+        SessionCommand::Set(args) => {
+            // A mistyped name must not look as if the session were protected now.
+            session.client.inspect_session(&args.name.session).await?;
+            (session.client.edit_session(&args.name.session, &args.edit()).await?, args.name.format)
+        }
+        SessionCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
+        SessionCommand::Cancel(name) => (session.client.cancel_job(&name.session).await?, name.format),
+    };
+    session.show(format.format, &view, |view, _| render::session(view))
+}
+
+async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+    let name = &args.name.session;
+    if session.client.inspect_session(name).await.is_ok_and(|view| view.version > 0) {
+        return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
+            .hint(format!("change it with `longshore session set {name}`")));
+    }
+    Ok(session.client.edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit() }).await?)
+}
+
+async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+    let all = session.client.list_sessions().await?;
+    match list.quiet {
+        true => session.print(&all.iter().map(|view| format!("{}\n", view.name)).collect::<String>()),
+        false => session.show(list.format, &all, |all, colour| render::sessions(all, colour)),
+    }
+}
+
+async fn get(session: &mut Session<'_>, name: NameArgs, key: Option<String>) -> Result<(), CliError> {
+    let state = session.client.session_state(&name.session).await?;
+    let Some(key) = key else {
+        let line = |(key, value): (&String, &String)| format!("{key}={}\n", output::one_line(value));
+        return session.show(name.format.format, &state, |all, _| all.state.iter().map(line).collect());
+    };
+    let missing = || CliError::new(Exit::Failed, format!("{} has no key {key:?}", name.session));
+    session
+        .show(name.format.format, state.state.get(&key).ok_or_else(missing)?, |value, _| format!("{value}\n"))
+}
+
+async fn remove(session: &mut Session<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {
+    let points = session.client.inspect_session(name).await?.points;
+    if force && points > 0 {
+        let points = output::count(points as usize, "recovery point");
+        session.terminal.confirm(&format!("Remove {name} and its {points} for good?"), yes)?;
+    }
+    let view = session.client.remove_session(name, force).await?;
+    let stays = |old: &RetainedVolume| format!("  the volume {} stays on {}\n", old.name, old.node);
+    let runs = view.runs.iter().map(|run| format!("  {run} goes on running, without points\n"));
+    let left: String = runs.chain(view.retained.iter().map(stays)).collect();
+    session.print(&format!("{name} was removed\n{left}"))
+}
+
+pub(in crate::cli) async fn volumes(
+    session: &mut Session<'_>,
+    command: VolumeCommand,
+) -> Result<(), CliError> {
+    let VolumeCommand::Ls { retained, list } = command;
+    if !retained {
+        return engines::volumes(session, list).await;
+    }
+    let node = match &list.on {
+        Some(node) => Some(session.client.inspect_node(node).await?.name),
+        None => None,
+    };
+    let mut all = session.client.list_sessions().await?;
+    all.iter_mut()
+        .for_each(|view| view.retained.retain(|old| node.as_ref().is_none_or(|node| *node == old.node)));
+    let pairs = || all.iter().flat_map(|view| view.retained.iter().map(move |old| (&view.name, old)));
+    if list.list.quiet {
+        return session.print(&pairs().map(|(_, old)| format!("{}\n", old.name)).collect::<String>());
+    }
+    let row = |(name, old): (&String, &RetainedVolume)| {
+        [old.name.clone(), old.node.clone(), name.clone(), output::span(old.expires_in_ms)]
+            .map(Text::from)
+            .into()
+    };
+    session.show(list.list.format, &pairs().map(|(_, old)| old).collect::<Vec<_>>(), |_, colour| {
+        output::table(&["VOLUME", "NODE", "SESSION", "EXPIRES IN"], pairs().map(row).collect(), colour)
+    })
+}

@@ -1,0 +1,216 @@
+//! Commands and reads of sessions, and their replies. Since release 0.10.0.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+use longshore_core::{Blob, NodeId};
+
+use super::job::{JobId, JobProgress, Task};
+use super::point::{Point, PointChange, PointId};
+use super::record::{PointPolicy, Session, Values};
+use crate::operations::{Kept, RunPlan, SessionId};
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SessionCommand {
+    pub session: SessionId,
+    pub change: SessionChange,
+    /// Wall clock of the proposing node, for people.
+    pub unix_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum SessionChange {
+    /// Creates the record if there is none.
+    Update(SessionUpdate),
+    /// Removes the record. Runs and volumes stay. `force`: also if it has points.
+    Remove {
+        force: bool,
+    },
+    /// Removes the record if it has expired. The leader proposes it.
+    Expire,
+    Begin(Box<JobRequest>),
+    /// Ends a job where it is.
+    Cancel {
+        job: JobId,
+        why: String,
+    },
+    /// Begins the work of a silent target again on another node. The leader proposes it.
+    Retarget {
+        job: JobId,
+        node: NodeId,
+    },
+    /// A node asks for a token for the present step.
+    Claim {
+        node: NodeId,
+    },
+    Report {
+        job: JobId,
+        token: u32,
+        report: Report,
+    },
+    Points {
+        points: Vec<PointId>,
+        change: PointChange,
+    },
+    /// A retained volume no longer exists, or no longer belongs to the session.
+    Forget {
+        node: NodeId,
+        volume: String,
+    },
+}
+
+/// `None` leaves a setting as it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct SessionUpdate {
+    /// Only if the session has this version. 0: only if it has no record.
+    pub if_version: Option<u64>,
+    /// A key or label without a value is removed.
+    pub values: Vec<(String, Option<Blob>)>,
+    pub labels: Vec<(String, Option<String>)>,
+    pub policy: Option<Option<PointPolicy>>,
+    /// A policy that the session has stays.
+    pub keeps_policy: bool,
+    pub quota_bytes: Option<Option<u64>>,
+    pub ttl_ms: Option<Option<u64>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct JobRequest {
+    pub task: Task,
+    /// The point to restore or import.
+    pub source: Option<Point>,
+    /// `None`: the home.
+    pub target: Option<NodeId>,
+    pub may_retarget: bool,
+    /// The home and the version that the request was checked against.
+    pub checked: Option<(Option<NodeId>, u64)>,
+}
+
+/// What the node of a step tells the log.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Report {
+    Progress(JobProgress),
+    /// It is about to stop the containers, or to start them again.
+    Hold(bool),
+    /// It is about to create a new generation of these volumes.
+    Stage(Vec<String>),
+    /// A part of the state for the switch.
+    Values(Values),
+    Done,
+    /// Ends the step. The holders have all of the point.
+    Captured(Box<Point>),
+    /// Ends the step. The runs use the staged volumes.
+    Switch(Vec<RunPlan>),
+    /// Ends the job after its switch. The new containers are stopped.
+    SwitchBack {
+        error: Option<String>,
+    },
+    /// `may_pass`: another attempt may succeed.
+    Failed {
+        error: String,
+        may_pass: bool,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum SessionReply {
+    Done,
+    Begun(JobId),
+    Claimed {
+        job: JobId,
+        token: u32,
+    },
+    /// As [`Job::staged`](super::Job::staged).
+    Staged(BTreeMap<String, String>),
+}
+
+/// Why a command was refused. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Encode, Decode)]
+pub enum SessionError {
+    #[error("there is no such session")]
+    Unknown,
+    #[error("there is no recovery point {0}")]
+    NoPoint(PointId),
+    #[error("the session has changed meanwhile")]
+    Changed,
+    #[error("the session is busy with another job")]
+    Busy,
+    /// The job has ended, or its step belongs to another node or attempt.
+    #[error("the job has gone on without this attempt")]
+    Outdated,
+    #[error("the session has no run with a named volume that the fleet keeps up")]
+    NoVolumes,
+    #[error("the session's runs with volumes are on several nodes, or have several copies")]
+    Scattered,
+    #[error("a container of the session is being started")]
+    Starting,
+    #[error("the session has recovery points")]
+    HasPoints,
+    #[error("recovery point {0} is pinned, or a job uses it")]
+    PointInUse(PointId),
+    #[error("there is no earlier generation of the session's volumes")]
+    NothingToUndo,
+    /// A limit, or a mistake of the sender. The texts must never change.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum SessionRead {
+    One {
+        name: SessionId,
+        with_values: bool,
+    },
+    /// The session that has this point.
+    OfPoint(PointId),
+    /// The group's sessions after this one, by name: about a MiB of them, and at least one.
+    Page {
+        after: Option<SessionId>,
+        concerning: Option<NodeId>,
+    },
+}
+
+/// A session with its stateful runs.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SessionInfo {
+    pub session: Session,
+    pub runs: Vec<Kept>,
+    /// Empty unless they were asked for.
+    pub values: Values,
+    pub now: LogTime,
+}
+
+/// Empty: there is no such session, or none is left.
+pub type SessionAnswer = Vec<SessionInfo>;
+
+impl SessionInfo {
+    /// The node of the stateful runs. `None`: there are none.
+    ///
+    /// # Errors
+    /// [`SessionError::Scattered`].
+    pub fn home(&self) -> Result<Option<NodeId>, SessionError> {
+        home_of(self.runs.iter())
+    }
+
+    /// The names on the engine of the volumes that the runs use.
+    pub fn volumes(&self) -> Vec<String> {
+        let names: std::collections::BTreeSet<&str> = self.runs.iter().flat_map(Kept::volumes).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+}
+
+pub(super) fn home_of<'a>(runs: impl Iterator<Item = &'a Kept>) -> Result<Option<NodeId>, SessionError> {
+    let mut home = None;
+    for run in runs {
+        match &run.copies[..] {
+            [copy] if *home.get_or_insert(copy.node) == copy.node => {}
+            _ => return Err(SessionError::Scattered),
+        }
+    }
+    Ok(home)
+}
+
+pub(super) fn invalid(why: &str) -> SessionError {
+    SessionError::Invalid(why.to_owned())
+}

@@ -1,0 +1,165 @@
+//! The record of a job: what it is for, its steps, and how far it is.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::point::{Point, PointReason};
+use super::record::Consistency;
+use crate::operations::OperationId;
+
+/// The place in the log at which a job began.
+pub type JobId = OperationId;
+
+/// What a job is for.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Task {
+    Point {
+        reason: PointReason,
+        label: Option<String>,
+        consistency: Consistency,
+    },
+    /// Gives holders a point that a client has sent to the target.
+    Import,
+    /// Replaces the session's volumes, runs and state by those of a point.
+    Restore,
+    /// Makes a new session from the point of another one.
+    Copy,
+    /// The same without a network, and removes it once it is healthy.
+    Test,
+    /// Brings the session to another node, and loses nothing.
+    Move,
+    /// Restores a point on another node. `is_off`: an operator has confirmed that the home is off.
+    /// Otherwise the home must confirm that it has stopped the containers.
+    Failover {
+        is_off: bool,
+    },
+    /// Returns to what the last switch has replaced.
+    Undo,
+}
+
+/// A step of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Step {
+    /// The home reads the volumes, and the holders store them.
+    Capture,
+    /// The holders copy an imported point.
+    Spread,
+    /// The target checks point, images, room and ports.
+    Validate,
+    /// The target writes new volumes, and reads them back.
+    Fill,
+    /// The home stops the containers. For a move, it then takes a last point.
+    Stop,
+    /// The target writes what that last point has changed.
+    CatchUp,
+    /// One entry of the log replaces runs, volumes and state.
+    Switch,
+    /// The target waits until the containers are healthy, and otherwise switches back.
+    Verify,
+}
+
+/// How far a step is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct JobProgress {
+    /// What it does, such as `reading pgdata`.
+    pub doing: String,
+    /// Both are 0 if it copies nothing.
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+    pub bytes_per_s: u64,
+}
+
+/// An unfinished job.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Job {
+    pub id: JobId,
+    pub task: Task,
+    pub step: Step,
+    pub began: LogTime,
+    /// The stateful runs, their node, and the version of the state when the job began.
+    pub runs: Vec<OperationId>,
+    pub home: Option<NodeId>,
+    pub version: u64,
+    pub target: NodeId,
+    /// The fleet has chosen the target, and may choose another one.
+    pub may_retarget: bool,
+    /// The point that is restored. For a new point: the one whose packs it may share.
+    pub source: Option<Point>,
+    /// Of a move: what was read while the containers ran. It is never listed.
+    pub draft: Option<Point>,
+    /// Rises with every claim. Reports with another one are refused.
+    pub token: u32,
+    pub failures: u32,
+    pub not_before: LogTime,
+    pub last_error: Option<String>,
+    pub progress: JobProgress,
+    /// The containers are stopped for this job: nothing starts or replaces them.
+    pub holds_runs: bool,
+    /// The new volumes on the target, as [`Session::volumes`](super::Session::volumes).
+    pub staged: BTreeMap<String, String>,
+}
+
+/// The result of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct EndedJob {
+    pub id: JobId,
+    pub task: Task,
+    pub step: Step,
+    pub target: NodeId,
+    pub ended: LogTime,
+    pub took_ms: u64,
+    pub error: Option<String>,
+}
+
+impl Task {
+    /// All its steps, in order.
+    pub fn steps(&self) -> &'static [Step] {
+        use Step::*;
+        match self {
+            Self::Point { .. } => &[Capture],
+            Self::Import => &[Spread],
+            Self::Restore | Self::Copy | Self::Test | Self::Failover { .. } => {
+                &[Validate, Fill, Stop, Switch, Verify]
+            }
+            Self::Move => &[Capture, Validate, Fill, Stop, CatchUp, Switch, Verify],
+            Self::Undo => &[Validate, Stop, Switch, Verify],
+        }
+    }
+
+    /// A host that was off must not start its containers if it returns before the switch.
+    pub(super) fn holds_throughout(&self) -> bool {
+        *self == Self::Failover { is_off: true }
+    }
+
+    /// A word for people.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Point { .. } => "point",
+            Self::Import => "import",
+            Self::Restore | Self::Copy => "restore",
+            Self::Test => "test",
+            Self::Move => "move",
+            Self::Failover { .. } => "failover",
+            Self::Undo => "undo",
+        }
+    }
+}
+
+impl Job {
+    /// The node that does the present step.
+    pub fn node(&self) -> NodeId {
+        match self.step {
+            Step::Capture | Step::Stop => self.home.unwrap_or(self.target),
+            _ => self.target,
+        }
+    }
+
+    /// Whether there are containers that must be stopped before the switch.
+    pub(super) fn needs_stop(&self) -> bool {
+        longshore_core::mutant!("switch-without-a-stop" => return false);
+        !self.runs.is_empty() && !self.task.holds_throughout()
+    }
+}

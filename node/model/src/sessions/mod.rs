@@ -1,0 +1,32 @@
+//! Sessions as the unit of backup: their state, their recovery points, and the jobs that take a
+//! point or bring volumes to another generation or node.
+//!
+//! A session's *stateful runs* are its kept runs with named volumes. They are on one node, its
+//! *home*. A job consists of steps, each done by one node under a token. No step before the switch
+//! changes the runs or their volumes, so a job can be given up at any time.
+//!
+//! Invariants: a session has at most one job; a listed point was complete on its holders; a volume
+//! that a run uses is not among the retained ones.
+
+mod command;
+mod job;
+mod jobs;
+mod mounts;
+mod point;
+mod record;
+#[cfg(test)]
+pub(crate) mod recorded_tests;
+mod switch;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use command::{
+    JobRequest, Report, SessionAnswer, SessionChange, SessionCommand, SessionError, SessionInfo, SessionRead,
+    SessionReply, SessionUpdate,
+};
+pub use job::{EndedJob, Job, JobId, JobProgress, Step, Task};
+pub use mounts::{rename_volume, without_copying};
+pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason};
+pub use record::*;
+pub use table::Sessions;

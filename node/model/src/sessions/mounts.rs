@@ -1,0 +1,75 @@
+//! Changes the named volumes of a container, in all three ways to write them.
+
+use crate::container::{ContainerSpec, MountSource};
+
+/// Whether a field of `--mount` names this volume.
+fn is_source(field: &str, volume: &str) -> bool {
+    let (name, value) = field.trim().trim_matches('"').split_once('=').unwrap_or_default();
+    ["source", "src"].iter().any(|known| name.eq_ignore_ascii_case(known)) && value == volume
+}
+
+/// The values of an option.
+fn values<'a>(spec: &'a mut ContainerSpec, option: &str) -> impl Iterator<Item = &'a mut String> + use<'a> {
+    spec.more.options.get_mut(option).into_iter().flatten()
+}
+
+/// Lets the container use the volume `to` wherever it uses `from`.
+pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
+    let mounted = spec.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
+        MountSource::Volume(name) => Some(name),
+        MountSource::Host(_) | MountSource::Anonymous => None,
+    });
+    mounted.chain(&mut spec.more.volumes).filter(|name| *name == from).for_each(|name| to.clone_into(name));
+    for text in values(spec, "volume") {
+        if let Some((_, rest)) = text.split_once(':').filter(|(source, _)| *source == from) {
+            *text = format!("{to}:{rest}");
+        }
+    }
+    let source = format!("source={to}");
+    for text in values(spec, "mount") {
+        let fields = text.split(',').map(|field| if is_source(field, from) { &source } else { field });
+        *text = fields.collect::<Vec<&str>>().join(",");
+    }
+}
+
+/// Keeps the engine from filling an empty volume with the files of the image.
+pub fn without_copying(spec: &mut ContainerSpec, volume: &str) {
+    for text in values(spec, "volume") {
+        let modes = text.rsplit(':').next().unwrap_or_default();
+        if text.split(':').next() == Some(volume) && !modes.split(',').any(|mode| mode == "nocopy") {
+            text.push_str(",nocopy");
+        }
+    }
+    for text in values(spec, "mount") {
+        if text.split(',').any(|field| is_source(field, volume)) && !text.ends_with(",volume-nocopy") {
+            text.push_str(",volume-nocopy");
+        }
+    }
+    let source = MountSource::Volume(volume.to_owned());
+    for mount in spec.mounts.extract_if(.., |mount| mount.source == source) {
+        let access = if mount.read_only { "ro" } else { "rw" };
+        let text = format!("{volume}:{}:{access},nocopy", mount.target);
+        spec.more.options.entry("volume".to_owned()).or_default().push(text);
+        spec.more.volumes.push(volume.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_are_found_however_they_are_written() {
+        let mut spec = ContainerSpec::of("busybox".parse().unwrap());
+        spec.mounts = vec!["data:/a:ro".parse().unwrap(), "data2:/data".parse().unwrap()];
+        spec.more.volumes = vec!["data".into()];
+        spec.more.options.insert("volume".into(), vec!["data:/b:z".into(), "/data:/c:z".into()]);
+        spec.more.options.insert("mount".into(), vec!["\"SRC=data\",target=/data".into()]);
+        rename_volume(&mut spec, "data", "new");
+        without_copying(&mut spec, "new");
+        without_copying(&mut spec, "new");
+        assert_eq!(spec.named_volumes(), ["data2", "new"]);
+        assert_eq!(spec.more.options["volume"], ["new:/b:z,nocopy", "/data:/c:z", "new:/a:ro,nocopy"]);
+        assert_eq!(spec.more.options["mount"], ["source=new,target=/data,volume-nocopy"]);
+    }
+}

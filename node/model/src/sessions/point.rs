@@ -1,0 +1,171 @@
+//! The record of a recovery point: where its root is, and who holds its packs.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+use longshore_core::ring::PartitionId;
+
+use crate::operations::OperationId;
+
+/// Most points of a session.
+pub const POINTS_MAX: usize = 1_000;
+/// Most holders of a point: two, and those that replace them.
+pub(super) const HOLDERS_MAX: usize = 4;
+/// Most bytes of a point's label.
+pub(super) const LABEL_BYTES_MAX: usize = 64;
+
+/// The place in the log at which the job began that made the point. Written as
+/// `pt-<partition>-<index>`, and `-<position>` unless that is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct PointId(pub OperationId);
+
+impl fmt::Display for PointId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "pt-{}-{}", self.0.partition.0, self.0.index)?;
+        if self.0.position > 0 { write!(f, "-{}", self.0.position) } else { Ok(()) }
+    }
+}
+
+impl FromStr for PointId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = text.strip_prefix("pt-").and_then(|rest| {
+            let mut parts = rest.split('-');
+            let (partition, index) = (PartitionId(parts.next()?.parse().ok()?), parts.next()?.parse().ok()?);
+            let position = parts.next().map_or(Some(0), |position| position.parse().ok())?;
+            parts.next().is_none().then_some(Self(OperationId { index, position, partition }))
+        });
+        parsed.ok_or_else(|| format!("{text:?} is not the id of a recovery point, such as pt-171-4211"))
+    }
+}
+
+/// Why a point exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum PointReason {
+    Policy,
+    Manual,
+    Move,
+    Import,
+}
+
+/// What a holder has of a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum HolderState {
+    Complete,
+    /// Complete as far as is known, and a user has asked it to read everything again.
+    Checking,
+    /// It lacks packs, and tries to get them from the others.
+    Copying,
+}
+
+/// A node that stores a point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Holder {
+    pub node: NodeId,
+    pub state: HolderState,
+    /// It has written or read every pack since then. A point inherits this from the one whose packs
+    /// it shares, so that old packs are read although each point is young.
+    pub checked: LogTime,
+    /// Packs that it has replaced at its last check.
+    pub repaired: u32,
+}
+
+/// A copy of a session at one moment. Its record takes less than 512 bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Point {
+    pub id: PointId,
+    pub taken: LogTime,
+    /// The same by the wall clock of its node, for people.
+    pub unix_ms: u64,
+    pub state_version: u64,
+    /// Digest and length of its root.
+    pub root: ([u8; 32], u32),
+    /// Bytes of its volumes, and bytes that had to be stored for it.
+    pub bytes: u64,
+    pub new_bytes: u64,
+    /// How long its containers were paused or stopped.
+    pub paused_ms: u32,
+    pub holders: Vec<Holder>,
+    pub is_pinned: bool,
+    /// No holder has an intact copy of one of its packs.
+    pub is_damaged: bool,
+    pub reason: PointReason,
+    pub label: Option<String>,
+}
+
+/// A change of listed points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum PointChange {
+    Pin(bool),
+    Remove,
+    /// All holders must read the point again.
+    Check,
+    /// The node must copy the point. The leader proposes it.
+    Recruit(NodeId),
+    /// The node no longer holds the point.
+    Dismiss(NodeId),
+    /// The node has read all packs, after it has replaced `repaired` of them.
+    Intact {
+        node: NodeId,
+        repaired: u32,
+    },
+    /// The node lacks a pack. `is_lost`: so do all other holders.
+    Incomplete {
+        node: NodeId,
+        is_lost: bool,
+    },
+}
+
+impl Point {
+    pub fn holder(&self, node: NodeId) -> Option<&Holder> {
+        self.holders.iter().find(|holder| holder.node == node)
+    }
+
+    /// The holders that have all of it.
+    pub fn complete(&self) -> impl Iterator<Item = NodeId> {
+        self.holders.iter().filter(|holder| holder.state != HolderState::Copying).map(|holder| holder.node)
+    }
+
+    /// Applies any change but the removal.
+    pub(super) fn change(&mut self, change: PointChange, now: LogTime) {
+        let of = |holders: &[Holder], node| holders.iter().position(|holder| holder.node == node);
+        match change {
+            PointChange::Pin(is_pinned) => self.is_pinned = is_pinned,
+            PointChange::Remove => {}
+            PointChange::Check => {
+                let complete = self.holders.iter_mut().filter(|holder| holder.state == HolderState::Complete);
+                complete.for_each(|holder| holder.state = HolderState::Checking);
+            }
+            PointChange::Recruit(node) => {
+                if self.holder(node).is_none() && self.holders.len() < HOLDERS_MAX {
+                    self.holders.push(Holder {
+                        node,
+                        state: HolderState::Copying,
+                        checked: now,
+                        repaired: 0,
+                    });
+                }
+            }
+            PointChange::Dismiss(node) => {
+                self.holders.retain(|holder| holder.node != node);
+                self.is_damaged |= self.holders.is_empty();
+            }
+            PointChange::Intact { node, repaired } => {
+                if let Some(at) = of(&self.holders, node) {
+                    self.holders[at] = Holder { node, state: HolderState::Complete, checked: now, repaired };
+                    self.is_damaged = false;
+                }
+            }
+            PointChange::Incomplete { node, is_lost } => {
+                if let Some(at) = of(&self.holders, node) {
+                    self.holders[at].state = HolderState::Copying;
+                    self.is_damaged |= is_lost;
+                }
+            }
+        }
+    }
+}

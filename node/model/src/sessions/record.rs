@@ -1,0 +1,188 @@
+//! The record of a session, and its limits.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+use longshore_core::{Blob, NodeId};
+
+use super::job::{EndedJob, Job};
+use super::point::{POINTS_MAX, Point, PointId, PointReason};
+use crate::operations::{RunPlan, SessionId};
+
+/// Most sessions with a record in one group.
+pub const SESSIONS_MAX: usize = 256;
+/// Limits of a session's state, which every point contains: bytes of one value, bytes of all keys
+/// and values, and their number.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+pub const STATE_BYTES_MAX: usize = 1 << 20;
+pub const STATE_KEYS_MAX: usize = 1_024;
+/// Most bytes of the states of all sessions in a group.
+pub const GROUP_STATE_BYTES_MAX: usize = 32 << 20;
+/// Most bytes of a key of the state, and of a label's name or value.
+pub const NAME_BYTES_MAX: usize = 128;
+pub const LABELS_MAX: usize = 64;
+/// Most stateful runs and volumes of a session, and most bytes of the runs' texts. One command must
+/// hold them all.
+pub const RUNS_MAX: usize = 32;
+pub const RUNS_BYTES_MAX: usize = 256 << 10;
+/// Most retained volumes of a session.
+pub const RETAINED_MAX: usize = 512;
+/// Shortest time between two scheduled points.
+pub const EVERY_MIN_MS: u64 = 10_000;
+/// How long the volumes stay that a restore or a move has replaced; and those of a failover, which
+/// have writes that no point has.
+pub const RETAINED_MS: u64 = 24 * 3_600_000;
+pub const RETAINED_AFTER_FAILOVER_MS: u64 = 7 * RETAINED_MS;
+
+/// A session's state.
+pub type Values = BTreeMap<String, Blob>;
+
+/// How the containers are kept from writing while a point is finished.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Consistency {
+    /// The application finds what a power cut would have left.
+    #[default]
+    Pause,
+    /// The application shuts down, and is started again.
+    Stop,
+}
+
+/// When points are taken, and how long they stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct PointPolicy {
+    pub every_ms: u64,
+    /// Older points go when a new one is complete, unless they are pinned.
+    pub keep_ms: u64,
+    pub consistency: Consistency,
+}
+
+impl PointPolicy {
+    /// # Errors
+    /// A sentence that says what is wrong.
+    pub fn check(&self) -> Result<(), &'static str> {
+        match self.every_ms {
+            every if every < EVERY_MIN_MS => Err("points can be taken every 10 s at most"),
+            every if self.keep_ms < every => Err("`keep` must not be shorter than `every`"),
+            // The rest is for pinned points, and those that are taken by hand.
+            every if self.keep_ms / every > POINTS_MAX as u64 * 9 / 10 => {
+                Err("that would keep more than 900 points; raise `every` or lower `keep`")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A volume that no run of the session uses.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Retained {
+    pub node: NodeId,
+    /// Its name on the engine.
+    pub volume: String,
+    /// When its node removes it. `None`: the session's job is filling it.
+    pub until: Option<LogTime>,
+}
+
+/// The stateful runs of a session at some time, with the volumes that they used.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Generation {
+    pub home: Option<NodeId>,
+    pub runs: Vec<RunPlan>,
+    /// As [`Session::volumes`].
+    pub volumes: BTreeMap<String, String>,
+}
+
+/// The last attempt at a point.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PointAttempt {
+    pub began: LogTime,
+    pub error: Option<String>,
+}
+
+/// A session, without the values of its state.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Session {
+    pub name: SessionId,
+    /// Rises with every change of the state. 0: the session has no record, only runs.
+    pub version: u64,
+    pub labels: BTreeMap<String, String>,
+    pub policy: Option<PointPolicy>,
+    /// Most bytes of its volumes, in a point that is taken or restored.
+    pub quota_bytes: Option<u64>,
+    /// The record goes once it has been without runs, points, retained volumes and changes for this
+    /// long.
+    pub ttl_ms: Option<u64>,
+    pub changed: LogTime,
+    /// Where its volumes were last. Its runs may have been removed since.
+    pub home: Option<NodeId>,
+    /// Number of switches.
+    pub switches: u32,
+    /// For each volume that was replaced: the name that users gave it, and its name on the engine.
+    /// Docker cannot rename volumes.
+    pub volumes: BTreeMap<String, String>,
+    pub retained: Vec<Retained>,
+    /// What the last switch has replaced, and until when it can be undone.
+    pub previous: Option<(Generation, LogTime)>,
+    /// Oldest first.
+    pub points: Vec<Point>,
+    pub last_attempt: Option<PointAttempt>,
+    pub job: Option<Job>,
+    /// The last few, oldest first.
+    pub ended: Vec<EndedJob>,
+}
+
+impl Session {
+    /// A session without a record.
+    pub fn named(name: SessionId) -> Self {
+        Self {
+            name,
+            version: 0,
+            labels: BTreeMap::new(),
+            policy: None,
+            quota_bytes: None,
+            ttl_ms: None,
+            changed: LogTime(0),
+            home: None,
+            switches: 0,
+            volumes: BTreeMap::new(),
+            retained: Vec::new(),
+            previous: None,
+            points: Vec::new(),
+            last_attempt: None,
+            job: None,
+            ended: Vec::new(),
+        }
+    }
+
+    pub fn point(&self, id: PointId) -> Option<&Point> {
+        self.points.iter().find(|point| point.id == id)
+    }
+
+    /// The points that were taken of this session, newest first. Imported ones can be of any age.
+    pub fn own_points(&self) -> impl Iterator<Item = &Point> {
+        self.points.iter().rev().filter(|point| point.reason != PointReason::Import)
+    }
+
+    /// The newest point that is not known to be damaged.
+    pub fn newest(&self) -> Option<&Point> {
+        self.own_points().find(|point| !point.is_damaged)
+    }
+
+    /// The name that users know a volume of the engine by.
+    pub fn given_name<'a>(&'a self, on_engine: &'a str) -> &'a str {
+        self.volumes.iter().find(|(_, name)| *name == on_engine).map_or(on_engine, |(given, _)| given)
+    }
+
+    /// Whether a node has something of this session to keep, to do or to remove.
+    pub fn concerns(&self, node: NodeId) -> bool {
+        self.job.is_some()
+            || self.retained.iter().any(|retained| retained.node == node)
+            || self.points.iter().any(|point| point.holder(node).is_some())
+    }
+
+    /// Whether the record may go, unless the session has runs.
+    pub fn has_expired(&self, now: LogTime) -> bool {
+        let is_empty = self.points.is_empty() && self.retained.is_empty() && self.job.is_none();
+        is_empty && self.ttl_ms.is_some_and(|ttl| now.0 >= self.changed.0.saturating_add(ttl))
+    }
+}

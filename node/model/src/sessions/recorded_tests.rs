@@ -1,0 +1,182 @@
+//! The bytes of sessions, their commands and their replies, as release 0.10.0 encodes them.
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+use longshore_core::ring::PartitionId;
+
+use super::*;
+use crate::container::ContainerSpec;
+use crate::operations::{OperationId, RunPlan, RunSpec, Upkeep};
+use crate::recorded::{Records, each};
+
+const JOB: JobId = OperationId { index: 401, position: 402, partition: PartitionId(43) };
+const NODE: NodeId = NodeId(404);
+const POLICY: PointPolicy =
+    PointPolicy { every_ms: 40_500, keep_ms: 406_000, consistency: Consistency::Stop };
+
+pub(super) fn point() -> Point {
+    Point {
+        id: PointId(JOB),
+        taken: LogTime(407),
+        unix_ms: 408,
+        state_version: 409,
+        root: ([4; 32], 410),
+        bytes: 411,
+        new_bytes: 412,
+        paused_ms: 413,
+        holders: vec![Holder {
+            node: NODE,
+            state: HolderState::Complete,
+            checked: LogTime(414),
+            repaired: 415,
+        }],
+        is_pinned: false,
+        is_damaged: false,
+        reason: PointReason::Manual,
+        label: Some("label".into()),
+    }
+}
+
+pub(super) fn run() -> RunPlan {
+    let mut container = ContainerSpec::of("busybox".parse().expect("valid image reference"));
+    container.mounts.push("data:/d".parse().expect("valid mount"));
+    let spec = RunSpec { container, name: Some("db".into()), copies: 1, upkeep: Upkeep::Keep };
+    RunPlan { spec, places: Default::default(), timeout_ms: 416, stopped: false }
+}
+
+fn values() -> Values {
+    [("key".to_owned(), vec![41, 7].into())].into()
+}
+
+/// Creates a session with a state, a label and a policy.
+pub(crate) fn update() -> SessionChange {
+    SessionChange::Update(SessionUpdate {
+        if_version: Some(0),
+        values: vec![("key".into(), Some(vec![41, 8].into())), ("gone".into(), None)],
+        labels: vec![("team".into(), Some("a".into()))],
+        policy: Some(Some(POLICY)),
+        keeps_policy: true,
+        quota_bytes: Some(Some(419)),
+        ttl_ms: Some(None),
+    })
+}
+
+fn progress() -> JobProgress {
+    JobProgress { doing: "reading".into(), done_bytes: 420, total_bytes: 421, bytes_per_s: 422 }
+}
+
+fn session() -> Session {
+    let volumes = || [("data".to_owned(), "data.g2-1".to_owned())].into();
+    let job = Job {
+        id: JOB,
+        task: Task::Move,
+        step: Step::Fill,
+        began: LogTime(423),
+        runs: vec![JOB],
+        home: Some(NODE),
+        version: 424,
+        target: NodeId(425),
+        may_retarget: true,
+        source: Some(point()),
+        draft: None,
+        token: 426,
+        failures: 427,
+        not_before: LogTime(428),
+        last_error: Some("away".into()),
+        progress: progress(),
+        holds_runs: false,
+        staged: volumes(),
+    };
+    let (task, step, ended) = (Task::Undo, Step::Verify, LogTime(429));
+    Session {
+        name: "shop".parse().expect("valid name"),
+        version: 430,
+        labels: [("team".to_owned(), "a".to_owned())].into(),
+        policy: Some(POLICY),
+        quota_bytes: Some(431),
+        ttl_ms: Some(432),
+        changed: LogTime(433),
+        home: Some(NODE),
+        switches: 434,
+        volumes: volumes(),
+        retained: vec![Retained { node: NODE, volume: "data".into(), until: Some(LogTime(435)) }],
+        previous: Some((
+            Generation { home: Some(NODE), runs: vec![run()], volumes: volumes() },
+            LogTime(436),
+        )),
+        points: vec![point()],
+        last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
+        job: Some(job),
+        ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
+    }
+}
+
+fn check_commands(records: &mut Records) {
+    let (task, checked) = (Task::Restore, Some((Some(NODE), 439)));
+    let request =
+        JobRequest { task, source: Some(point()), target: Some(NODE), may_retarget: false, checked };
+    records.check_standard(each![
+        ("update", SessionChange::Update(SessionUpdate::default())),
+        ("remove", SessionChange::Remove { force: true }),
+        ("expire", SessionChange::Expire),
+        ("begin", SessionChange::Begin(Box::new(request))),
+        ("cancel", SessionChange::Cancel { job: JOB, why: "why".into() }),
+        ("retarget", SessionChange::Retarget { job: JOB, node: NODE }),
+        ("claim", SessionChange::Claim { node: NODE }),
+        ("report", SessionChange::Report { job: JOB, token: 440, report: Report::Done }),
+        ("points", SessionChange::Points { points: vec![PointId(JOB)], change: PointChange::Check }),
+        ("forget", SessionChange::Forget { node: NODE, volume: "data".into() }),
+    ]);
+    records.check_standard(each![
+        ("progress", Report::Progress(progress())),
+        ("hold", Report::Hold(true)),
+        ("stage", Report::Stage(vec!["data".into()])),
+        ("values", Report::Values(values())),
+        ("done", Report::Done),
+        ("captured", Report::Captured(Box::new(point()))),
+        ("switch", Report::Switch(vec![run()])),
+        ("switch-back", Report::SwitchBack { error: Some("ill".into()) }),
+        ("failed", Report::Failed { error: "why".into(), may_pass: true }),
+    ]);
+    records.check_standard(each![
+        ("pin", PointChange::Pin(true)),
+        ("remove-point", PointChange::Remove),
+        ("check", PointChange::Check),
+        ("recruit", PointChange::Recruit(NODE)),
+        ("dismiss", PointChange::Dismiss(NODE)),
+        ("intact", PointChange::Intact { node: NODE, repaired: 441 }),
+        ("incomplete", PointChange::Incomplete { node: NODE, is_lost: true }),
+    ]);
+    records.check_standard(each![
+        ("read-one", SessionRead::One { name: session().name, with_values: true }),
+        ("read-of-point", SessionRead::OfPoint(PointId(JOB))),
+        ("read-page", SessionRead::Page { after: Some(session().name), concerning: Some(NODE) }),
+    ]);
+}
+
+#[test]
+fn formats_of_sessions_match_the_records() {
+    use SessionError::*;
+    use Step::*;
+    let mut records = Records::beside(file!());
+    check_commands(&mut records);
+    let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };
+    records.check_stored(vec![("info", info)]);
+    let taken = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };
+    let tasks = [Task::Import, Task::Restore, Task::Copy, Task::Test, Task::Move, Task::Undo];
+    records.check_standard(vec![("tasks", (taken, tasks, Task::Failover { is_off: true }))]);
+    let steps = [Capture, Spread, Validate, Fill, Stop, CatchUp, Switch, Verify];
+    let reasons = [PointReason::Policy, PointReason::Manual, PointReason::Move, PointReason::Import];
+    let states = [HolderState::Complete, HolderState::Checking, HolderState::Copying];
+    records.check_standard(vec![("words", (steps, reasons, states))]);
+    let errors = [Unknown, Changed, Busy, Outdated, NoVolumes, Scattered, Starting, HasPoints, NothingToUndo];
+    let others = [NoPoint(PointId(JOB)), PointInUse(PointId(JOB)), Invalid("why".into())];
+    records.check_standard(vec![("errors", (errors, others))]);
+    records.check_standard(each![
+        ("reply-done", SessionReply::Done),
+        ("begun", SessionReply::Begun(JOB)),
+        ("claimed", SessionReply::Claimed { job: JOB, token: 443 }),
+        ("staged", SessionReply::Staged(session().volumes)),
+    ]);
+    records.finish();
+}

@@ -1,0 +1,278 @@
+//! Jobs and their effect on runs, through the commands of a group.
+
+use longshore_core::machine::{ApplyContext, LogTime, Queries, StateMachine};
+use longshore_core::{FormatLevel, NodeId};
+use proptest::prelude::*;
+
+use super::recorded_tests::{point, run};
+use super::*;
+use crate::operations::*;
+use crate::partition::{
+    self, Answer, Envelope, PartitionCommand, PartitionRange, PartitionState, Query, Read,
+};
+
+const HOME: NodeId = NodeId(1);
+const OTHER: NodeId = NodeId(2);
+
+struct Log {
+    state: PartitionState,
+    at: ApplyContext,
+    name: SessionId,
+    origin: Origin,
+}
+
+impl Log {
+    /// A session whose run `db` is up on [`HOME`].
+    fn new() -> Self {
+        let name: SessionId = "shop".parse().unwrap();
+        let id = OperationId { index: 1, position: 0, partition: name.partition() };
+        let sub = SubOperationId { operation: id, index: 0 };
+        let mut log = Self {
+            state: PartitionState::new(PartitionRange::new(0..=255).unwrap()),
+            at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
+            name,
+            origin: Origin { sub, token: 1, kept: Some(CopyId { run: id, copy: 0 }) },
+        };
+        log.operate(OperationCommand::Submit(Box::new(log.submission(run().spec))));
+        log.operate(OperationCommand::Claim { sub, node: HOME, incarnation: 1, unix_ms: 0 });
+        let (progress, outcome) = (Progress::default(), Ok("container".to_owned()));
+        log.operate(OperationCommand::Finish { sub, token: 1, progress, outcome, unix_ms: 0 });
+        log
+    }
+
+    fn submission(&self, spec: RunSpec) -> Submission {
+        Submission {
+            session: self.name.clone(),
+            kind: OperationKind::Run(Box::new(spec)),
+            strategy: crate::operations::Strategy::Local,
+            places: Default::default(),
+            parts: vec![Part { node: HOME, work: 0, why: None }],
+            left_out: Vec::new(),
+            timeout_ms: 60_000,
+            submitted_by: HOME.into(),
+            unix_ms: 0,
+            retry_of: None,
+            asked: [0; 32],
+            key: None,
+        }
+    }
+
+    fn apply(&mut self, command: PartitionCommand) -> partition::Reply {
+        self.at.index += 1;
+        let request = Envelope { epoch: 0, partition: self.name.partition(), command };
+        self.state.apply(self.at, partition::Command::Request(request))
+    }
+
+    fn operate(&mut self, command: OperationCommand) -> partition::Reply {
+        self.apply(PartitionCommand::Operation(command))
+    }
+
+    fn change(&mut self, change: SessionChange) -> Result<SessionReply, SessionError> {
+        let command = SessionCommand { session: self.name.clone(), change, unix_ms: 0 };
+        match self.apply(PartitionCommand::Session(Box::new(command))) {
+            partition::Reply::Session(replied) => replied,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn info(&self) -> SessionInfo {
+        let read = Read::Sessions(SessionRead::One { name: self.name.clone(), with_values: true });
+        match self.state.query(self.at.time, Query { epoch: 0, partition: self.name.partition(), read }) {
+            Answer::Sessions(mut found) => found.remove(0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn begin(&mut self, task: Task, target: NodeId) -> Result<SessionReply, SessionError> {
+        let request = JobRequest {
+            task,
+            source: Some(point()),
+            target: Some(target),
+            may_retarget: true,
+            checked: None,
+        };
+        self.change(SessionChange::Begin(Box::new(request)))
+    }
+
+    fn report(&mut self, report: Report) -> Result<SessionReply, SessionError> {
+        let job = self.info().session.job.ok_or(SessionError::Outdated)?;
+        self.change(SessionChange::Report { job: job.id, token: job.token, report })
+    }
+
+    /// Does what the node of the present step would do.
+    fn step(&mut self) -> Result<SessionReply, SessionError> {
+        let job = self.info().session.job.ok_or(SessionError::Outdated)?;
+        self.change(SessionChange::Claim { node: job.node() })?;
+        let captured = Report::Captured(Box::new(Point { taken: self.at.time, ..point() }));
+        let last = match job.step {
+            Step::Capture | Step::Spread => captured,
+            Step::Fill => self.report(Report::Stage(vec!["data".into()])).map(|_| Report::Done)?,
+            Step::Stop => self
+                .report(Report::Hold(true))
+                .map(|_| if job.task == Task::Move { captured } else { Report::Done })?,
+            Step::Switch => {
+                self.report(Report::Values([("from".to_owned(), b"point".to_vec().into())].into()))?;
+                let mut run = run();
+                job.staged.iter().for_each(|(from, to)| rename_volume(&mut run.spec.container, from, to));
+                Report::Switch(vec![run])
+            }
+            Step::Validate | Step::CatchUp | Step::Verify => Report::Done,
+        };
+        self.report(last)
+    }
+
+    fn until(&mut self, step: Option<Step>) {
+        while self.info().session.job.map(|job| job.step) != step {
+            self.step().unwrap();
+        }
+    }
+
+    fn set(&mut self, key: &str) {
+        let values = vec![(key.to_owned(), Some(b"x".to_vec().into()))];
+        self.change(SessionChange::Update(SessionUpdate { values, ..Default::default() })).unwrap();
+    }
+
+    /// Node, volumes and keys of the state.
+    fn place(&self) -> (NodeId, Vec<String>, Vec<String>) {
+        let info = self.info();
+        (info.home().unwrap().unwrap(), info.volumes(), info.values.into_keys().collect())
+    }
+}
+
+#[test]
+fn move_holds_the_old_container_until_the_switch_and_can_be_undone() {
+    let mut log = Log::new();
+    log.set("mine");
+    let before = log.place();
+    log.begin(Task::Move, OTHER).unwrap();
+    assert_eq!(log.begin(Task::Restore, HOME), Err(SessionError::Busy));
+    log.until(Some(Step::Stop));
+    assert_eq!((log.state.verdict(&log.origin, HOME), log.info().session.points.len()), (Verdict::Keep, 0));
+    log.until(Some(Step::Switch));
+    assert_eq!(log.state.verdict(&log.origin, HOME), Verdict::Wait);
+    log.operate(OperationCommand::CopyNews { origin: log.origin, node: HOME, news: CopyNews::Completed });
+    let spec = RunSpec { upkeep: Upkeep::Replaces(log.origin.kept.unwrap()), ..run().spec };
+    let replaced = Replaced { copy: log.origin.kept.unwrap(), part: log.origin.sub };
+    log.operate(OperationCommand::Repair { submission: Box::new(log.submission(spec)), replaced });
+    assert!(log.info().runs[0].is_up(0), "nothing completes or replaces a held run");
+    log.set("meanwhile");
+    log.until(None);
+    assert_eq!(log.state.verdict(&log.origin, HOME), Verdict::Remove);
+    let (node, volumes, keys) = log.place();
+    assert!(node == OTHER && volumes[0].starts_with("data.g2-") && keys == ["meanwhile", "mine"]);
+    let retained = Retained { node: HOME, volume: "data".into(), until: Some(LogTime(RETAINED_MS)) };
+    assert_eq!((log.info().session.retained, log.info().session.points.len()), (vec![retained], 1));
+
+    log.begin(Task::Undo, OTHER).unwrap();
+    log.until(None);
+    assert_eq!((log.place().0, log.place().1), (before.0, before.1));
+    log.at.time = LogTime(RETAINED_MS);
+    assert_eq!(log.begin(Task::Undo, OTHER), Err(SessionError::NothingToUndo));
+}
+
+#[test]
+fn restore_that_meets_a_change_or_fails_leaves_the_session_as_it_was() {
+    let mut log = Log::new();
+    log.begin(Task::Restore, HOME).unwrap();
+    log.until(Some(Step::Switch));
+    log.set("mine");
+    let before = log.place();
+    assert_eq!(log.step(), Err(SessionError::Changed));
+    log.report(Report::Failed { error: "changed".into(), may_pass: true }).unwrap();
+    assert_eq!((log.place(), log.state.verdict(&log.origin, HOME)), (before.clone(), Verdict::Keep));
+    assert_eq!(log.info().session.retained[0].until, Some(LogTime(0)), "the new volume goes at once");
+
+    log.begin(Task::Restore, HOME).unwrap();
+    log.until(Some(Step::Verify));
+    assert_eq!(log.place().2, ["from"]);
+    let back = || Report::SwitchBack { error: Some("unhealthy".into()) };
+    assert!(log.report(back()).is_err(), "the new containers must be stopped first");
+    log.report(Report::Hold(true)).and_then(|_| log.report(back())).unwrap();
+    assert_eq!((log.place(), log.info().session.job), (before, None));
+}
+
+#[test]
+fn former_target_and_former_attempts_have_no_say() {
+    let mut log = Log::new();
+    log.begin(Task::Failover { is_off: true }, OTHER).unwrap();
+    log.until(Some(Step::Fill));
+    let Ok(SessionReply::Claimed { job, token }) = log.change(SessionChange::Claim { node: OTHER }) else {
+        panic!()
+    };
+    log.change(SessionChange::Retarget { job, node: NodeId(3) }).unwrap();
+    assert_eq!(
+        log.change(SessionChange::Report { job, token, report: Report::Done }),
+        Err(SessionError::Outdated)
+    );
+    assert_eq!(log.change(SessionChange::Claim { node: OTHER }), Err(SessionError::Outdated));
+    for pause_ms in [2_000, 30_000] {
+        log.report(Report::Failed { error: "away".into(), may_pass: true }).unwrap();
+        assert_eq!(log.step(), Err(SessionError::Outdated));
+        log.at.time.0 += pause_ms;
+    }
+    log.until(None);
+    assert_eq!(log.place().0, NodeId(3));
+    assert_eq!(log.info().session.previous.unwrap().1, LogTime(32_000 + RETAINED_AFTER_FAILOVER_MS));
+}
+
+#[test]
+fn old_points_go_only_when_a_new_one_is_complete() {
+    let mut log = Log::new();
+    let policy = PointPolicy { every_ms: 10_000, keep_ms: 25_000, consistency: Consistency::Pause };
+    log.change(SessionChange::Update(SessionUpdate { policy: Some(Some(policy)), ..Default::default() }))
+        .unwrap();
+    let task = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };
+    let taken =
+        |log: &Log| log.info().session.points.iter().map(|point| point.taken.0 / 1_000).collect::<Vec<_>>();
+    for seconds in [0, 10, 20, 30, 40] {
+        log.at.time = LogTime(seconds * 1_000);
+        log.begin(task.clone(), HOME).and_then(|_| log.step()).unwrap();
+        let points = vec![log.info().session.points[0].id];
+        log.change(SessionChange::Points { points, change: PointChange::Pin(true) }).unwrap();
+    }
+    log.at.time = LogTime(500_000);
+    log.begin(task, HOME).unwrap();
+    log.report(Report::Failed { error: "no room".into(), may_pass: false }).unwrap();
+    assert_eq!(taken(&log), [0, 20, 30, 40]);
+    assert_eq!(log.info().session.last_attempt.unwrap().error.as_deref(), Some("no room"));
+    assert_eq!(log.change(SessionChange::Remove { force: false }), Err(SessionError::HasPoints));
+}
+
+#[test]
+fn ids_of_points_survive_as_text_and_their_records_are_small() {
+    for text in ["pt-171-4211", "pt-0-1-2"] {
+        assert_eq!(text.parse::<PointId>().unwrap().to_string(), text);
+    }
+    for text in ["", "pt-1", "pt-256-1", "pt-1-2-3-4", "op-1-2-0"] {
+        assert!(text.parse::<PointId>().is_err(), "{text}");
+    }
+    let largest = Point { holders: vec![point().holders[0]; 4], label: Some("x".repeat(64)), ..point() };
+    assert!(crate::codec::encode(&largest).unwrap().len() <= 512);
+}
+
+proptest! {
+    #[test]
+    fn no_order_of_commands_retains_a_volume_in_use(steps in prop::collection::vec(0..24u8, 0..120)) {
+        let mut log = Log::new();
+        for step in steps {
+            log.at.time.0 += 1_500;
+            let job = log.info().session.job.map_or(log.origin.sub.operation, |job| job.id);
+            let _ = match step {
+                0 => log.begin(Task::Move, NodeId(log.at.index % 3)),
+                1 => log.begin(Task::Restore, HOME),
+                2 => log.begin(Task::Failover { is_off: log.at.index.is_multiple_of(2) }, OTHER),
+                3 => log.begin(Task::Undo, HOME),
+                4 => log.report(Report::Failed { error: String::new(), may_pass: true }),
+                5 => log.change(SessionChange::Cancel { job, why: String::new() }),
+                6 => log.change(SessionChange::Retarget { job, node: NodeId(3) }),
+                7 => log.report(Report::Hold(true)).and_then(|_| log.report(Report::SwitchBack { error: None })),
+                _ => log.step(),
+            };
+            let ((node, volumes, _), session) = (log.place(), log.info().session);
+            prop_assert!(!session.retained.iter().any(|old| old.node == node && volumes.contains(&old.volume)));
+            prop_assert!(session.job.is_some() || session.retained.iter().all(|old| old.until.is_some()));
+            prop_assert_eq!(session.given_name(&volumes[0]), "data");
+        }
+        prop_assert_eq!(PartitionState::restore(&log.state.snapshot(FormatLevel::LATEST)).unwrap(), log.state);
+    }
+}

@@ -1,0 +1,92 @@
+//! Why work on a point has failed, in words for the operator.
+
+use bincode::{Decode, Encode};
+use longshore_model::sessions::SessionError;
+use longshore_storage::blobs::BlobError;
+use longshore_volumes::PointError;
+
+use crate::docker::EngineError;
+use crate::ports::VolumeError;
+use crate::ring::PartitionRouterError;
+
+/// See the module's docs.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[error("{text}")]
+pub(crate) struct Failure {
+    pub(crate) text: String,
+    /// Whether another attempt may succeed.
+    pub(crate) may_pass: bool,
+}
+
+impl Failure {
+    pub(super) fn passing(text: impl ToString) -> Self {
+        Self { text: text.to_string(), may_pass: true }
+    }
+
+    pub(super) fn lasting(text: impl ToString) -> Self {
+        Self { text: text.to_string(), may_pass: false }
+    }
+
+    /// Puts the name of a node in front.
+    pub(super) fn at(self, node: &str) -> Self {
+        Self { text: format!("{node}: {}", self.text), ..self }
+    }
+}
+
+impl From<PartitionRouterError> for Failure {
+    fn from(error: PartitionRouterError) -> Self {
+        Self::passing(error)
+    }
+}
+
+impl From<SessionError> for Failure {
+    fn from(error: SessionError) -> Self {
+        Self { may_pass: error == SessionError::Starting, text: error.to_string() }
+    }
+}
+
+impl From<EngineError> for Failure {
+    fn from(error: EngineError) -> Self {
+        Self { may_pass: error.is_transient(), text: error.to_string() }
+    }
+}
+
+impl From<VolumeError> for Failure {
+    fn from(error: VolumeError) -> Self {
+        match error {
+            VolumeError::Engine(error) => error.into(),
+            VolumeError::NotCovered { .. } | VolumeError::NoGuard => Self::lasting(error),
+            _ => Self::passing(error),
+        }
+    }
+}
+
+impl From<PointError> for Failure {
+    fn from(error: PointError) -> Self {
+        let may_pass =
+            matches!(error, PointError::Io { .. } | PointError::Changed { .. } | PointError::Differs { .. });
+        Self { may_pass, text: error.to_string() }
+    }
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        match error.is_want_of_room() {
+            true => Self::passing("no free space"),
+            false => Self::passing(error),
+        }
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::passing(error)
+    }
+}
+
+/// Runs work that blocks.
+pub(super) async fn blocking<T: Send + 'static, E: Into<Failure> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, Failure> {
+    longshore_core::Runtime::blocking(work).await?.map_err(Into::into)
+}

@@ -1,0 +1,163 @@
+//! What is not protected by recovery points, in words for `longshore status`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use futures_util::future::join_all;
+use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
+use longshore_model::operations::{Kept, SessionId};
+use longshore_model::sessions::Session;
+
+use super::Points;
+use super::calls::Call;
+
+/// How long `status` waits for other nodes.
+const ASK_TIMEOUT: Duration = Duration::from_millis(300);
+/// Most gaps that a node tells.
+const GAPS_MAX: usize = 1_000;
+
+/// A session whose data could be lost.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Gap {
+    pub(crate) session: String,
+    pub(crate) what: String,
+    pub(crate) hint: String,
+    /// The session's policy is not met. Otherwise it has none, or only lacks a second holder.
+    pub(crate) is_failure: bool,
+}
+
+/// A duration in its largest unit that is at least 2.
+pub(super) fn in_words(ms: u64) -> String {
+    match ms / 1_000 {
+        s @ ..120 => format!("{s} s"),
+        s @ ..7_200 => format!("{} min", s / 60),
+        s @ ..172_800 => format!("{} h", s / 3_600),
+        s => format!("{} days", s / 86_400),
+    }
+}
+
+pub(super) fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}
+
+impl Points {
+    /// The gap of a session that has these stateful runs, if any.
+    pub(crate) fn gap(
+        &self,
+        name: &SessionId,
+        session: Option<&Session>,
+        runs: &[&Kept],
+        now: LogTime,
+    ) -> Option<Gap> {
+        let home = runs.first()?.copies[0].node;
+        let names: Vec<String> = runs.iter().map(|run| run.spec.container_name(run.run, 0)).collect();
+        let gap = |what: String, hint: String, is_failure| {
+            Some(Gap {
+                session: name.to_string(),
+                what: format!("{}: {what}", names.join(", ")),
+                hint,
+                is_failure,
+            })
+        };
+        let newest = session.and_then(Session::newest);
+        let age_ms = newest.map(|point| now.0.saturating_sub(point.taken.0));
+        let state = age_ms.map_or("there is no recovery point".to_owned(), |ms| {
+            format!("the newest recovery point is {} old", in_words(ms))
+        });
+        let policy = session.and_then(|session| session.policy);
+        let is_failing_over =
+            session.is_some_and(|session| session.job.as_ref().is_some_and(|job| job.node() != home));
+        if newest.is_some() && !(self.responds(home) || is_failing_over) {
+            let what = format!("{} does not respond, and {state}", self.name(home));
+            return gap(what, format!("longshore session failover {name}"), policy.is_some());
+        }
+        let Some((session, policy)) = session.zip(policy) else {
+            let hint = format!("longshore session set {name} --points every=15m,keep=24h");
+            return gap(format!("{state}, and none is planned"), hint, false)
+                .filter(|_| session.is_none_or(|s| s.ttl_ms.is_none()));
+        };
+        let is_scattered = runs.iter().any(|run| run.copies.len() > 1 || run.copies[0].node != home);
+        let scattered = is_scattered.then(|| longshore_model::sessions::SessionError::Scattered.to_string());
+        let error = scattered.or_else(|| session.last_attempt.as_ref()?.error.clone());
+        let damaged = session.points.iter().filter(|point| point.is_damaged).count();
+        if error.is_some() || age_ms.unwrap_or(now.0.saturating_sub(session.changed.0)) > 2 * policy.every_ms
+        {
+            let why = error.map_or_else(String::new, |error| format!(": {error}"));
+            let what = format!("{state} (policy: {}){why}", in_words(policy.every_ms));
+            return gap(what, format!("longshore point create {name}"), true);
+        }
+        if damaged > 0 {
+            let what = format!("{damaged} of {} recovery points are damaged", session.points.len());
+            return gap(what, format!("longshore point ls {name}"), newest.is_none());
+        }
+        let Some(newest) = newest else {
+            return gap(
+                "the first recovery point is not complete yet".to_owned(),
+                format!("longshore session inspect {name}"),
+                false,
+            );
+        };
+        let others: Vec<NodeId> = newest.complete().filter(|node| self.responds(*node)).collect();
+        match others[..] {
+            [] => gap(
+                "no holder of the newest recovery point responds".to_owned(),
+                "longshore node ls".to_owned(),
+                true,
+            ),
+            [one] => gap(
+                format!("the newest recovery point is only on {}", self.name(one)),
+                "longshore node ls".to_owned(),
+                false,
+            ),
+            _ => None,
+        }
+    }
+
+    /// According to this node's replicas of these groups.
+    pub(super) fn gaps_of(&self, groups: &[GroupId]) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        for replica in groups.iter().filter_map(|group| self.router.serving_replica(*group)) {
+            let now = replica.log_time();
+            replica.with_state(|state| {
+                let mut runs: BTreeMap<&SessionId, Vec<&Kept>> = BTreeMap::new();
+                for run in state.operations().kept().filter(|run| !run.volumes().is_empty()) {
+                    runs.entry(&run.session).or_default().push(run);
+                }
+                gaps.extend(
+                    runs.iter()
+                        .filter_map(|(name, runs)| self.gap(name, state.sessions().get(name), runs, now)),
+                );
+            });
+        }
+        gaps.sort_by_key(|gap| !gap.is_failure);
+        gaps.truncate(GAPS_MAX);
+        gaps
+    }
+
+    /// Those in groups with a replica on this node.
+    pub(crate) fn gaps_here(&self) -> Vec<Gap> {
+        self.gaps_of(
+            &self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>()).unwrap_or_default(),
+        )
+    }
+
+    /// Those in the other groups. Leaves out groups whose leader does not answer at once.
+    pub(crate) async fn gaps_afar(self: &Arc<Self>) -> Vec<Gap> {
+        let mut by_node: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
+        let groups = self.router.groups().ok().filter(|_| self.router.knows(FormatLevel::V0_10));
+        for group in groups.iter().flat_map(|groups| groups.groups()) {
+            if let (None, Some(node)) =
+                (self.router.serving_replica(group), self.router.living_replicas(group).first())
+            {
+                by_node.entry(*node).or_default().push(group);
+            }
+        }
+        let asked = by_node.into_iter().map(|(node, groups)| {
+            Runtime::timeout(ASK_TIMEOUT, self.ask::<Vec<Gap>>(node, Call::Gaps { groups }))
+        });
+        join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
+    }
+}

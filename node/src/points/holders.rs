@@ -1,0 +1,211 @@
+//! Chooses the holders of a new point, and gets its packs to them.
+//!
+//! Packs are sent while they fill. A holder that fails is left out. At the end, further nodes copy
+//! from the others until enough have everything.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::detector::PeerState;
+use longshore_core::membership::{MemberStatus, NodeRecord};
+use longshore_core::runtime::JoinHandle;
+use longshore_core::{NodeId, Runtime};
+use longshore_model::operations::SessionId;
+use longshore_model::operations::placement::lot;
+use longshore_model::sessions::JobId;
+use longshore_volumes::{Pack, PackInfo};
+
+use super::Points;
+use super::calls::{Call, PACKS_MAX};
+use super::failure::Failure;
+
+/// Holders of a point, if the fleet has that many other nodes.
+pub(super) const HOLDERS: usize = 2;
+/// Most nodes that are tried for one point.
+const CANDIDATES_MAX: usize = 12;
+/// Packs in memory that wait for their holders; and the same while containers are paused.
+pub(super) const AHEAD: usize = 3;
+pub(super) const AHEAD_AT_REST: usize = 12;
+/// Packs that a holder copies at the same time.
+const COPIES_AT_ONCE: usize = 2;
+
+type Sent = (Arc<Pack>, Vec<(NodeId, Result<(), Failure>)>);
+
+/// See the module's docs.
+pub(super) struct Uploader {
+    points: Arc<Points>,
+    job: JobId,
+    holders: Vec<NodeId>,
+    candidates: VecDeque<NodeId>,
+    /// Nodes that may have packs of the point.
+    sources: BTreeSet<NodeId>,
+    refusals: Vec<Failure>,
+    sending: VecDeque<JoinHandle<Sent>>,
+    pub(super) sent_bytes: u64,
+}
+
+impl Points {
+    /// The nodes that could hold points of a session whose volumes are on `home`, the best first:
+    /// the `preferred` ones, then those in zones that have no copy yet. In a fleet of one, that is
+    /// the home itself.
+    pub(super) fn holder_candidates(
+        &self,
+        session: &SessionId,
+        home: Option<NodeId>,
+        preferred: &[NodeId],
+    ) -> Vec<NodeId> {
+        self.core.group.with_state(|state| {
+            let is_alone = state.membership.members().count() == 1;
+            let is_able = |node: &&NodeRecord| {
+                let is_up = node.standing == MemberStatus::Active
+                    && self.core.peer_state(node.id) == PeerState::Alive;
+                is_up && (is_alone || Some(node.id) != home)
+            };
+            let mut left: Vec<&NodeRecord> = state.membership.members().filter(is_able).collect();
+            let mut zones: Vec<Option<&str>> =
+                home.iter().filter_map(|home| Some(state.membership.get(*home)?.zone())).collect();
+            let mut chosen = Vec::new();
+            while chosen.len() < CANDIDATES_MAX && !left.is_empty() {
+                let rank = |node: &NodeRecord| {
+                    let place = preferred.iter().position(|other| *other == node.id).unwrap_or(usize::MAX);
+                    let drawn = lot(&[session.as_str().as_bytes(), &node.id.0.to_le_bytes()]);
+                    (place, node.is_draining(), zones.contains(&node.zone()), drawn)
+                };
+                let best = (0..left.len()).min_by_key(|at| rank(left[*at])).expect("one is left");
+                let node = left.swap_remove(best);
+                zones.push(node.zone());
+                chosen.push(node.id);
+            }
+            chosen
+        })
+    }
+}
+
+impl Uploader {
+    /// Fails if no candidate has room. `sources`: nodes with packs of an earlier point.
+    pub(super) async fn new(
+        points: &Arc<Points>,
+        job: JobId,
+        candidates: Vec<NodeId>,
+        sources: Vec<NodeId>,
+    ) -> Result<Self, Failure> {
+        let mut this = Self {
+            points: Arc::clone(points),
+            job,
+            holders: Vec::new(),
+            candidates: candidates.into(),
+            sources: sources.into_iter().collect(),
+            refusals: Vec::new(),
+            sending: VecDeque::new(),
+            sent_bytes: 0,
+        };
+        while this.holders.len() < HOLDERS && this.add_holder().await {}
+        if this.holders.is_empty() { Err(this.no_holder()) } else { Ok(this) }
+    }
+
+    /// Returns false if no candidate is left.
+    async fn add_holder(&mut self) -> bool {
+        while let Some(node) = self.candidates.pop_front() {
+            match self.points.ask::<u64>(node, Call::Room).await {
+                Ok(0) => self.refusals.push(Failure::passing("no free space").at(&self.points.name(node))),
+                Err(failure) => self.refusals.push(failure),
+                Ok(_) => {
+                    self.holders.push(node);
+                    self.sources.insert(node);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    fn no_holder(&self) -> Failure {
+        let refusals: Vec<&str> = self.refusals.iter().map(|failure| failure.text.as_str()).collect();
+        match refusals.is_empty() {
+            true => Failure::passing("no other node responds that could hold the point"),
+            false => Failure::passing(format!("no node can hold the point ({})", refusals.join("; "))),
+        }
+    }
+
+    fn start(&self, pack: Arc<Pack>) -> JoinHandle<Sent> {
+        let (points, holders, job) = (Arc::clone(&self.points), self.holders.clone(), self.job);
+        Runtime::spawn(async move {
+            let call = Call::Copy { job, pack: pack.info, from: vec![points.core.me] };
+            let copied = join_all(holders.iter().map(|node| points.ask::<()>(*node, call.clone()))).await;
+            (pack, holders.into_iter().zip(copied).collect())
+        })
+    }
+
+    /// Begins to send packs, and waits until at most `ahead` are under way.
+    pub(super) async fn send(&mut self, packs: Vec<Pack>, ahead: usize) -> Result<(), Failure> {
+        for pack in packs {
+            self.sent_bytes += u64::from(pack.info.bytes);
+            self.sending.push_back(self.start(self.points.store.offer(pack)));
+        }
+        while self.sending.len() > ahead {
+            let (pack, outcomes) =
+                self.sending.pop_front().expect("one is left").await.map_err(Failure::passing)?;
+            let is_stored = outcomes.iter().any(|(_, outcome)| outcome.is_ok());
+            for (node, failure) in
+                outcomes.into_iter().filter_map(|(node, outcome)| Some((node, outcome.err()?)))
+            {
+                self.refusals.extend(self.holders.contains(&node).then_some(failure));
+                self.holders.retain(|holder| *holder != node);
+            }
+            if self.holders.is_empty() && !self.add_holder().await {
+                return Err(self.no_holder());
+            }
+            if !is_stored {
+                self.sending.push_back(self.start(pack));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the holders that have all these packs durably: one at least. `on_copied` gets the
+    /// bytes that a holder has copied, and that it has to.
+    pub(super) async fn complete(
+        mut self,
+        packs: &[PackInfo],
+        on_copied: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<Vec<NodeId>, Failure> {
+        self.send(Vec::new(), 0).await?;
+        let mut complete = Vec::new();
+        while complete.len() < HOLDERS && (!self.holders.is_empty() || self.add_holder().await) {
+            let node = self.holders.remove(0);
+            match self.fill_up(node, packs, on_copied).await {
+                Ok(()) => complete.push(node),
+                Err(failure) => self.refusals.push(failure),
+            }
+        }
+        if complete.is_empty() { Err(self.no_holder()) } else { Ok(complete) }
+    }
+
+    async fn fill_up(
+        &self,
+        node: NodeId,
+        packs: &[PackInfo],
+        on_copied: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<(), Failure> {
+        longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
+        let mut missing: Vec<PackInfo> = Vec::new();
+        for some in packs.chunks(PACKS_MAX) {
+            let call = Call::Missing { job: Some(self.job), packs: some.to_vec() };
+            missing.extend(self.points.ask::<Vec<PackInfo>>(node, call).await?);
+        }
+        let from: Vec<NodeId> = self.sources.iter().copied().filter(|other| *other != node).collect();
+        let (mut done, total) = (0, missing.iter().map(|pack| u64::from(pack.bytes)).sum());
+        let copies = stream::iter(missing).map(|pack| {
+            let copied = self.points.ask::<()>(node, Call::Copy { job: self.job, pack, from: from.clone() });
+            async move { copied.await.map(|()| u64::from(pack.bytes)) }
+        });
+        let mut copies = copies.buffer_unordered(COPIES_AT_ONCE);
+        while let Some(bytes) = copies.try_next().await? {
+            done += bytes;
+            on_copied(done, total);
+        }
+        Ok(())
+    }
+}

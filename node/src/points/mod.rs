@@ -1,0 +1,152 @@
+//! Recovery points on this node: it takes them of its own volumes, holds those of others, and
+//! restores them. `docs/design/points.md` explains the whole.
+//!
+//! - [`scheduler`] runs on leaders: it begins jobs that are due, and reminds nodes of their work.
+//! - [`runner`] does this node's steps of jobs: [`capture`], [`validate`] and [`restore`].
+//! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
+//! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
+//!
+//! Must never: write into a volume that a container has used, or delete a pack unless all groups
+//! have answered.
+
+mod calls;
+mod capture;
+mod collector;
+mod failure;
+mod gaps;
+mod holders;
+mod keeper;
+mod payload;
+mod peers;
+#[cfg(test)]
+mod recorded_tests;
+mod restore;
+mod runner;
+mod scheduler;
+mod source;
+mod stopping;
+mod store;
+mod targets;
+mod transfer;
+mod validate;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use longshore_core::NodeId;
+use longshore_model::operations::SessionId;
+use longshore_model::sessions::{SessionChange, SessionInfo, SessionRead, SessionReply};
+use longshore_raft::transport::TransportRef;
+use longshore_storage::{Disk, MinFreeSpace};
+use longshore_volumes::PointKeys;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use calls::Duty;
+pub(crate) use failure::Failure;
+pub(crate) use gaps::Gap;
+pub(crate) use payload::copy_name;
+pub(crate) use peers::PointPeers;
+pub(crate) use scheduler::Scheduler;
+pub(crate) use validate::Restoration;
+
+use crate::core::Core;
+use crate::docker::ContainerEngine;
+use crate::engines::ExpectedContainers;
+use crate::ports::{PointTimings, VolumeHost};
+use crate::ring::PartitionRouter;
+
+/// Scheduled points that a node takes at the same time.
+const SCHEDULED_AT_ONCE: usize = 2;
+/// Requests for pieces of packs that a node has under way. The transport allows 64 to one peer, and
+/// snapshots share them.
+const PIECES_AT_ONCE: usize = 16;
+
+/// What [`Points`] needs of the node.
+pub(crate) struct PointsOptions {
+    pub(crate) core: Arc<Core>,
+    pub(crate) router: PartitionRouter,
+    pub(crate) transport: TransportRef,
+    pub(crate) expected: Arc<ExpectedContainers>,
+    pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) floor: MinFreeSpace,
+    pub(crate) timings: PointTimings,
+    pub(crate) stop: CancellationToken,
+}
+
+/// See the module's docs. One per node.
+pub(crate) struct Points {
+    core: Arc<Core>,
+    router: PartitionRouter,
+    transport: TransportRef,
+    expected: Arc<ExpectedContainers>,
+    volumes: Option<Arc<dyn VolumeHost>>,
+    timings: PointTimings,
+    stop: CancellationToken,
+    store: Arc<store::PackStore>,
+    /// Duties with a task. True: it must look again when it is done.
+    working: Mutex<BTreeMap<(SessionId, Duty), bool>>,
+    scheduled: Semaphore,
+    pieces: Semaphore,
+    /// Held during the routine check of a pack, which limits their rate.
+    checking: tokio::sync::Mutex<()>,
+}
+
+impl Points {
+    pub(crate) fn new(options: PointsOptions) -> Arc<Self> {
+        let PointsOptions { core, router, transport, expected, volumes, disk, floor, timings, stop } =
+            options;
+        Arc::new(Self {
+            core,
+            router,
+            transport,
+            expected,
+            volumes,
+            timings,
+            stop,
+            store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),
+            working: Mutex::default(),
+            scheduled: Semaphore::new(SCHEDULED_AT_ONCE),
+            pieces: Semaphore::new(PIECES_AT_ONCE),
+            checking: Default::default(),
+        })
+    }
+
+    /// Derived from the key of the fleet's authority, which every node and every snapshot has.
+    fn keys(&self) -> Result<PointKeys, Failure> {
+        let keys = self.core.group.with_state(|state| {
+            state.fleet.as_ref().map(|fleet| PointKeys::new(fleet.id.0, &fleet.authority.key_pem))
+        });
+        keys.ok_or_else(|| Failure::passing("this node has not received the fleet's record yet"))
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        let name = self.core.group.with_state(|state| Some(state.membership.get(node)?.profile.name.clone()));
+        name.unwrap_or_else(|| node.to_string())
+    }
+
+    /// Whether a node is a member, and alive as far as this node knows.
+    pub(crate) fn responds(&self, node: NodeId) -> bool {
+        self.core.is_alive(node) && self.is_member(node)
+    }
+
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.core.group.with_state(|state| state.membership.get(node).is_some_and(|n| n.standing.is_member()))
+    }
+
+    fn host(&self) -> Result<(&dyn VolumeHost, &Arc<dyn ContainerEngine>), Failure> {
+        let both = self.volumes.as_deref().zip(self.core.engine.as_ref());
+        both.ok_or_else(|| Failure::lasting("the node runs without a Docker engine"))
+    }
+
+    async fn session(&self, name: &SessionId, with_values: bool) -> Result<Option<SessionInfo>, Failure> {
+        let read = SessionRead::One { name: name.clone(), with_values };
+        Ok(self.router.sessions(name.partition(), read).await?.pop())
+    }
+
+    async fn change(&self, name: &SessionId, change: SessionChange) -> Result<SessionReply, Failure> {
+        Ok(self.router.change_session(name, change).await??)
+    }
+}

@@ -1,0 +1,193 @@
+//! Asks other nodes about packs, and answers them.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bincode::Decode;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::{Blob, NodeId, Runtime};
+use longshore_model::operations::SessionId;
+use longshore_raft::transport::{Lane, Replier, TransportError};
+use longshore_volumes::PackInfo;
+
+use super::Points;
+use super::calls::{Call, Digest, Duty, PIECE_BYTES};
+use super::failure::{Failure, blocking};
+use crate::wire;
+
+/// Time limits of requests that move a pack or check many, of reads, and of all others.
+const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Attempts at one piece.
+const READ_ATTEMPTS: u32 = 3;
+/// Pieces of one pack that are under way.
+const PIECES_AHEAD: usize = 4;
+/// How often a request looks whether the other node has died.
+const ALIVE_POLL: Duration = Duration::from_millis(500);
+
+/// Takes the requests of other nodes. One per node.
+#[derive(Default)]
+pub(crate) struct PointPeers(OnceLock<Weak<Points>>);
+
+impl PointPeers {
+    /// Requests are refused until this call.
+    pub(crate) fn open(&self, points: &Arc<Points>) {
+        let _ = self.0.set(Arc::downgrade(points));
+    }
+
+    /// Returns at once. The transport limits the requests in progress.
+    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
+        let Some(points) = self.0.get().and_then(Weak::upgrade) else {
+            return replier.refuse("the node is starting");
+        };
+        match wire::decode::<Call>(body) {
+            Ok(call) => Runtime::run_task("recovery points for another node", async move {
+                replier.reply(points.answer(call).await);
+            }),
+            Err(error) => replier.refuse(error),
+        }
+    }
+}
+
+/// Why a pack could not be copied.
+pub(super) struct NotCopied {
+    pub(super) failure: Failure,
+    /// All nodes have answered, and none has it intact.
+    pub(super) is_lost: bool,
+}
+
+impl Points {
+    /// Asks any node, also this one. Failures begin with its name.
+    pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
+        let (lane, timeout) = match call {
+            Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
+            Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) => (Lane::Control, LONG_TIMEOUT),
+            Call::Look { .. } | Call::Room | Call::Gaps { .. } => (Lane::Control, SHORT_TIMEOUT),
+        };
+        let has_died = async {
+            while self.core.is_alive(node) && self.is_member(node) {
+                Runtime::sleep(ALIVE_POLL).await;
+            }
+        };
+        let reply = match node == self.core.me {
+            true => Ok(Arc::clone(self).answer(call).await),
+            false => tokio::select! {
+                biased;
+                () = has_died => Err("it does not respond".to_owned()),
+                reply = self.transport.request(node, lane, wire::encode(&call), timeout) => reply.map_err(|error| {
+                    match error {
+                        TransportError::Refused { reason, .. } => reason,
+                        _ => "it does not respond".to_owned(),
+                    }
+                }),
+            },
+        };
+        let reply = reply.and_then(|reply| wire::decode_reply::<Result<T, Failure>>(&reply));
+        reply.map_err(Failure::passing).flatten().map_err(|failure| failure.at(&self.name(node)))
+    }
+
+    /// Boxed, because some answers ask further nodes.
+    fn answer(self: Arc<Self>, call: Call) -> crate::docker::BoxFuture<'static, Bytes> {
+        Box::pin(async move {
+            let store = Arc::clone(&self.store);
+            match call {
+                Call::Look { session, duty } => {
+                    self.look(session, duty);
+                    wire::encode_reply(&Ok::<_, Failure>(()))
+                }
+                Call::Room => wire::encode_reply(&blocking(move || store.room()).await),
+                Call::Read { pack, ranges } => {
+                    wire::encode_reply(&self.read_here(pack, ranges).await.map(|bytes| bytes.map(Blob)))
+                }
+                Call::Missing { job, packs } => {
+                    wire::encode_reply(&blocking(move || store.missing(job, packs)).await)
+                }
+                Call::Copy { job, pack, from } => {
+                    let copied = match blocking(move || store.missing(Some(job), vec![pack])).await {
+                        Ok(missing) if !missing.is_empty() => {
+                            self.copy(pack, &from).await.map_err(|not| not.failure)
+                        }
+                        other => other.map(drop),
+                    };
+                    wire::encode_reply(&copied)
+                }
+                Call::Validate(restoration) => wire::encode_reply(&self.validate(&restoration, false).await),
+                Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
+            }
+        })
+    }
+
+    /// Tells a node, which may be this one, that it has something to do. Returns at once.
+    pub(crate) fn remind(self: &Arc<Self>, node: NodeId, session: &SessionId, duty: Duty) {
+        let (this, call) = (Arc::clone(self), Call::Look { session: session.clone(), duty });
+        // The group's leader repeats it.
+        Runtime::run_task(
+            "remind a node of a session",
+            async move { drop(this.ask::<()>(node, call).await) },
+        );
+    }
+
+    async fn read_here(&self, pack: Digest, ranges: Vec<(u32, u32)>) -> Result<Option<Bytes>, Failure> {
+        let store = Arc::clone(&self.store);
+        match store.read_offered(&pack, &ranges) {
+            Some(bytes) => Ok(Some(bytes)),
+            None => blocking(move || store.read(pack, &ranges)).await,
+        }
+    }
+
+    /// Ranges of a pack, unchecked. `None`: the node does not have it.
+    pub(super) async fn read_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        pack: Digest,
+        ranges: Vec<(u32, u32)>,
+    ) -> Result<Option<Bytes>, Failure> {
+        if node == self.core.me {
+            return self.read_here(pack, ranges).await;
+        }
+        let (_turn, mut attempts) = (self.pieces.acquire().await, 1);
+        loop {
+            match self.ask::<Option<Blob>>(node, Call::Read { pack, ranges: ranges.clone() }).await {
+                Err(_) if attempts < READ_ATTEMPTS => attempts += 1,
+                read => return Ok(read?.map(|blob| blob.0)),
+            }
+        }
+    }
+
+    /// A whole pack in pieces, unchecked. `None`: the node does not have it.
+    pub(super) async fn pieces_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        pack: PackInfo,
+    ) -> Result<Option<Vec<Bytes>>, Failure> {
+        let offsets = stream::iter((0..pack.bytes).step_by(PIECE_BYTES as usize));
+        let reads =
+            offsets.map(|at| self.read_at(node, pack.digest, vec![(at, PIECE_BYTES.min(pack.bytes - at))]));
+        let pieces: Vec<Option<Bytes>> = reads.buffered(PIECES_AHEAD).try_collect().await?;
+        Ok(pieces.into_iter().collect())
+    }
+
+    /// Stores a pack from the first of these nodes that has it intact.
+    pub(super) async fn copy(self: &Arc<Self>, pack: PackInfo, from: &[NodeId]) -> Result<(), NotCopied> {
+        let mut silent = None;
+        for node in from.iter().filter(|node| self.is_member(**node)) {
+            let store = Arc::clone(&self.store);
+            match self.pieces_at(*node, pack).await {
+                Ok(Some(pieces)) => match blocking(move || store.put(pack, &pieces)).await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => tracing::warn!(%node, "a node has a damaged pack of a recovery point"),
+                    Err(failure) => return Err(NotCopied { failure, is_lost: false }),
+                },
+                Ok(None) => {}
+                Err(failure) => silent = Some(failure),
+            }
+        }
+        let is_lost = silent.is_none();
+        Err(NotCopied {
+            failure: silent.unwrap_or_else(|| Failure::passing("no holder has one of the packs intact")),
+            is_lost,
+        })
+    }
+}

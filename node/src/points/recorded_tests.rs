@@ -1,0 +1,56 @@
+//! The bytes of requests about recovery points, and of what a root has besides volumes.
+
+use longshore_core::{GroupId, NodeId};
+use longshore_model::container::ContainerSpec;
+use longshore_model::operations::{RunPlan, RunSpec, Upkeep};
+use longshore_model::sessions::Task;
+use longshore_volumes::PackInfo;
+
+use super::calls::Call;
+use super::payload::{Payload, SavedRun};
+use super::{Duty, Failure, Gap, Restoration};
+use crate::recorded::{Records, each};
+use crate::wire;
+
+pub(super) fn payload() -> Payload {
+    let mut container = ContainerSpec::of("busybox".parse().unwrap());
+    container.mounts.push("data:/d".parse().unwrap());
+    let spec = RunSpec { container, name: Some("db".into()), copies: 1, upkeep: Upkeep::Keep };
+    let plan = RunPlan { spec, places: Default::default(), timeout_ms: 501, stopped: false };
+    let runs = vec![SavedRun { plan, image_id: Some("id".into()), digest: Some("digest".into()) }];
+    Payload {
+        session: "shop".parse().unwrap(),
+        unix_ms: 502,
+        values: [("key".into(), vec![5].into())].into(),
+        runs,
+    }
+}
+
+#[test]
+fn formats_of_points_match_the_records() {
+    let mut records = Records::beside(file!());
+    let (session, job) = (payload().session, "op-5-503-0".parse().unwrap());
+    let pack = PackInfo { digest: [5; 32], bytes: 504 };
+    let restoration = Restoration { session: session.clone(), task: Task::Undo, point: None };
+    let calls = each![
+        ("look", Call::Look { session, duty: Duty::Keep }),
+        ("room", Call::Room),
+        ("read", Call::Read { pack: pack.digest, ranges: vec![(505, 506)] }),
+        ("missing", Call::Missing { job: Some(job), packs: vec![pack] }),
+        ("copy", Call::Copy { job, pack, from: vec![NodeId(507)] }),
+        ("validate", Call::Validate(Box::new(restoration))),
+        ("gaps", Call::Gaps { groups: vec![GroupId(8)] }),
+    ];
+    records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
+    let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
+    let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::passing("why")))];
+    records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    records.check_stored(vec![("payload", payload())]);
+    records.finish();
+}
+
+#[test]
+fn reads_beyond_a_piece_are_refused() {
+    let read = Call::Read { pack: [0; 32], ranges: vec![(0, u32::MAX), (0, u32::MAX)] };
+    assert!(wire::decode::<Call>(&wire::encode(&read)).unwrap_err().contains("the limit"));
+}

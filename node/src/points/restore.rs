@@ -1,0 +1,217 @@
+//! The steps on the target of a restore or a move: fill new volumes, switch, and verify.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::{Instant, Runtime};
+use longshore_model::operations::CopyState;
+use longshore_model::sessions::*;
+use longshore_volumes::{Filler, Piece, Tree, VolumeFiles};
+
+use super::failure::{Failure, blocking};
+use super::payload::Payload;
+use super::runner::Attempt;
+use super::source::Source;
+use super::validate::Restoration;
+use crate::docker::ContainerState;
+
+/// Batches that are fetched, decrypted and written at the same time.
+const BATCHES_AT_ONCE: usize = 3;
+/// Most bytes of the state in one command.
+const VALUES_BYTES_MAX: usize = 256 << 10;
+/// Time in which restored containers must be up and healthy.
+const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
+/// A container without a health check must run for this long.
+const STEADY_AFTER: Duration = Duration::from_secs(2);
+const HEALTH_POLL: Duration = Duration::from_millis(200);
+
+fn bytes_of(pieces: &[Piece]) -> u64 {
+    pieces.iter().map(|piece| u64::from(piece.extent.chunk.len)).sum()
+}
+
+impl Attempt {
+    /// The point that the present step reads.
+    pub(super) fn source_point(&self) -> Result<&Point, Failure> {
+        let draft = self.job.draft.as_ref().filter(|_| matches!(self.job.step, Step::Validate | Step::Fill));
+        draft.or(self.job.source.as_ref()).ok_or_else(|| Failure::lasting("the job has no point"))
+    }
+
+    pub(super) async fn validate(&self) -> Result<Report, Failure> {
+        self.begin("checking the point, and pulling its images", 0);
+        let (session, task) = (self.info.session.name.clone(), self.job.task.clone());
+        let restoration = Restoration { session, task, point: self.source_point().ok().cloned() };
+        self.points.validate(&restoration, true).await.map(|()| Report::Done)
+    }
+
+    /// Writes the point into new volumes, or its differences into those that have the draft.
+    pub(super) async fn fill(&self) -> Result<Report, Failure> {
+        let ((host, _), is_new) = (self.points.host()?, self.job.step == Step::Fill);
+        longshore_core::mutant!("move-without-the-last-changes" => if !is_new { return Ok(Report::Done) });
+        let source = self.points.source(self.source_point()?).await?;
+        let names: Vec<String> = source.root.volumes.iter().map(|volume| volume.name.clone()).collect();
+        let (mut staged, mut present) = (self.job.staged.clone(), BTreeMap::new());
+        if let Some(draft) = self.job.draft.as_ref().filter(|_| !is_new) {
+            let draft = self.points.source(draft).await?;
+            present.extend(
+                draft.root.volumes.iter().map(|volume| volume.name.clone()).zip(draft.trees().await?),
+            );
+        } else if let SessionReply::Staged(volumes) = self.report(Report::Stage(names.clone())).await? {
+            staged = volumes;
+        }
+        for (name, tree) in names.iter().zip(source.trees().await?) {
+            let volume = staged.get(name).ok_or(SessionError::Changed)?;
+            let files = if is_new { host.create(volume).await? } else { host.open(volume).await? };
+            // Reading it saves the network, but is slower than decrypting local packs.
+            let is_holder = self.source_point()?.holder(self.points.core.me).is_some();
+            let former = self.info.session.volumes.get(name).unwrap_or(name);
+            let former = if is_new && !is_holder { host.open(former).await.ok() } else { None };
+            let present = present.remove(name).unwrap_or_default();
+            self.fill_volume(&source, name, (files, former), (present, tree)).await?;
+        }
+        Ok(Report::Done)
+    }
+
+    /// `former`: a volume on this node that may have many of the chunks.
+    async fn fill_volume(
+        &self,
+        source: &Source,
+        name: &str,
+        (files, former): (Arc<dyn VolumeFiles>, Option<Arc<dyn VolumeFiles>>),
+        (present, tree): (Tree, Tree),
+    ) -> Result<(), Failure> {
+        self.begin(format!("creating the files of {name}"), 0);
+        let keys = source.keys.clone();
+        let filler = Arc::new(blocking(move || Filler::new(keys, files, &present, tree)).await?);
+        let batches = filler.batches();
+        let total_bytes = batches.iter().map(|batch| bytes_of(batch)).sum();
+        self.begin(format!("writing {name}"), total_bytes);
+        let write = |mut batch: Vec<Piece>| {
+            let (filler, former, bytes) = (Arc::clone(&filler), former.clone(), bytes_of(&batch));
+            async move {
+                if let Some(former) = former {
+                    let filler = Arc::clone(&filler);
+                    batch = blocking(move || filler.copy_from(&*former, &batch)).await?;
+                }
+                let contents = source.read(batch.iter().map(|piece| piece.extent.chunk).collect()).await?;
+                blocking(move || filler.write(&batch, &contents)).await?;
+                self.advance(|progress| progress.done_bytes += bytes);
+                Ok::<(), Failure>(())
+            }
+        };
+        stream::iter(batches.clone())
+            .map(write)
+            .buffer_unordered(BATCHES_AT_ONCE)
+            .try_collect::<()>()
+            .await?;
+        self.begin(format!("syncing {name}"), 0);
+        let finishing = Arc::clone(&filler);
+        blocking(move || finishing.finish()).await?;
+        self.begin(format!("reading {name} back from the disk"), total_bytes);
+        let verify = |batch: Vec<Piece>| {
+            let filler = Arc::clone(&filler);
+            self.advance(|progress| progress.done_bytes += bytes_of(&batch));
+            blocking(move || filler.verify(&batch))
+        };
+        stream::iter(batches).map(verify).buffer_unordered(BATCHES_AT_ONCE).try_collect().await
+    }
+
+    pub(super) async fn switch(&self) -> Result<Report, Failure> {
+        if self.job.task == Task::Undo {
+            return Ok(Report::Switch(Vec::new()));
+        }
+        let source = self.points.source(self.source_point()?).await?;
+        let (payload, mut plans) = (Payload::of(&source.root)?, Vec::new());
+        for mut run in payload.runs_for(&self.job.task, &self.info.session.name) {
+            run.plan.spec.container.image = self.points.image_for(&run, true).await?;
+            for volume in &source.root.volumes {
+                let staged = self.job.staged.get(&volume.name).ok_or(SessionError::Changed)?;
+                rename_volume(&mut run.plan.spec.container, &volume.name, staged);
+                if volume.files == 0 {
+                    without_copying(&mut run.plan.spec.container, staged);
+                }
+            }
+            plans.push(run.plan);
+        }
+        let mut values = payload.values.into_iter().filter(|_| self.job.task != Task::Move).peekable();
+        while values.peek().is_some() {
+            let mut bytes = 0;
+            let some = std::iter::from_fn(|| {
+                values
+                    .next_if(|_| bytes < VALUES_BYTES_MAX)
+                    .inspect(|(key, value)| bytes += key.len() + value.len())
+            });
+            self.report(Report::Values(some.collect())).await?;
+        }
+        Ok(Report::Switch(plans))
+    }
+
+    /// Switches back if the containers do not become healthy, and after a test.
+    pub(super) async fn verify(&self) -> Result<Report, Failure> {
+        let (deadline, mut seen) = (Instant::now() + HEALTHY_WITHIN, BTreeMap::new());
+        let mut why = String::new();
+        // An earlier attempt that holds the runs was about to switch back.
+        let error = loop {
+            if self.job.holds_runs {
+                break Some("the node was interrupted while it switched back".to_owned());
+            }
+            match self.unready(&mut seen).await {
+                Ok(None) => break None,
+                Ok(Some(unready)) => why = unready,
+                // That says nothing about the containers.
+                Err(failure) if failure.may_pass => {}
+                Err(failure) => return Err(failure),
+            }
+            if Instant::now() > deadline && !why.is_empty() {
+                break Some(format!("after {} s, {why}", HEALTHY_WITHIN.as_secs()));
+            }
+            self.begin(format!("waiting: {why}"), 0);
+            Runtime::sleep(HEALTH_POLL).await;
+        };
+        if error.is_none() && self.job.task != Task::Test {
+            return Ok(Report::Done);
+        }
+        let _stopped = self.stop_runs(true).await?;
+        Ok(Report::SwitchBack { error: error.map(|error| format!("{error}; switched back")) })
+    }
+
+    /// Why a container is not ready. `seen`: the process of each, and since when it is known.
+    async fn unready(&self, seen: &mut BTreeMap<String, (u32, Instant)>) -> Result<Option<String>, Failure> {
+        let (info, (host, _)) = (self.reread(false).await?, self.points.host()?);
+        let (users, mut unready) = (host.users(&info.volumes()).await?, None);
+        for run in info.runs.iter().filter(|run| !run.stopped) {
+            let name = run.spec.container_name(run.run, 0);
+            let user = match &run.copies[0].state {
+                CopyState::Up { container, .. } => users.iter().find(|user| user.id == *container),
+                _ => None,
+            };
+            let why = match (user, &run.copies[0].state) {
+                (Some(user), _) if user.state == ContainerState::Running => {
+                    let (pid, since) = seen.entry(user.id.clone()).or_insert((user.pid, Instant::now()));
+                    if std::mem::replace(pid, user.pid) != user.pid {
+                        *since = Instant::now();
+                    }
+                    match user.is_healthy {
+                        Some(false) => "is not healthy".to_owned(),
+                        None if since.elapsed() < STEADY_AFTER => {
+                            "has not run for 2 s without a break".to_owned()
+                        }
+                        _ => continue,
+                    }
+                }
+                (Some(user), _) => match user.state {
+                    ContainerState::Exited { code } => format!("has exited with code {code}"),
+                    _ => "does not run".to_owned(),
+                },
+                (None, CopyState::Down { why, .. }) if run.copies[0].failures > 0 => {
+                    format!("cannot start: {why}")
+                }
+                (None, CopyState::Completed) => "has exited with code 0".to_owned(),
+                (None, _) => "has not started".to_owned(),
+            };
+            unready.get_or_insert(format!("{name} {why}"));
+        }
+        Ok(unready)
+    }
+}

@@ -1,0 +1,267 @@
+//! Runs on the leader of each group: begins the points and moves that are due, ends the jobs of
+//! dead nodes, replaces lost holders, and reminds nodes of their duties.
+//!
+//! How long a node has been silent is only this node's view. That is enough: a job may be ended at
+//! any time, and a holder too many does no harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::detector::PeerState;
+use longshore_core::machine::LogTime;
+use longshore_core::{Instant, NodeId, Runtime};
+use longshore_model::operations::{CopyState, Operations, RunPlan, SessionId};
+use longshore_model::sessions::*;
+use parking_lot::Mutex;
+
+use super::Points;
+use super::calls::Duty;
+use super::holders::HOLDERS;
+use crate::ring::Replicas;
+
+const PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// Holders and retained volumes are looked at in every so many passes.
+const KEEP_EVERY: u32 = 10;
+/// How long the node of a step may be silent; and the same while the application is down for it.
+const SILENT_MAX: Duration = Duration::from_secs(20);
+const SILENT_MAX_WHILE_DOWN: Duration = Duration::from_secs(5);
+/// Longest pause after a point has failed, and the pause after a move for a drain has.
+const POINT_RETRY_MS: u64 = 300_000;
+const MOVE_RETRY_MS: u64 = 60_000;
+
+/// See the module's docs. One per node.
+pub(crate) struct Scheduler {
+    points: Arc<Points>,
+    replicas: Arc<Replicas>,
+    /// Nodes that do not respond, and since when.
+    silent: BTreeMap<NodeId, Instant>,
+    /// Sessions with a proposal under way.
+    proposing: Arc<Mutex<BTreeSet<SessionId>>>,
+}
+
+/// What a pass knows of the nodes.
+#[derive(Default)]
+struct Nodes {
+    members: BTreeSet<NodeId>,
+    draining: BTreeSet<NodeId>,
+    /// They leave, or have been dead for so long that the ring has replaced them.
+    lost: BTreeSet<NodeId>,
+}
+
+impl Scheduler {
+    pub(crate) fn new(points: Arc<Points>, replicas: Arc<Replicas>) -> Self {
+        Self { points, replicas, silent: BTreeMap::new(), proposing: Arc::default() }
+    }
+
+    /// Runs until the node stops.
+    pub(crate) async fn run(mut self) {
+        for pass in (0..KEEP_EVERY).cycle() {
+            Runtime::sleep(PASS_INTERVAL).await;
+            let mut led = self.replicas.led();
+            led.retain(|(_, replica)| replica.with_state(|state| state.sessions().all().next().is_some()));
+            if led.is_empty() {
+                self.silent.clear();
+                continue;
+            }
+            let nodes = self.look_at_nodes();
+            for (_, replica) in led {
+                let now = replica.log_time();
+                replica.with_state(|state| {
+                    for session in state.sessions().all() {
+                        let change = match &session.job {
+                            Some(job) => self.supervise(session, job, state.operations(), &nodes),
+                            None => self.due(session, state.operations(), &nodes, now),
+                        };
+                        let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
+                        self.propose(&session.name, change.into_iter().chain(kept).collect());
+                    }
+                });
+            }
+        }
+    }
+
+    fn look_at_nodes(&mut self) -> Nodes {
+        let (core, mut nodes) = (&self.points.core, Nodes::default());
+        core.group.with_state(|state| {
+            for node in state.membership.members() {
+                nodes.members.insert(node.id);
+                nodes.draining.extend(node.is_draining().then_some(node.id));
+                nodes.lost.extend(
+                    (node.standing != longshore_core::membership::MemberStatus::Active).then_some(node.id),
+                );
+            }
+        });
+        let silent = nodes.members.iter().filter(|node| core.peer_state(**node) != PeerState::Alive);
+        self.silent =
+            silent.map(|node| (*node, self.silent.get(node).copied().unwrap_or_else(Instant::now))).collect();
+        nodes.lost.extend(self.silent.keys().filter(|node| self.points.router.is_given_up(**node)));
+        nodes
+    }
+
+    fn propose(&self, session: &SessionId, changes: Vec<SessionChange>) {
+        if changes.is_empty() || !self.proposing.lock().insert(session.clone()) {
+            return;
+        }
+        let (points, proposing, session) =
+            (Arc::clone(&self.points), Arc::clone(&self.proposing), session.clone());
+        Runtime::run_task("change a session", async move {
+            for change in changes {
+                if let Err(failure) = points.change(&session, change).await {
+                    tracing::debug!(%session, %failure, "cannot change a session; retrying");
+                }
+            }
+            proposing.lock().remove(&session);
+        });
+    }
+
+    fn supervise(
+        &self,
+        session: &Session,
+        job: &Job,
+        operations: &Operations,
+        nodes: &Nodes,
+    ) -> Option<SessionChange> {
+        let (node, patience) = (job.node(), if job.holds_runs { SILENT_MAX_WHILE_DOWN } else { SILENT_MAX });
+        if nodes.members.contains(&node)
+            && self.silent.get(&node).is_none_or(|since| since.elapsed() < patience)
+        {
+            self.points.remind(node, &session.name, Duty::Job);
+            return None;
+        }
+        let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
+        let may_retarget =
+            job.may_retarget && matches!(job.step, Step::Validate | Step::Fill) && !runs.is_empty();
+        let targets = self.points.targets(&runs, job.draft.as_ref().or(job.source.as_ref()), job.home);
+        Some(match targets.ok().filter(|_| may_retarget).and_then(|targets| targets.first().copied()) {
+            Some(node) => SessionChange::Retarget { job: job.id, node },
+            None => SessionChange::Cancel {
+                job: job.id,
+                why: format!("{} does not respond", self.points.name(node)),
+            },
+        })
+    }
+
+    /// The job that a session's policy asks for, if any.
+    fn due(
+        &self,
+        session: &Session,
+        operations: &Operations,
+        nodes: &Nodes,
+        now: LogTime,
+    ) -> Option<SessionChange> {
+        if session.has_expired(now) {
+            return Some(SessionChange::Expire);
+        }
+        let policy = session.policy?;
+        let is_due = session.last_attempt.as_ref().is_none_or(|last| {
+            now.0
+                >= last.began.0
+                    + if last.error.is_some() { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms }
+        });
+        if !is_due && nodes.draining.is_empty() {
+            return None;
+        }
+        let runs = || operations.stateful(&session.name);
+        let home = runs().next()?.copies[0].node;
+        let is_ready = runs().all(
+            |run| matches!(&run.copies[..], [copy] if copy.node == home && copy.state != CopyState::Starting),
+        );
+        if !is_ready || self.silent.contains_key(&home) || !nodes.members.contains(&home) {
+            return None;
+        }
+        let has_failed = |ended: &EndedJob| {
+            ended.task == Task::Move && ended.error.is_some() && now.0 < ended.ended.0 + MOVE_RETRY_MS
+        };
+        let target = (nodes.draining.contains(&home) && !session.ended.iter().any(has_failed)).then(|| {
+            let runs: Vec<RunPlan> = runs().map(RunPlan::of).collect();
+            self.points.targets(&runs, session.newest(), Some(home)).ok()?.first().copied()
+        });
+        let (target, label, consistency) = (target.flatten(), None, policy.consistency);
+        let task = match target {
+            Some(_) => Task::Move,
+            None => is_due.then_some(Task::Point { reason: PointReason::Policy, label, consistency })?,
+        };
+        let checked = Some((Some(home), session.version));
+        Some(SessionChange::Begin(Box::new(JobRequest {
+            task,
+            source: None,
+            target,
+            may_retarget: true,
+            checked,
+        })))
+    }
+
+    /// Reminds nodes of their duties, and returns changes of holders and retained volumes.
+    fn keep(&self, session: &Session, nodes: &Nodes, now: LogTime) -> Vec<SessionChange> {
+        let holders = session.points.iter().flat_map(|point| &point.holders);
+        let expired = session.retained.iter().filter(|old| old.until.is_some_and(|until| until <= now));
+        let due = holders.filter(|holder| self.points.is_due(holder, now)).map(|holder| holder.node);
+        let due: BTreeSet<NodeId> = due.chain(expired.map(|old| old.node)).collect();
+        for node in
+            due.into_iter().filter(|node| nodes.members.contains(node) && !self.silent.contains_key(node))
+        {
+            self.points.remind(node, &session.name, Duty::Keep);
+        }
+        let (mut changes, mut candidates) = (Vec::<(PointChange, Vec<PointId>)>::new(), None);
+        for point in &session.points {
+            let Some(change) = self.holder_change(session, point, nodes, &mut candidates) else { continue };
+            match changes.iter_mut().find(|(same, _)| *same == change) {
+                Some((_, points)) => points.push(point.id),
+                None => changes.push((change, vec![point.id])),
+            }
+        }
+        let gone =
+            session.retained.iter().filter(|old| old.until.is_some() && !nodes.members.contains(&old.node));
+        let gone = gone.map(|old| SessionChange::Forget { node: old.node, volume: old.volume.clone() });
+        changes
+            .into_iter()
+            .map(|(change, points)| SessionChange::Points { points, change })
+            .chain(gone)
+            .collect()
+    }
+
+    /// A lost holder stays on record until others have the point: it may come back.
+    fn holder_change(
+        &self,
+        session: &Session,
+        point: &Point,
+        nodes: &Nodes,
+        candidates: &mut Option<Vec<NodeId>>,
+    ) -> Option<PointChange> {
+        let is_good = |node: &NodeId| nodes.members.contains(node) && !nodes.lost.contains(node);
+        let is_safe = point.complete().filter(is_good).count() >= HOLDERS;
+        let is_spare = |holder: &&Holder| {
+            !nodes.members.contains(&holder.node)
+                || is_safe && (!is_good(&holder.node) || holder.state == HolderState::Copying)
+        };
+        if let Some(holder) = point.holders.iter().find(is_spare) {
+            return Some(PointChange::Dismiss(holder.node));
+        }
+        let is_full = |node: &NodeId| {
+            self.points
+                .core
+                .loads
+                .of(*node)
+                .is_some_and(|seen| seen.load.disk_bytes > 0 && seen.load.disk_free_bytes < point.bytes)
+        };
+        let counts = |holder: &&Holder| {
+            is_good(&holder.node) && !(holder.state == HolderState::Copying && is_full(&holder.node))
+        };
+        let has_source = point.complete().any(|node| !self.silent.contains_key(&node));
+        if point.holders.iter().filter(counts).count() >= HOLDERS
+            || point.holders.len() > HOLDERS + 1
+            || !has_source
+        {
+            return None;
+        }
+        let candidates = candidates.get_or_insert_with(|| {
+            let newest: Vec<NodeId> = session.newest().iter().flat_map(|newest| newest.complete()).collect();
+            self.points.holder_candidates(&session.name, session.home, &newest)
+        });
+        candidates
+            .iter()
+            .find(|node| point.holder(**node).is_none() && !is_full(node))
+            .map(|node| PointChange::Recruit(*node))
+    }
+}

@@ -1,0 +1,217 @@
+//! The packs on this node's disk, and those in memory that it offers to holders. Calls block.
+//!
+//! A damaged pack stays until a good copy replaces it: most of its chunks may still be intact.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use longshore_core::Instant;
+use longshore_model::sessions::JobId;
+use longshore_storage::blobs::{BlobDigest, BlobLimits, BlobRefs, BlobReservation, BlobStore};
+use longshore_storage::{Disk, MinFreeSpace};
+use longshore_volumes::{PACK_BYTES_MAX, Pack, PackInfo};
+use parking_lot::Mutex;
+
+use super::calls::Digest;
+use super::failure::Failure;
+
+/// Subfolder of the data folder.
+const FOLDER: &str = "points";
+/// How long a pack that was stored or asked for is safe without any other reason.
+const SETTLE_PART: u32 = 60;
+
+/// Time since the store was made.
+pub(super) type Moment = Duration;
+
+/// What a holder must keep, according to all groups.
+pub(super) struct Needs {
+    /// Before the first group was asked.
+    pub(super) as_of: Moment,
+    pub(super) packs: BTreeSet<Digest>,
+    pub(super) jobs: BTreeSet<JobId>,
+}
+
+#[derive(Default)]
+struct State {
+    offered: BTreeMap<Digest, Weak<Pack>>,
+    /// What unfinished jobs have stored or counted on, and when they last did.
+    of_jobs: BTreeMap<JobId, (Moment, BTreeSet<Digest>)>,
+    /// Packs of points that clients are sending.
+    arriving: Vec<Weak<Vec<Digest>>>,
+    last_needed: BTreeMap<Digest, Moment>,
+    /// When each pack was last found intact. `None`: it is damaged.
+    checked: BTreeMap<Digest, Option<Moment>>,
+}
+
+/// See the module's docs. The folder is made when the first pack arrives.
+pub(super) struct PackStore {
+    disk: Arc<dyn Disk>,
+    limits: BlobLimits,
+    since: Instant,
+    blobs: OnceLock<Arc<BlobStore>>,
+    opening: Mutex<()>,
+    state: Mutex<State>,
+}
+
+impl PackStore {
+    pub(super) fn new(disk: Arc<dyn Disk>, floor: MinFreeSpace, grace: Duration) -> Self {
+        let (one_bytes, all_bytes) = (PACK_BYTES_MAX as u64, u64::MAX / 4);
+        let limits = BlobLimits { one_bytes, all_bytes, keep: grace, settle: grace / SETTLE_PART, floor };
+        let (blobs, opening, state) = Default::default();
+        Self { disk, limits, since: Instant::now(), blobs, opening, state }
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.since.elapsed()
+    }
+
+    fn blobs(&self) -> Result<&Arc<BlobStore>, Failure> {
+        let _alone = self.opening.lock();
+        if let Some(open) = self.blobs.get() {
+            return Ok(open);
+        }
+        let opened = BlobStore::open(Arc::clone(&self.disk), FOLDER, self.limits, self.now())?;
+        Ok(self.blobs.get_or_init(|| Arc::new(opened)))
+    }
+
+    pub(super) fn is_empty(&self) -> Result<bool, Failure> {
+        let is_unused = self.blobs.get().is_none() && !self.disk.list("")?.iter().any(|name| name == FOLDER);
+        Ok(is_unused || self.blobs()?.list().is_empty())
+    }
+
+    /// Bytes that further packs may take.
+    pub(super) fn room(&self) -> Result<u64, Failure> {
+        let space = self.disk.space()?;
+        Ok(space.free_bytes.saturating_sub(self.limits.floor.of(space)))
+    }
+
+    /// Others can read the pack for as long as the result exists.
+    pub(super) fn offer(&self, pack: Pack) -> Arc<Pack> {
+        let (pack, mut state) = (Arc::new(pack), self.state.lock());
+        state.offered.retain(|_, offered| offered.strong_count() > 0);
+        state.offered.insert(pack.info.digest, Arc::downgrade(&pack));
+        pack
+    }
+
+    /// Keeps these packs for as long as the result exists.
+    pub(super) fn expect(&self, packs: Vec<Digest>) -> Arc<Vec<Digest>> {
+        let packs = Arc::new(packs);
+        self.state.lock().arriving.push(Arc::downgrade(&packs));
+        packs
+    }
+
+    /// Ranges of a pack that is offered. Does not block.
+    pub(super) fn read_offered(&self, pack: &Digest, ranges: &[(u32, u32)]) -> Option<Bytes> {
+        let pack = self.state.lock().offered.get(pack)?.upgrade()?;
+        let pieces =
+            ranges.iter().map(|(offset, len)| pack.bytes.get(*offset as usize..)?.get(..*len as usize));
+        Some(pieces.collect::<Option<Vec<_>>>()?.concat().into())
+    }
+
+    /// Ranges of a stored pack, as they are on the disk. `None`: there is no such pack.
+    pub(super) fn read(&self, pack: Digest, ranges: &[(u32, u32)]) -> Result<Option<Bytes>, Failure> {
+        let Some(reader) = self.blobs()?.read(BlobDigest(pack), self.now())? else { return Ok(None) };
+        let pieces = ranges.iter().map(|(offset, len)| reader.piece(u64::from(*offset), *len as usize));
+        let mut pieces = pieces.collect::<Result<Vec<_>, _>>()?;
+        Ok(Some(if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() }))
+    }
+
+    /// Stores a pack durably. Returns false if the bytes are not those of the pack.
+    pub(super) fn put(&self, pack: PackInfo, pieces: &[Bytes]) -> Result<bool, Failure> {
+        let room = BlobReservation { bytes: Some(pack.bytes.into()), spare_bytes: 0, is_claimed: true };
+        let mut writer = self.blobs()?.begin(room)?;
+        pieces.iter().try_for_each(|piece| writer.append(piece))?;
+        let is_stored = writer.finish(Some(BlobDigest(pack.digest)), self.now())?.is_some();
+        if is_stored {
+            self.state.lock().checked.insert(pack.digest, Some(self.now()));
+        }
+        Ok(is_stored)
+    }
+
+    /// Those of these packs that are not here, or are known to be damaged. All are kept until the
+    /// job has ended, also if they arrive later.
+    pub(super) fn missing(
+        &self,
+        job: Option<JobId>,
+        mut packs: Vec<PackInfo>,
+    ) -> Result<Vec<PackInfo>, Failure> {
+        if let Some(job) = job {
+            let mut state = self.state.lock();
+            let (touched, kept) = state.of_jobs.entry(job).or_default();
+            *touched = self.now();
+            kept.extend(packs.iter().map(|pack| pack.digest));
+        }
+        let blobs = self.blobs()?;
+        packs.retain(|pack| {
+            let is_here = matches!(blobs.claim(BlobDigest(pack.digest), self.now()), Ok(Some(_)));
+            !is_here || self.state.lock().checked.get(&pack.digest) == Some(&None)
+        });
+        Ok(packs)
+    }
+
+    /// Whether a pack was found intact, or stored, at this moment or later.
+    pub(super) fn is_checked(&self, pack: &Digest, since: Moment) -> bool {
+        self.state.lock().checked.get(pack).is_some_and(|at| *at >= Some(since))
+    }
+
+    /// Reads a pack, and returns whether it is intact. One that cannot be read is not.
+    pub(super) fn check(&self, pack: PackInfo) -> bool {
+        let bytes = self.read(pack.digest, &[(0, pack.bytes)]).ok().flatten();
+        let is_intact = bytes.is_some_and(|bytes| blake3::hash(&bytes) == pack.digest);
+        self.state.lock().checked.insert(pack.digest, is_intact.then(|| self.now()));
+        is_intact
+    }
+
+    /// Deletes the packs that nothing has needed for the grace period. Those that are not needed any
+    /// more may go earlier, to make room. Returns their number.
+    pub(super) fn collect(&self, needs: Needs) -> Result<usize, Failure> {
+        let (blobs, now, Needs { as_of, mut packs, jobs }) = (self.blobs()?, self.now(), needs);
+        let stored: BTreeSet<Digest> = blobs.list().into_iter().map(|blob| blob.digest.0).collect();
+        let mut state = self.state.lock();
+        state.of_jobs.retain(|job, (touched, _)| jobs.contains(job) || *touched >= as_of);
+        state.arriving.retain(|packs| packs.strong_count() > 0);
+        packs.extend(state.of_jobs.values().flat_map(|(_, kept)| kept));
+        packs.extend(state.arriving.iter().filter_map(Weak::upgrade).flat_map(|packs| packs.to_vec()));
+        state.last_needed.retain(|_, at| now < *at + self.limits.keep);
+        state.last_needed.extend(packs.iter().map(|pack| (*pack, now)));
+        state.checked.retain(|pack, _| stored.contains(pack));
+        let wanted = state.last_needed.keys().copied().map(BlobDigest).collect();
+        drop(state);
+        blobs.set_needs(BlobRefs { as_of, pinned: packs.into_iter().map(BlobDigest).collect(), wanted });
+        Ok(blobs.sweep(now)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_storage::MemDisk;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn packs_go_after_the_grace_period_unless_a_point_or_a_job_needs_them() {
+        let grace = Duration::from_hours(1);
+        let store = PackStore::new(Arc::new(MemDisk::default()), MinFreeSpace::Bytes(0), grace);
+        let [listed, of_job, unneeded] = [1, 2, 3].map(|byte| {
+            let pack = Pack::of(vec![byte; 100]);
+            assert!(!store.put(pack.info, &[vec![0; 100].into()]).unwrap());
+            assert!(store.put(pack.info, &[pack.bytes.into()]).unwrap() && store.check(pack.info));
+            pack.info
+        });
+        let job: JobId = "op-1-2-0".parse().unwrap();
+        assert_eq!(store.missing(Some(job), vec![of_job]).unwrap(), []);
+        let collect = async |packs: &[PackInfo], jobs: &[JobId], after| {
+            tokio::time::advance(after).await;
+            let (packs, jobs) =
+                (packs.iter().map(|pack| pack.digest).collect(), jobs.iter().copied().collect());
+            store.collect(Needs { as_of: store.now(), packs, jobs }).unwrap()
+        };
+        assert_eq!(collect(&[listed], &[job], grace / 2).await, 0);
+        assert_eq!(collect(&[listed], &[job], grace).await, 1);
+        assert_eq!(collect(&[], &[], grace / 2).await, 0, "they were needed a moment ago");
+        assert_eq!(store.missing(None, vec![unneeded]).unwrap(), [unneeded]);
+        assert_eq!(collect(&[], &[], grace).await, 2);
+    }
+}

@@ -1,0 +1,58 @@
+//! Chooses the node to which a session moves, or on which a point is restored.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use longshore_core::NodeId;
+use longshore_core::detector::PeerState;
+use longshore_core::membership::NodeRecord;
+use longshore_model::operations::RunPlan;
+use longshore_model::operations::placement::{Candidate, eligible};
+use longshore_model::sessions::Point;
+
+use super::Points;
+use crate::operations::{candidate, unable};
+
+impl Points {
+    /// The nodes that meet the requirements of all runs, the best first: holders of the point, then
+    /// those in another zone than the node to `avoid`, then by free memory.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(crate) fn targets(
+        &self,
+        runs: &[RunPlan],
+        point: Option<&Point>,
+        avoid: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, String> {
+        let (mut candidates, zone): (Vec<Candidate>, _) = self.core.group.with_state(|state| {
+            let describe = |node: &NodeRecord| {
+                let is_alive = self.core.peer_state(node.id) == PeerState::Alive;
+                let peer = if is_alive { PeerState::Alive } else { PeerState::Failed };
+                Candidate {
+                    unable: unable(peer, node, false),
+                    ..candidate(&self.core, node, &BTreeMap::new(), &[])
+                }
+            };
+            let zone = avoid.and_then(|node| state.membership.get(node)?.zone().map(str::to_owned));
+            (state.membership.members().filter(|node| Some(node.id) != avoid).map(describe).collect(), zone)
+        });
+        if candidates.is_empty() {
+            return Err("the fleet has no other node".to_owned());
+        }
+        for run in runs {
+            let able =
+                eligible(&candidates, &run.places.requirements).map_err(|error| error.to_string())?.all();
+            candidates.retain(|candidate| able.contains(&candidate.node));
+        }
+        candidates.sort_by_key(|candidate| {
+            let holds = point.is_some_and(|point| point.complete().any(|node| node == candidate.node));
+            (
+                !holds,
+                zone.is_some() && candidate.zone == zone,
+                Reverse(candidate.load.map(|load| load.memory_free_bytes)),
+            )
+        });
+        Ok(candidates.into_iter().map(|candidate| candidate.node).collect())
+    }
+}

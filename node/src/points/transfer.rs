@@ -1,0 +1,145 @@
+//! Points as files: exports and imports.
+//!
+//! The fleet's own format is the stored root, followed by its packs in the order of their numbers.
+//! The root is authenticated and names the digest of each pack, so every byte is checked.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::machine::LogTime;
+use longshore_model::operations::SessionId;
+use longshore_model::sessions::{Holder, HolderState, Point, PointId, PointReason};
+use longshore_volumes::archive::{self, TarPart};
+use longshore_volumes::{Pack, PackInfo, PointError, ROOT_HEADER_BYTES, Root};
+
+use super::Points;
+use super::failure::{Failure, blocking};
+use super::payload::Payload;
+use super::source::Source;
+
+/// Parts of a tar that are read at a time, about 4 MiB; and such batches at the same time.
+const TAR_PARTS: usize = 256;
+const AHEAD: usize = 2;
+
+type Pieces = BoxStream<'static, Result<Bytes, Failure>>;
+
+/// A point whose packs are on this node.
+pub(crate) struct Imported {
+    /// The session that it was taken of.
+    pub(crate) session: SessionId,
+    /// It has no id and no time in the log yet.
+    pub(crate) point: Point,
+    _kept: Arc<Vec<[u8; 32]>>,
+}
+
+struct Input {
+    pieces: Pieces,
+    buffer: BytesMut,
+}
+
+impl Input {
+    /// The next bytes, without taking them. Fewer only at the end.
+    async fn peek(&mut self, len: usize) -> Result<&[u8], Failure> {
+        while self.buffer.len() < len
+            && let Some(piece) = self.pieces.try_next().await?
+        {
+            self.buffer.extend_from_slice(&piece);
+        }
+        Ok(&self.buffer[..len.min(self.buffer.len())])
+    }
+
+    async fn take(&mut self, len: usize) -> Result<Bytes, Failure> {
+        match self.peek(len).await?.len() == len {
+            true => Ok(self.buffer.split_to(len).freeze()),
+            false => Err(PointError::Damaged("it is cut off").into()),
+        }
+    }
+}
+
+async fn tar_bytes(source: Arc<Source>, parts: Vec<TarPart>) -> Result<Bytes, Failure> {
+    let chunks =
+        parts.iter().filter_map(|part| if let TarPart::Chunk(chunk) = part { Some(*chunk) } else { None });
+    let mut contents = source.read(chunks.collect()).await?.into_iter();
+    let bytes = parts.into_iter().map(|part| match part {
+        TarPart::Bytes(bytes) => bytes,
+        TarPart::Chunk(_) => contents.next().unwrap_or_default(),
+    });
+    Ok(bytes.collect::<Vec<_>>().concat().into())
+}
+
+impl Points {
+    /// A point in the fleet's own format, or as a plain tar with a folder for each volume.
+    pub(crate) async fn export(self: &Arc<Self>, point: &Point, as_tar: bool) -> Result<Pieces, Failure> {
+        let source = self.source(point).await?;
+        source.check_presence().await?;
+        if !as_tar {
+            let (root, packs) = (source.stored_root.clone(), source.root.packs.clone().into_values());
+            let packs = stream::iter(packs).map(move |pack| {
+                let source = Arc::clone(&source);
+                async move { source.pack(pack).await.map(|pieces| stream::iter(pieces.into_iter().map(Ok))) }
+            });
+            return Ok(stream::iter([Ok(root)]).chain(packs.buffered(AHEAD).try_flatten()).boxed());
+        }
+        let names: Vec<String> = source.root.volumes.iter().map(|volume| volume.name.clone()).collect();
+        let volumes = names.into_iter().zip(source.trees().await?);
+        let parts = volumes.flat_map(|(name, tree)| {
+            tree.entries.into_iter().flat_map(move |entry| archive::parts(&name, &entry))
+        });
+        let parts: Box<dyn Iterator<Item = TarPart> + Send> =
+            Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]));
+        let batches = stream::iter(parts).chunks(TAR_PARTS);
+        Ok(batches.map(move |parts| tar_bytes(Arc::clone(&source), parts)).buffered(AHEAD).boxed())
+    }
+
+    /// Checks an export, and stores its packs. If it is refused, they are deleted in time.
+    pub(crate) async fn import(&self, pieces: Pieces) -> Result<Imported, Failure> {
+        let (mut input, keys) =
+            (Input { pieces: pieces.fuse().boxed(), buffer: BytesMut::new() }, self.keys()?);
+        let len = Root::stored_len(&keys, input.peek(ROOT_HEADER_BYTES).await?)?;
+        let stored = Pack::of(input.take(len).await?.to_vec());
+        let root = Root::open(&keys, &stored.bytes)?;
+        let Payload { session, unix_ms, .. } = Payload::of(&root)?;
+        let packs: Vec<PackInfo> = root.packs.values().copied().collect();
+        let kept = self.store.expect(packs.iter().chain([&stored.info]).map(|pack| pack.digest).collect());
+        for pack in &packs {
+            self.store_imported(*pack, input.take(pack.bytes as usize).await?).await?;
+        }
+        if !input.peek(1).await?.is_empty() {
+            return Err(PointError::Damaged("bytes follow its end").into());
+        }
+        self.store_imported(stored.info, stored.bytes.into()).await?;
+        let point = Point {
+            id: PointId(longshore_model::sessions::JobId {
+                index: 0,
+                position: 0,
+                partition: session.partition(),
+            }),
+            taken: LogTime(0),
+            unix_ms,
+            state_version: 0,
+            root: (stored.info.digest, stored.info.bytes),
+            bytes: root.bytes(),
+            new_bytes: packs.iter().map(|pack| u64::from(pack.bytes)).sum(),
+            paused_ms: 0,
+            holders: vec![Holder {
+                node: self.core.me,
+                state: HolderState::Complete,
+                checked: LogTime(0),
+                repaired: 0,
+            }],
+            is_pinned: true,
+            is_damaged: false,
+            reason: PointReason::Import,
+            label: None,
+        };
+        Ok(Imported { session, point, _kept: kept })
+    }
+
+    async fn store_imported(&self, pack: PackInfo, bytes: Bytes) -> Result<(), Failure> {
+        let store = Arc::clone(&self.store);
+        let is_intact = blocking(move || store.put(pack, &[bytes])).await?;
+        is_intact.then_some(()).ok_or_else(|| PointError::Damaged("a pack was changed").into())
+    }
+}

@@ -1,0 +1,169 @@
+//! Checks on the target that a point can be restored there, before anything is changed.
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_model::image::ImageReference;
+use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::sessions::{Point, Session, SessionInfo, Task};
+
+use super::Points;
+use super::calls::Call;
+use super::failure::Failure;
+use super::gaps::mib;
+use super::payload::{Payload, SavedRun};
+use super::stopping::check_strangers;
+use crate::credentials::allowed;
+use crate::docker::EngineError;
+
+/// What must stay free on the engine's disk, for the containers and their logs.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// What a job is to bring to a node.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Restoration {
+    pub(crate) session: SessionId,
+    pub(crate) task: Task,
+    /// `None`: the session's previous generation.
+    pub(crate) point: Option<Point>,
+}
+
+pub(super) fn check_quota(session: &Session, bytes: u64) -> Result<(), Failure> {
+    match session.quota_bytes.filter(|quota| bytes > *quota) {
+        None => Ok(()),
+        Some(quota) => Err(Failure::lasting(format!(
+            "the volumes have {}, and the session's quota is {}",
+            mib(bytes),
+            mib(quota)
+        ))),
+    }
+}
+
+impl Points {
+    /// The runs of a point, and what restoring it would discard of the `present` session.
+    pub(crate) async fn preview(
+        self: &Arc<Self>,
+        point: &Point,
+        present: &SessionInfo,
+    ) -> Result<(Vec<RunPlan>, Vec<String>), Failure> {
+        let payload = Payload::of(&self.source(point).await?.root)?;
+        let discards = payload.discards(present);
+        Ok((payload.runs.into_iter().map(|run| run.plan).collect(), discards))
+    }
+
+    /// Lets `target` validate, without any change there.
+    pub(crate) async fn validate_at(
+        self: &Arc<Self>,
+        target: NodeId,
+        restoration: Restoration,
+    ) -> Result<(), Failure> {
+        self.ask(target, Call::Validate(Box::new(restoration))).await
+    }
+
+    /// `pulls`: gets the images that are missing.
+    pub(super) async fn validate(
+        self: &Arc<Self>,
+        restoration: &Restoration,
+        pulls: bool,
+    ) -> Result<(), Failure> {
+        let (host, _) = self.host()?;
+        let present = self.session(&restoration.session, false).await?;
+        if let Some(info) = present.as_ref().filter(|info| info.home() == Ok(Some(self.core.me))) {
+            check_strangers(info, &host.users(&info.volumes()).await?)?;
+        }
+        let Some(point) = &restoration.point else {
+            let previous = present.iter().flat_map(|info| &info.session.previous);
+            let runs: Vec<RunPlan> = previous.flat_map(|(generation, _)| generation.runs.clone()).collect();
+            for volume in runs.iter().flat_map(|run| run.spec.container.named_volumes()) {
+                host.open(volume).await.map_err(Failure::lasting)?;
+            }
+            return self.check_names_and_ports(&runs, present.as_ref()).await;
+        };
+        let source = self.source(point).await?;
+        let (bytes, free) = (source.root.bytes(), host.free_bytes().await?);
+        present.iter().try_for_each(|info| check_quota(&info.session, bytes))?;
+        if bytes + SPARE_BYTES > free {
+            return Err(Failure::lasting(format!(
+                "the volumes need {}, and only {} are free",
+                mib(bytes + SPARE_BYTES),
+                mib(free)
+            )));
+        }
+        source.check_presence().await?;
+        let runs = Payload::of(&source.root)?.runs_for(&restoration.task, &restoration.session);
+        for run in &runs {
+            self.image_for(run, pulls).await?;
+        }
+        let runs: Vec<RunPlan> = runs.into_iter().map(|run| run.plan).collect();
+        self.check_names_and_ports(&runs, present.as_ref()).await
+    }
+
+    /// The session's own containers do not count, since they are replaced.
+    async fn check_names_and_ports(
+        &self,
+        runs: &[RunPlan],
+        present: Option<&SessionInfo>,
+    ) -> Result<(), Failure> {
+        let (_, engine) = self.host()?;
+        let own: Vec<RunPlan> = present.iter().flat_map(|info| &info.runs).map(RunPlan::of).collect();
+        let (mut others, fleet) = (engine.list_containers().await?, self.core.fleet.to_string());
+        others.retain(|other| {
+            let is_ours =
+                longshore_model::operations::Origin::of(&other.labels, &other.name, &fleet).is_some();
+            !(is_ours && own.iter().any(|run| run.name() == other.name))
+        });
+        for (run, other) in runs.iter().flat_map(|run| others.iter().map(move |other| (run, other))) {
+            if other.name == run.name() {
+                return Err(Failure::lasting(format!("another container has the name {}", other.name)));
+            }
+            for port in &run.spec.container.ports {
+                let protocol = format!("/{:?}", port.protocol).to_lowercase();
+                let is_same = |used: &String, number| {
+                    let is_there = port
+                        .ip
+                        .is_none_or(|ip| used.starts_with(&format!("{ip}:")) || used.starts_with("0.0.0.0:"));
+                    is_there && used.contains(&format!(":{number}->")) && used.ends_with(&protocol)
+                };
+                if let Some(number) =
+                    port.host_port.filter(|number| other.ports.iter().any(|used| is_same(used, *number)))
+                {
+                    return Err(Failure::lasting(format!("the container {} has port {number}", other.name)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A name under which this engine has, or can get, the image that the run's container had.
+    pub(super) async fn image_for(&self, run: &SavedRun, pulls: bool) -> Result<ImageReference, Failure> {
+        let ((_, engine), named) = (self.host()?, &run.plan.spec.container.image);
+        let local = engine.inspect_image(named).await?;
+        let is_same = local.is_some_and(|local| run.image_id.as_ref().is_none_or(|id| *id == local.id));
+        let image = match (&run.digest, &run.image_id) {
+            _ if is_same || named.digest().is_some() => named.clone(),
+            (Some(digest), _) => named.with_digest(digest).map_err(Failure::lasting)?,
+            (None, None) => named.clone(),
+            (None, Some(id)) => {
+                let name = named.familiar();
+                return Err(Failure::lasting(format!(
+                    "the image {name} ({id}) is not on this node, and from no registry"
+                )));
+            }
+        };
+        if let Some(reason) = self.core.blocks(&image) {
+            return Err(EngineError::Blocked { image: image.to_string(), reason }.into());
+        }
+        if engine.inspect_image(&image).await?.is_none() {
+            let mut engine = allowed(&self.core, engine, &image);
+            if let Some(platform) = run.plan.spec.container.more.option("platform") {
+                engine = engine.for_platform(platform.to_owned());
+            }
+            match pulls {
+                true => drop(engine.pull(&image, Arc::new(|_| {})).await?),
+                false => drop(engine.digest_of(&image).await?),
+            }
+        }
+        Ok(image)
+    }
+}

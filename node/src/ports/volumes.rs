@@ -1,0 +1,81 @@
+//! The port to the named volumes of a node's engine, and to the containers that use them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_volumes::VolumeFiles;
+
+use crate::docker::{BoxFuture, EngineError, VolumeUser};
+
+/// After this time, paused containers go on, whatever has become of the node.
+pub const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Why a volume cannot be used.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum VolumeError {
+    #[error("the engine has no volume {0:?}")]
+    Missing(String),
+    #[error("the engine has a volume {0:?} already")]
+    Exists(String),
+    #[error("a container uses volume {0:?}")]
+    InUse(String),
+    /// Do not retry.
+    #[error("volume {volume:?} is not covered: {why}")]
+    NotCovered { volume: String, why: String },
+    /// Do not retry.
+    #[error("no guard runs there; start it with `longshore guard install`, or use `--consistency stop`")]
+    NoGuard,
+    #[error("cannot pause the containers: {0}")]
+    Pause(String),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// What all calls of the port return.
+pub type VolumeResult<'a, T> = BoxFuture<'a, Result<T, VolumeError>>;
+
+/// See the module's docs.
+pub trait VolumeHost: Send + Sync + 'static {
+    /// The files of a `local` volume without options. Others are never read: one that is not
+    /// mounted looks like an empty folder.
+    fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
+    /// Creates an empty volume. Fails if the name is taken.
+    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
+    /// Removes a volume that no container refers to. A missing one is no error.
+    fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()>;
+    /// Free bytes for new volumes.
+    fn free_bytes(&self) -> VolumeResult<'_, u64>;
+    /// All containers with one of these volumes, also stopped ones, sorted by id.
+    fn users<'a>(&'a self, volumes: &'a [String]) -> VolumeResult<'a, Vec<VolumeUser>>;
+    /// Pauses running containers for [`PAUSE_MAX`] at most. Those that are paused already stay so.
+    /// Without containers, it tells whether pausing is possible.
+    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>>;
+}
+
+/// Paused containers. They go on when this is dropped.
+pub trait Pause: Send {
+    /// Inodes of the files that their processes have mapped for writing.
+    fn mapped(&self) -> BTreeSet<u64>;
+    /// Lets them go on. Returns whether all have been paused until now.
+    fn end(self: Box<Self>) -> BoxFuture<'static, bool>;
+}
+
+/// The times of a holder of recovery points. The simulator shortens them.
+#[derive(Debug, Clone, Copy)]
+pub struct PointTimings {
+    /// How long a pack stays that no point needs. Also, how long a node must have been running
+    /// before it removes a retained volume: that may have expired while the node was away.
+    pub grace: Duration,
+    /// How often a holder asks all groups which packs it needs.
+    pub survey_every: Duration,
+    /// How often a holder reads each pack.
+    pub check_every: Duration,
+}
+
+impl Default for PointTimings {
+    fn default() -> Self {
+        let (grace, survey_every) = (Duration::from_hours(1), Duration::from_mins(10));
+        Self { grace, survey_every, check_every: Duration::from_hours(7 * 24) }
+    }
+}

@@ -1,0 +1,91 @@
+//! Commands and reads of sessions, sent to their groups. Since release 0.10.0.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_model::operations::SessionId;
+use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
+use longshore_model::sessions::*;
+
+use super::partition_router::{GROUPS_LISTED_AT_ONCE, first_of_each};
+use super::{PartitionRouter, PartitionRouterError};
+
+impl PartitionRouter {
+    pub(crate) async fn change_session(
+        &self,
+        session: &SessionId,
+        change: SessionChange,
+    ) -> Result<Result<SessionReply, SessionError>, PartitionRouterError> {
+        let command = SessionCommand { session: session.clone(), change, unix_ms: Runtime::unix_time_ms() };
+        match self.request(session.partition(), PartitionCommand::Session(Box::new(command))).await? {
+            (_, Reply::Session(replied)) => Ok(replied),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
+    /// The caller must know that the fleet has agreed on the format.
+    pub(crate) async fn sessions(
+        &self,
+        partition: PartitionId,
+        read: SessionRead,
+    ) -> Result<SessionAnswer, PartitionRouterError> {
+        match self.read(partition, Read::Sessions(read)).await? {
+            (_, Answer::Sessions(found)) => Ok(found),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
+    /// The sessions of the partition's group.
+    pub(super) async fn sessions_at(
+        &self,
+        partition: PartitionId,
+        concerning: Option<NodeId>,
+    ) -> Result<SessionAnswer, PartitionRouterError> {
+        let mut all = SessionAnswer::new();
+        loop {
+            let after = all.last().map(|info| info.session.name.clone());
+            match self.sessions(partition, SessionRead::Page { after, concerning }).await? {
+                page if page.is_empty() => return Ok(all),
+                page => all.extend(page),
+            }
+        }
+    }
+
+    /// The sessions with a policy in the partition's group. They move when their node is drained.
+    pub(super) async fn movable_at(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Vec<SessionId>, PartitionRouterError> {
+        if !self.knows(FormatLevel::V0_10) {
+            return Ok(Vec::new());
+        }
+        let has_failed = |ended: &EndedJob| ended.task == Task::Move && ended.error.is_some();
+        let moves = |info: &SessionInfo| {
+            info.session.policy.is_some()
+                && info.home().is_ok()
+                && !info.session.ended.last().is_some_and(has_failed)
+        };
+        Ok(self
+            .sessions_at(partition, None)
+            .await?
+            .into_iter()
+            .filter(moves)
+            .map(|info| info.session.name)
+            .collect())
+    }
+
+    /// All sessions, or those that concern a node. Each group answers linearizably.
+    ///
+    /// # Errors
+    /// If a group does not answer.
+    pub(crate) async fn all_sessions(
+        &self,
+        concerning: Option<NodeId>,
+    ) -> Result<SessionAnswer, PartitionRouterError> {
+        let groups = stream::iter(first_of_each(self.groups()?));
+        groups
+            .map(|partition| self.sessions_at(partition, concerning))
+            .buffered(GROUPS_LISTED_AT_ONCE)
+            .try_concat()
+            .await
+    }
+}

@@ -1,0 +1,80 @@
+//! The volumes of the engine on this host.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use longshore_core::Runtime;
+use longshore_volumes::{RealVolume, VolumeFiles};
+
+use super::guard;
+use crate::docker::{BollardEngine, ContainerEngine, EngineError, VolumeUser};
+use crate::ports::{Pause, VolumeError, VolumeHost, VolumeResult};
+
+/// Reads and writes the folders of volumes directly. The engine's archive endpoint drops files
+/// silently after an error, loses holes, attributes and nanoseconds, and locks the container.
+pub(super) struct LocalVolumes {
+    pub(super) engine: BollardEngine,
+    pub(super) data_dir: PathBuf,
+}
+
+async fn files_in(
+    volume: &str,
+    folder: Result<PathBuf, String>,
+) -> Result<Arc<dyn VolumeFiles>, VolumeError> {
+    let not_covered = |why| VolumeError::NotCovered { volume: volume.to_owned(), why };
+    if !rustix::process::geteuid().is_root() {
+        return Err(not_covered("the node does not run as root".to_owned()));
+    }
+    let folder = folder.map_err(not_covered)?;
+    let opened = Runtime::blocking({
+        let folder = folder.clone();
+        move || RealVolume::open(&folder)
+    });
+    match opened.await.flatten() {
+        Ok(files) => Ok(Arc::new(files)),
+        Err(error) => Err(not_covered(format!("the node cannot open {}: {error}", folder.display()))),
+    }
+}
+
+impl VolumeHost for LocalVolumes {
+    fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+        Box::pin(async move {
+            let folder = self.engine.volume_folder(volume).await?;
+            files_in(volume, folder.ok_or_else(|| VolumeError::Missing(volume.to_owned()))?).await
+        })
+    }
+
+    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+        Box::pin(async move {
+            match self.engine.volume_folder(volume).await? {
+                Some(_) => Err(VolumeError::Exists(volume.to_owned())),
+                None => files_in(volume, self.engine.create_volume(volume).await?).await,
+            }
+        })
+    }
+
+    fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()> {
+        Box::pin(async move {
+            let is_gone = self.engine.remove_volume(volume).await?;
+            is_gone.then_some(()).ok_or_else(|| VolumeError::InUse(volume.to_owned()))
+        })
+    }
+
+    fn free_bytes(&self) -> VolumeResult<'_, u64> {
+        Box::pin(async move {
+            let root = self.engine.info().await?.root_dirs.into_iter().next().unwrap_or_default();
+            let folder = Path::new(&root).join("volumes");
+            let free = Runtime::blocking(move || RealVolume::open(&folder)?.free_bytes()).await.flatten();
+            let detail = |error| format!("the node cannot use the volumes in {root}: {error}");
+            Ok(free.map_err(|error| EngineError::Refused { detail: detail(error) })?)
+        })
+    }
+
+    fn users<'a>(&'a self, volumes: &'a [String]) -> VolumeResult<'a, Vec<VolumeUser>> {
+        Box::pin(async move { Ok(self.engine.volume_users(volumes).await?) })
+    }
+
+    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {
+        Box::pin(guard::pause(&self.data_dir, users))
+    }
+}

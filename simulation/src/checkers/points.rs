@@ -1,0 +1,127 @@
+//! Checks recovery points by what applications find in their volumes. The rules:
+//!
+//! - An application starts on what its volume last had, or in a new volume on what it had at a
+//!   moment when it was paused or stopped.
+//! - One that only moves finds its very last write in a new volume.
+//! - Two copies never run at once, unless an operator has wrongly said that a host is off.
+//! - A listed point can be exported although one holder is lost, and has such a state.
+//! - Liveness: after the faults each application runs, and gets a point with two holders.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::unsafe_at;
+use crate::observation::points::{AppState, MOVED, PointEvent};
+use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
+use crate::plan::HostId;
+
+const NAME: &str = "points";
+
+/// See the module's docs.
+#[derive(Debug, Default)]
+pub struct Points {
+    volumes: BTreeMap<(HostId, String), AppState>,
+    /// By container: its state on each host, its newest one, and all that it had at rest.
+    states: BTreeMap<(HostId, String), AppState>,
+    newest: BTreeMap<String, AppState>,
+    at_rest: BTreeSet<(String, AppState)>,
+    running: BTreeMap<u64, (HostId, String)>,
+    unfenced: BTreeSet<String>,
+    new_volumes: u64,
+    exports: u64,
+}
+
+impl Points {
+    fn rest(&mut self, host: HostId, container: &str) {
+        let state = self.states.get(&(host, container.to_owned())).copied().unwrap_or_default();
+        self.at_rest.insert((container.to_owned(), state));
+    }
+
+    fn started(&mut self, start: u64, host: HostId, name: &str) -> Result<(), String> {
+        let other = self.running.values().find(|(_, other)| other == name && !self.unfenced.contains(name));
+        if let Some((other, _)) = other {
+            return Err(format!("{name} started on host {host} while it ran on host {other}"));
+        }
+        self.running.insert(start, (host, name.to_owned()));
+        Ok(())
+    }
+
+    fn check_found(
+        &mut self,
+        container: &str,
+        place: &(HostId, String),
+        found: AppState,
+    ) -> Result<(), String> {
+        let says =
+            |why: &str| format!("{container} found {found:?} in {} on host {}: {why}", place.1, place.0);
+        // The name of a copy begins with that of its original.
+        let original = container.split('.').next().unwrap_or_default().to_owned();
+        match (self.volumes.get(place), self.newest.get(&original)) {
+            (Some(last), _) if *last != found => Err(says(&format!("it had left {last:?} there"))),
+            (Some(_), _) | (None, None) => Ok(()),
+            (None, Some(newest)) if container == MOVED && *newest != found => {
+                Err(says(&format!("the move has lost writes up to {newest:?}")))
+            }
+            _ if self.at_rest.contains(&(original, found)) => {
+                self.new_volumes += 1;
+                Ok(())
+            }
+            _ => Err(says("it was never paused or stopped in that state")),
+        }
+    }
+
+    fn event(&mut self, event: &PointEvent) -> Result<(), String> {
+        match event {
+            PointEvent::Wrote { host, container, volume, found, file, serial } => {
+                let place = (*host, volume.clone());
+                found.iter().try_for_each(|found| self.check_found(container, &place, *found))?;
+                let state = self.volumes.entry(place).or_insert(found.unwrap_or_default());
+                state[*file] = *serial;
+                self.states.insert((*host, container.clone()), *state);
+                self.newest.insert(container.clone(), *state);
+            }
+            PointEvent::Paused { host, container } => self.rest(*host, container),
+            PointEvent::Unfenced { session } => _ = self.unfenced.insert(session.clone()),
+            PointEvent::Exported { session, point, state } => {
+                let state = state.clone().map_err(|why| format!("{point} is listed, but is lost: {why}"))?;
+                if !self.at_rest.contains(&(session.clone(), state)) {
+                    return Err(format!(
+                        "{point} has {state:?}, in which {session} was never paused or stopped"
+                    ));
+                }
+                self.exports += 1;
+            }
+            PointEvent::Ended { .. } => {}
+        }
+        Ok(())
+    }
+}
+
+impl Checker for Points {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn see(&mut self, observation: &Observation) -> Result<(), Violation> {
+        let is_unsafe = |what: String| unsafe_at(NAME, observation.at_ns, what);
+        match &observation.seen {
+            Seen::ContainerStarted { host, start, name, .. } => {
+                self.started(*start, *host, name).map_err(is_unsafe)
+            }
+            Seen::ContainerEnded { start, .. } => {
+                self.running.remove(start).into_iter().for_each(|(host, name)| self.rest(host, &name));
+                Ok(())
+            }
+            Seen::Points(PointEvent::Ended { session, trouble: Some(trouble) }) => {
+                Err(Violation { promise: Property::Liveness, ..is_unsafe(format!("{session}: {trouble}")) })
+            }
+            Seen::Points(event) => self.event(event).map_err(is_unsafe),
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self) -> Result<Verified, Violation> {
+        let claim =
+            format!("{} new volumes and {} exports had a state at rest", self.new_volumes, self.exports);
+        Ok(Verified { checker: NAME.into(), claim, events: self.new_volumes + self.exports, undecided: 0 })
+    }
+}

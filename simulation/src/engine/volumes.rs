@@ -1,0 +1,193 @@
+//! The named volumes of a simulated engine, its guard, and the application that writes to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_node::docker::{BoxFuture, ContainerState, VolumeUser};
+use longshore_node::ports::{PAUSE_MAX, Pause, VolumeError, VolumeHost, VolumeResult};
+use longshore_volumes::{MemoryVolume, VolumeFiles};
+use parking_lot::Mutex;
+
+use super::{HostEngine, connection};
+use crate::observation::Seen;
+use crate::observation::points::{AppState, FILES, PointEvent, content_of, state_of};
+use crate::runtime::{self, global_ns, sleep_global};
+
+/// Between two writes of an application.
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+/// What a call to the engine or the guard takes.
+const CALL_TIME: Duration = Duration::from_millis(12);
+
+#[derive(Default)]
+pub(super) struct Volumes(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    by_name: BTreeMap<String, MemoryVolume>,
+    /// Paused containers, and when the guard lets them go on.
+    frozen: BTreeMap<String, u64>,
+    /// The process of each container that has read its volume.
+    started: BTreeMap<String, u32>,
+    writes: u64,
+}
+
+struct Frozen {
+    engine: HostEngine,
+    containers: Vec<String>,
+    until_ns: u64,
+}
+
+impl State {
+    /// Docker creates the volumes that a container names.
+    fn volume(&mut self, name: &str) -> MemoryVolume {
+        let new = || MemoryVolume::new(Arc::new(|| global_ns().into()));
+        self.by_name.entry(name.to_owned()).or_insert_with(new).clone()
+    }
+}
+
+impl Volumes {
+    pub(super) fn lose_power(&self) {
+        self.0.lock().by_name.values().for_each(MemoryVolume::lose_power);
+    }
+}
+
+fn read(volume: &MemoryVolume) -> AppState {
+    let files = (0..FILES).filter_map(|file| volume.get(&format!("f{file}")));
+    state_of(&files.flat_map(|bytes| bytes.to_vec()).collect::<Vec<u8>>())
+}
+
+impl HostEngine {
+    /// From now on, every running container with a named volume writes to it.
+    pub fn run_applications(&self) {
+        let engine = self.clone();
+        drop(runtime::spawn_in(&self.shared.context, async move {
+            loop {
+                sleep_global(WRITE_INTERVAL).await;
+                let all = engine.shared.fake.volume_users().into_iter();
+                for (user, volumes) in all.filter(|(user, _)| user.state == ContainerState::Running) {
+                    engine.write(&user, &volumes[0]);
+                }
+            }
+        }));
+    }
+
+    fn write(&self, user: &VolumeUser, name: &str) {
+        let (host, mut state) = (self.shared.host, self.shared.volumes.0.lock());
+        if state.frozen.get(&user.id).is_some_and(|until_ns| global_ns() < *until_ns) {
+            return;
+        }
+        let (volume, container) = (state.volume(name), user.name.clone());
+        let is_new = state.started.insert(user.id.clone(), user.pid) != Some(user.pid);
+        let found = is_new.then(|| read(&volume));
+        state.writes += 1;
+        // The last file is written once, so that points share packs.
+        let file = if volume.get("f3").is_none() { FILES - 1 } else { state.writes as usize % (FILES - 1) };
+        let serial = state.writes * 100 + u64::from(host);
+        drop(state);
+        volume.put(&format!("f{file}"), content_of(file, serial));
+        let volume = name.to_owned();
+        (self.shared.on_seen)(Seen::Points(PointEvent::Wrote {
+            host,
+            container,
+            volume,
+            found,
+            file,
+            serial,
+        }));
+    }
+
+    async fn call(&self) -> Result<(), VolumeError> {
+        sleep_global(CALL_TIME).await;
+        if self.shared.fake.is_down() { Err(connection::interrupted().into()) } else { Ok(()) }
+    }
+
+    fn is_named(&self, volume: &str) -> bool {
+        self.shared.fake.volume_users().iter().any(|(_, volumes)| volumes.iter().any(|name| name == volume))
+    }
+
+    fn has(&self, volume: &str) -> bool {
+        self.is_named(volume) || self.shared.volumes.0.lock().by_name.contains_key(volume)
+    }
+
+    fn files(&self, volume: &str) -> Arc<dyn VolumeFiles> {
+        Arc::new(self.shared.volumes.0.lock().volume(volume))
+    }
+}
+
+impl VolumeHost for HostEngine {
+    fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+        Box::pin(async move {
+            self.call().await?;
+            self.has(volume)
+                .then(|| self.files(volume))
+                .ok_or_else(|| VolumeError::Missing(volume.to_owned()))
+        })
+    }
+
+    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+        Box::pin(async move {
+            self.call().await?;
+            (!self.has(volume))
+                .then(|| self.files(volume))
+                .ok_or_else(|| VolumeError::Exists(volume.to_owned()))
+        })
+    }
+
+    fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()> {
+        Box::pin(async move {
+            self.call().await?;
+            if self.is_named(volume) {
+                return Err(VolumeError::InUse(volume.to_owned()));
+            }
+            self.shared.volumes.0.lock().by_name.remove(volume);
+            Ok(())
+        })
+    }
+
+    fn free_bytes(&self) -> VolumeResult<'_, u64> {
+        Box::pin(async { self.call().await.map(|()| 1 << 40) })
+    }
+
+    fn users<'a>(&'a self, volumes: &'a [String]) -> VolumeResult<'a, Vec<VolumeUser>> {
+        Box::pin(async move {
+            self.call().await?;
+            let all = self.shared.fake.volume_users().into_iter();
+            Ok(all
+                .filter(|(_, used)| used.iter().any(|name| volumes.contains(name)))
+                .map(|(user, _)| user)
+                .collect())
+        })
+    }
+
+    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {
+        Box::pin(async move {
+            sleep_global(CALL_TIME).await;
+            let until_ns = global_ns() + PAUSE_MAX.as_nanos() as u64;
+            for user in users {
+                self.shared.volumes.0.lock().frozen.insert(user.id.clone(), until_ns);
+                let (host, container) = (self.shared.host, user.name.clone());
+                (self.shared.on_seen)(Seen::Points(PointEvent::Paused { host, container }));
+            }
+            let containers = users.iter().map(|user| user.id.clone()).collect();
+            Ok(Box::new(Frozen { engine: self.clone(), containers, until_ns }) as _)
+        })
+    }
+}
+
+impl Pause for Frozen {
+    fn mapped(&self) -> BTreeSet<u64> {
+        BTreeSet::new()
+    }
+
+    fn end(self: Box<Self>) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(global_ns() < self.until_ns))
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let is_ours = |id: &String, until_ns: u64| until_ns == self.until_ns && self.containers.contains(id);
+        self.engine.shared.volumes.0.lock().frozen.retain(|id, until_ns| !is_ours(id, *until_ns));
+    }
+}

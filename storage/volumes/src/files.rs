@@ -1,0 +1,88 @@
+//! The port to the files of one volume.
+//!
+//! Paths are bytes, relative to the volume, with `/` between names. The empty path is the volume's
+//! own folder. No call follows a symbolic link, so none leaves the volume.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::Range;
+
+use bincode::{Decode, Encode};
+
+/// The kind of a file. Sockets are left out: only the process that made one can use it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Kind {
+    Folder,
+    File,
+    Symlink,
+    Fifo,
+    CharDevice,
+    BlockDevice,
+}
+
+/// What `lstat` says. Times are nanoseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Stat {
+    pub kind: Kind,
+    /// Permissions, with the bits for setuid, setgid and sticky.
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// Bytes of a [`Kind::File`], else 0.
+    pub size: u64,
+    pub mtime_ns: i128,
+    pub ctime_ns: i128,
+    pub inode: u64,
+    /// Whether it has several names. Never for folders.
+    pub is_linked: bool,
+    /// Major and minor number of a device, else 0.
+    pub device: (u32, u32),
+}
+
+/// What takes further calls to find out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Details {
+    /// Extended attributes, among them ACLs, sorted by name.
+    pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Where a symbolic link points.
+    pub target: Vec<u8>,
+}
+
+/// The files of a volume. Others may change them while they are read; then calls fail with
+/// `NotFound`. Only a volume that no container uses is written.
+pub trait VolumeFiles: Send + Sync + Debug {
+    /// Makes all writes durable. Returns the time before that, on the clock that stamps the files.
+    fn sync(&self) -> io::Result<i128>;
+    /// Free bytes of its disk.
+    fn free_bytes(&self) -> io::Result<u64>;
+    /// The volume's own folder and everything in it, sorted by path.
+    fn list(&self) -> io::Result<Vec<(Vec<u8>, Stat)>>;
+    fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details>;
+    /// Opens a regular file. `from_disk`: bypass what the kernel has cached.
+    fn read(&self, path: &[u8], from_disk: bool) -> io::Result<Box<dyn FileReader>>;
+    /// Creates an empty file of the kind in `stat`. `target`: that of a symbolic link.
+    fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()>;
+    /// Gives a file another name.
+    fn link(&self, existing: &[u8], path: &[u8]) -> io::Result<()>;
+    /// Removes a file or an empty folder.
+    fn remove(&self, path: &[u8], kind: Kind) -> io::Result<()>;
+    fn write(&self, path: &[u8]) -> io::Result<Box<dyn FileWriter>>;
+    /// Sets owner, mode, mtime and exactly these extended attributes.
+    fn set_metadata(&self, path: &[u8], stat: &Stat, details: &Details) -> io::Result<()>;
+}
+
+/// A regular file that is open for reading.
+pub trait FileReader: Send + Sync {
+    fn stat(&self) -> io::Result<Stat>;
+    /// The first bytes at or after `offset` that are no hole, up to the next hole.
+    fn data_from(&self, offset: u64) -> io::Result<Option<Range<u64>>>;
+    /// Fills `buffer`; less only at the end of the file. Returns the number of bytes.
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+}
+
+/// A regular file that is open for writing.
+pub trait FileWriter: Send {
+    /// Added bytes are a hole.
+    fn set_len(&self, len: u64) -> io::Result<()>;
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+}

@@ -1,0 +1,219 @@
+//! Writes a tree into a volume that no container uses, and checks the result.
+//!
+//! The volume is empty, or has an earlier tree of the same files. Then only the differences are
+//! written, which keeps the end of a planned move short.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::files::{FileReader, Kind, Stat, VolumeFiles};
+use crate::seal::PointKeys;
+use crate::tree::{Entry, Extent, Tree};
+use crate::{PointError, shown};
+
+/// Most bytes and pieces of a batch.
+const BATCH_BYTES: u32 = 4 << 20;
+const BATCH_PIECES: usize = 1_024;
+
+/// A chunk that has to be written into a file of the tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Piece {
+    entry: usize,
+    pub extent: Extent,
+}
+
+/// Call [`new`](Self::new); [`write`](Self::write) for all [`batches`](Self::batches);
+/// [`finish`](Self::finish); and [`verify`](Self::verify) for all batches.
+#[derive(Debug)]
+pub struct Filler {
+    keys: PointKeys,
+    files: Arc<dyn VolumeFiles>,
+    tree: Tree,
+    pieces: Vec<Piece>,
+    /// Entries whose metadata must be set.
+    touched: Vec<usize>,
+}
+
+impl Filler {
+    /// Creates all files, without their content. `present`: what the volume has; an empty tree for
+    /// a new volume.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn new(
+        keys: PointKeys,
+        files: Arc<dyn VolumeFiles>,
+        present: &Tree,
+        tree: Tree,
+    ) -> Result<Self, PointError> {
+        let stays = |old: &Entry| tree.find(&old.path).is_some_and(|new| can_become(old, new));
+        for old in present.entries.iter().rev().filter(|old| !stays(old)) {
+            files.remove(&old.path, old.stat.kind).map_err(PointError::io("remove", &old.path))?;
+        }
+        let (mut pieces, mut touched) = (Vec::new(), Vec::new());
+        for (at, entry) in tree.entries.iter().enumerate() {
+            let old = present.find(&entry.path).filter(|old| can_become(old, entry));
+            if old.is_none() && !entry.path.is_empty() {
+                let created = match &entry.same_as {
+                    Some(first) => files.link(first, &entry.path),
+                    None => files.create(&entry.path, &entry.stat, &entry.details.target),
+                };
+                created.map_err(PointError::io("create", &entry.path))?;
+            }
+            if entry.same_as.is_some() {
+                continue;
+            }
+            if entry.stat.size != old.map_or(0, |old| old.stat.size) {
+                let resized = files.write(&entry.path).and_then(|file| file.set_len(entry.stat.size));
+                resized.map_err(PointError::io("resize", &entry.path))?;
+            }
+            let has = old.iter().flat_map(|old| &old.extents).map(|extent| (extent.at, extent.chunk.id));
+            let (has, before): (BTreeSet<_>, _) = (has.collect(), pieces.len());
+            let missing = entry.extents.iter().filter(|extent| !has.contains(&(extent.at, extent.chunk.id)));
+            pieces.extend(missing.map(|extent| Piece { entry: at, extent: *extent }));
+            let is_same = old.is_some_and(|old| old.stat == entry.stat && old.details == entry.details);
+            if !is_same || pieces.len() > before || entry.stat.kind == Kind::Folder {
+                touched.push(at);
+            }
+        }
+        Ok(Self { keys, files, tree, pieces, touched })
+    }
+
+    /// What has to be written, in the order of the files, a few megabytes at a time.
+    pub fn batches(&self) -> Vec<Vec<Piece>> {
+        let (mut batches, mut bytes) = (Vec::<Vec<Piece>>::new(), 0);
+        for piece in &self.pieces {
+            bytes += piece.extent.chunk.len;
+            match batches.last_mut() {
+                Some(last) if bytes <= BATCH_BYTES && last.len() < BATCH_PIECES => last.push(*piece),
+                _ => {
+                    batches.push(vec![*piece]);
+                    bytes = piece.extent.chunk.len;
+                }
+            }
+        }
+        batches
+    }
+
+    /// Copies the pieces that another volume has at the same path and position. Returns the others.
+    ///
+    /// # Errors
+    /// If the disk refuses a write. What cannot be read counts as missing.
+    pub fn copy_from(&self, other: &dyn VolumeFiles, pieces: &[Piece]) -> Result<Vec<Piece>, PointError> {
+        let mut missing = Vec::new();
+        for of_file in pieces.chunk_by(|a, b| a.entry == b.entry) {
+            let reader = other.read(&self.tree.entries[of_file[0].entry].path, false).ok();
+            let (mut found, mut contents) = (Vec::new(), Vec::new());
+            for piece in of_file {
+                match reader.as_deref().and_then(|reader| self.read(reader, piece).ok()?) {
+                    Some(bytes) => drop((found.push(*piece), contents.push(bytes))),
+                    None => missing.push(*piece),
+                }
+            }
+            self.write(&found, &contents)?;
+        }
+        Ok(missing)
+    }
+
+    /// The bytes at the place of a piece, if they are those of its chunk.
+    fn read(&self, reader: &dyn FileReader, piece: &Piece) -> std::io::Result<Option<Vec<u8>>> {
+        let mut bytes = vec![0; piece.extent.chunk.len as usize];
+        let is_whole = reader.read_at(&mut bytes, piece.extent.at)? == bytes.len();
+        Ok((is_whole && self.keys.id(&bytes) == piece.extent.chunk.id).then_some(bytes))
+    }
+
+    /// `contents`: the bytes of each piece.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn write(&self, pieces: &[Piece], contents: &[Vec<u8>]) -> Result<(), PointError> {
+        let mut contents = contents.iter();
+        for of_file in pieces.chunk_by(|a, b| a.entry == b.entry) {
+            let path = &self.tree.entries[of_file[0].entry].path;
+            let file = self.files.write(path).map_err(PointError::io("write", path))?;
+            // Few large writes fill whole pages, which the kernel then need not clear first.
+            for run in of_file.chunk_by(|a, b| a.extent.end() == b.extent.at) {
+                let bytes: Vec<&[u8]> = contents.by_ref().take(run.len()).map(Vec::as_slice).collect();
+                file.write_at(&bytes.concat(), run[0].extent.at).map_err(PointError::io("write", path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the metadata, makes everything durable, and compares all but the content with the tree.
+    ///
+    /// # Errors
+    /// If the disk refuses, or the volume differs from the tree.
+    pub fn finish(&self) -> Result<(), PointError> {
+        for entry in self.touched.iter().rev().map(|at| &self.tree.entries[*at]) {
+            let set = self.files.set_metadata(&entry.path, &entry.stat, &entry.details);
+            set.map_err(PointError::io("set owner, mode and attributes of", &entry.path))?;
+        }
+        self.files.sync().map_err(PointError::io("sync", b""))?;
+        let differs = |path: &[u8], what| Err(PointError::Differs { path: shown(path), what });
+        let listed = self.files.list().map_err(PointError::io("list", b""))?;
+        if !listed.iter().map(|(path, _)| path).eq(self.tree.entries.iter().map(|entry| &entry.path)) {
+            return differs(b"", "list of files");
+        }
+        for ((_, found), entry) in listed.iter().zip(&self.tree.entries) {
+            // The other names of a file were listed at other moments, perhaps while it changed.
+            let first = entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(entry);
+            if restored(found) != restored(&first.stat) {
+                return differs(&entry.path, "size, owner, mode or time");
+            }
+        }
+        for entry in self.touched.iter().map(|at| &self.tree.entries[*at]) {
+            let found = self.files.details(&entry.path, entry.stat.kind);
+            if found.map_err(PointError::io("read", &entry.path))? != entry.details {
+                return differs(&entry.path, "attributes");
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads pieces back from the disk.
+    ///
+    /// # Errors
+    /// If one differs from its chunk.
+    pub fn verify(&self, pieces: &[Piece]) -> Result<(), PointError> {
+        for of_file in pieces.chunk_by(|a, b| a.entry == b.entry) {
+            let path = &self.tree.entries[of_file[0].entry].path;
+            let first = self.pieces.partition_point(|piece| piece.entry < of_file[0].entry);
+            // Dropping the cache again would discard what the kernel has read ahead.
+            let reader = self.files.read(path, self.pieces[first] == of_file[0]);
+            let reader = reader.map_err(PointError::io("read", path))?;
+            for piece in of_file {
+                if self.read(&*reader, piece).map_err(PointError::io("read", path))?.is_none() {
+                    return Err(PointError::Differs { path: shown(path), what: "content" });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What a restore reproduces on every file system. Some keep whole seconds only.
+fn restored(stat: &Stat) -> Stat {
+    Stat {
+        mtime_ns: stat.mtime_ns.div_euclid(1_000_000_000),
+        ctime_ns: 0,
+        inode: 0,
+        is_linked: false,
+        ..*stat
+    }
+}
+
+/// Whether writing and setting metadata is enough to turn one file into the other.
+fn can_become(old: &Entry, new: &Entry) -> bool {
+    let data = new.data(1);
+    let is_covered = |range: &std::ops::Range<u64>| {
+        let after = data.partition_point(|other| other.start <= range.start);
+        let end = range.end.min(new.stat.size);
+        range.start >= end || after.checked_sub(1).is_some_and(|at| data[at].end >= end)
+    };
+    (old.stat.kind, old.stat.device, &old.details.target)
+        == (new.stat.kind, new.stat.device, &new.details.target)
+        && !old.stat.is_linked
+        && !new.stat.is_linked
+        && old.data(1).iter().all(is_covered)
+}

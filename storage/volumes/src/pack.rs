@@ -1,0 +1,87 @@
+//! Cuts bytes into chunks, and collects new chunks in packs.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use fastcdc::v2020::FastCDC;
+
+use crate::chunk::Chunk;
+use crate::seal::Sealer;
+
+/// Sizes of chunks. Other sizes give other cuts, and every volume would be stored again.
+pub(crate) const CHUNK_MIN: usize = 4 << 10;
+const CHUNK_AVERAGE: usize = 16 << 10;
+pub(crate) const CHUNK_MAX: usize = 64 << 10;
+/// Most bytes of a pack, and of a root.
+pub const PACK_BYTES_MAX: usize = 16 << 20;
+/// More than nonce, flag and tag of a chunk.
+const SEAL_BYTES: usize = 64;
+
+/// The name of a pack, which is the blake3 of its bytes, and their number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct PackInfo {
+    pub digest: [u8; 32],
+    pub bytes: u32,
+}
+
+/// A finished pack, or a root.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pack {
+    pub info: PackInfo,
+    pub bytes: Vec<u8>,
+}
+
+impl Pack {
+    /// `bytes`: at most [`PACK_BYTES_MAX`].
+    pub fn of(bytes: Vec<u8>) -> Self {
+        Self { info: PackInfo { digest: blake3::hash(&bytes).into(), bytes: bytes.len() as u32 }, bytes }
+    }
+}
+
+/// Chunks that need not be stored again, by id.
+pub(crate) type Known = BTreeMap<[u8; 32], Chunk>;
+
+/// Length of the first chunk of `bytes`, which have [`CHUNK_MAX`] at least or are all that is left.
+pub(crate) fn cut(bytes: &[u8]) -> usize {
+    FastCDC::new(bytes, CHUNK_MIN, CHUNK_AVERAGE, CHUNK_MAX).cut(0, bytes.len()).1
+}
+
+pub(crate) struct Packer {
+    pub(crate) sealer: Sealer,
+    /// Those of the previous point, and all finished ones.
+    pub(crate) packs: BTreeMap<u32, PackInfo>,
+    /// Number of the open pack.
+    pub(crate) number: u32,
+    open: Vec<u8>,
+    pub(crate) finished: Vec<Pack>,
+}
+
+impl Packer {
+    pub(crate) fn new(sealer: Sealer, packs: BTreeMap<u32, PackInfo>, number: u32) -> Self {
+        Self { sealer, packs, number, open: Vec::new(), finished: Vec::new() }
+    }
+
+    /// Stores a chunk unless it is known.
+    pub(crate) fn add(&mut self, bytes: &[u8], known: &mut Known) -> Chunk {
+        let id = self.sealer.keys.id(bytes);
+        *known.entry(id).or_insert_with(|| {
+            if self.open.len() + bytes.len() + SEAL_BYTES > PACK_BYTES_MAX {
+                self.close();
+            }
+            let offset = self.open.len();
+            self.sealer.seal(&id, bytes, &mut self.open);
+            let stored = (self.open.len() - offset) as u32;
+            Chunk { id, pack: self.number, offset: offset as u32, stored, len: bytes.len() as u32 }
+        })
+    }
+
+    /// Finishes the open pack, if it has a chunk.
+    pub(crate) fn close(&mut self) {
+        if !self.open.is_empty() {
+            let pack = Pack::of(std::mem::take(&mut self.open));
+            self.packs.insert(self.number, pack.info);
+            self.finished.push(pack);
+            self.number += 1;
+        }
+    }
+}

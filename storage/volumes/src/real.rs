@@ -1,0 +1,295 @@
+//! A volume that is a folder of this host.
+//!
+//! A container controls what is in the folder, and this process is root. So every path is opened
+//! name by name without following links, and a file is opened for reading only once it is known to
+//! be a regular one: opening a device can have effects.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Uid};
+use rustix::io::Errno;
+
+use crate::files::{Details, FileReader, FileWriter, Kind, Stat, VolumeFiles};
+
+const NS_PER_S: i128 = 1_000_000_000;
+/// The kernel's limit for the value of an attribute, and for the list of their names.
+const XATTR_BYTES_MAX: usize = 64 << 10;
+/// Each host labels files by its own policy.
+const SELINUX_LABEL: &[u8] = b"security.selinux";
+const KINDS: [(Kind, FileType); 6] = [
+    (Kind::Folder, FileType::Directory),
+    (Kind::File, FileType::RegularFile),
+    (Kind::Symlink, FileType::Symlink),
+    (Kind::Fifo, FileType::Fifo),
+    (Kind::CharDevice, FileType::CharacterDevice),
+    (Kind::BlockDevice, FileType::BlockDevice),
+];
+
+/// See the module's docs.
+#[derive(Debug)]
+pub struct RealVolume(OwnedFd);
+
+/// An error that another process causes by replacing a file counts as `NotFound`.
+fn error_of(errno: Errno) -> io::Error {
+    match errno {
+        Errno::NOTDIR | Errno::LOOP | Errno::STALE => ErrorKind::NotFound.into(),
+        other => other.into(),
+    }
+}
+
+#[allow(clippy::useless_conversion, reason = "the types differ between architectures")]
+fn stat_of(stat: &fs::Stat) -> Option<Stat> {
+    let (kind, _) = KINDS.into_iter().find(|(_, raw)| *raw == FileType::from_raw_mode(stat.st_mode))?;
+    let is_device = matches!(kind, Kind::CharDevice | Kind::BlockDevice);
+    Some(Stat {
+        kind,
+        mode: stat.st_mode & 0o7777,
+        uid: stat.st_uid,
+        gid: stat.st_gid,
+        size: if kind == Kind::File { stat.st_size.unsigned_abs() } else { 0 },
+        mtime_ns: i128::from(stat.st_mtime) * NS_PER_S + i128::from(stat.st_mtime_nsec),
+        ctime_ns: i128::from(stat.st_ctime) * NS_PER_S + i128::from(stat.st_ctime_nsec),
+        inode: stat.st_ino.into(),
+        is_linked: kind != Kind::Folder && stat.st_nlink > 1,
+        device: if is_device { (fs::major(stat.st_rdev), fs::minor(stat.st_rdev)) } else { (0, 0) },
+    })
+}
+
+/// A path for calls that take no folder.
+fn through_proc(folder: &OwnedFd, name: &[u8]) -> Vec<u8> {
+    [format!("/proc/self/fd/{}/", folder.as_raw_fd()).as_bytes(), name].concat()
+}
+
+fn xattr_names(path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    // Not an empty buffer: rustix never returns more than its length.
+    let mut list = match fs::llistxattr(path, &mut [0u8; 1][..]) {
+        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
+        _ => vec![0u8; XATTR_BYTES_MAX],
+    };
+    let len = fs::llistxattr(path, &mut list[..]).map_err(error_of)?;
+    let names =
+        list[..len].split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != SELINUX_LABEL);
+    Ok(names.map(<[u8]>::to_vec).collect())
+}
+
+impl RealVolume {
+    /// # Errors
+    /// If this process cannot read the folder.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        Ok(Self(fs::open(folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?))
+    }
+
+    fn folder(&self, path: &[u8]) -> io::Result<OwnedFd> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let mut folder = fs::openat(&self.0, ".", flags, Mode::empty())?;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            folder = fs::openat(&folder, checked(name)?, flags, Mode::empty()).map_err(error_of)?;
+        }
+        Ok(folder)
+    }
+
+    /// The folder of a file, and its name there.
+    fn locate<'a>(&self, path: &'a [u8]) -> io::Result<(OwnedFd, &'a [u8])> {
+        let start = path.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+        let name = if path.is_empty() { b"." } else { checked(&path[start..])? };
+        Ok((self.folder(&path[..start])?, name))
+    }
+
+    fn regular(&self, path: &[u8], flags: OFlags) -> io::Result<File> {
+        let (folder, name) = self.locate(path)?;
+        let found =
+            fs::openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
+        let found = found.map_err(error_of)?;
+        if FileType::from_raw_mode(fs::fstat(&found)?.st_mode) != FileType::RegularFile {
+            return Err(ErrorKind::NotFound.into());
+        }
+        let again = format!("/proc/self/fd/{}", found.as_raw_fd());
+        // Without NONBLOCK, a lease of a paused process would block the call.
+        Ok(fs::open(again, flags | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
+    }
+
+    fn list_folder(&self, path: &[u8], all: &mut Vec<(Vec<u8>, Stat)>) -> io::Result<()> {
+        let folder = self.folder(path)?;
+        for entry in fs::Dir::read_from(&folder)? {
+            let entry = entry.map_err(error_of)?;
+            let name = entry.file_name().to_bytes();
+            if name == b"." || name == b".." {
+                continue;
+            }
+            let stat = match fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => None,
+                stat => stat_of(&stat?),
+            };
+            let path = if path.is_empty() { name.to_vec() } else { [path, b"/", name].concat() };
+            all.extend(stat.map(|stat| (path, stat)));
+        }
+        Ok(())
+    }
+}
+
+fn checked(name: &[u8]) -> io::Result<&[u8]> {
+    if name == b".." { Err(ErrorKind::InvalidInput.into()) } else { Ok(name) }
+}
+
+impl VolumeFiles for RealVolume {
+    #[expect(clippy::disallowed_methods, reason = "the kernel stamps files with this clock")]
+    fn sync(&self) -> io::Result<i128> {
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        fs::syncfs(&self.0)?;
+        Ok(now.as_nanos() as i128)
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let space = fs::fstatvfs(&self.0)?;
+        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+
+    fn list(&self) -> io::Result<Vec<(Vec<u8>, Stat)>> {
+        let own = stat_of(&fs::fstat(&self.0)?).ok_or(ErrorKind::NotFound)?;
+        let (mut all, mut next) = (vec![(Vec::new(), own)], 0);
+        while let Some((path, stat)) = all.get(next) {
+            if stat.kind == Kind::Folder {
+                match self.list_folder(&path.clone(), &mut all) {
+                    Err(error) if error.kind() == ErrorKind::NotFound && next > 0 => {}
+                    listed => listed?,
+                }
+            }
+            next += 1;
+        }
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        // A folder that changes while it is read can show a name twice.
+        all.dedup_by(|a, b| a.0 == b.0);
+        Ok(all)
+    }
+
+    fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details> {
+        let (folder, name) = self.locate(path)?;
+        let (full, mut details) = (through_proc(&folder, name), Details::default());
+        for attribute in xattr_names(&full)? {
+            let mut value = vec![0u8; XATTR_BYTES_MAX];
+            match fs::lgetxattr(&full[..], &attribute[..], &mut value[..]) {
+                Err(Errno::NODATA) => {}
+                len => details.xattrs.push((attribute, value[..len.map_err(error_of)?].to_vec())),
+            }
+        }
+        details.xattrs.sort();
+        if kind == Kind::Symlink {
+            details.target = match fs::readlinkat(folder, name, Vec::new()) {
+                Err(Errno::INVAL) => return Err(ErrorKind::NotFound.into()),
+                target => target?.into_bytes(),
+            };
+        }
+        Ok(details)
+    }
+
+    fn read(&self, path: &[u8], from_disk: bool) -> io::Result<Box<dyn FileReader>> {
+        let file = match self.regular(path, OFlags::RDONLY | OFlags::NOATIME) {
+            // NOATIME is for the owner of a file.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                self.regular(path, OFlags::RDONLY)?
+            }
+            file => file?,
+        };
+        if from_disk {
+            fs::fadvise(&file, 0, None, fs::Advice::DontNeed)?;
+        }
+        Ok(Box::new(file))
+    }
+
+    fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()> {
+        let (folder, name) = self.locate(path)?;
+        let (_, raw) = KINDS.into_iter().find(|(kind, _)| *kind == stat.kind).expect("all are listed");
+        Ok(match stat.kind {
+            Kind::Folder => fs::mkdirat(folder, name, Mode::RWXU),
+            Kind::Symlink => fs::symlinkat(target, folder, name),
+            _ => fs::mknodat(
+                folder,
+                name,
+                raw,
+                Mode::RUSR | Mode::WUSR,
+                fs::makedev(stat.device.0, stat.device.1),
+            ),
+        }?)
+    }
+
+    fn link(&self, existing: &[u8], path: &[u8]) -> io::Result<()> {
+        let ((from, old), (to, new)) = (self.locate(existing)?, self.locate(path)?);
+        Ok(fs::linkat(from, old, to, new, AtFlags::empty())?)
+    }
+
+    fn remove(&self, path: &[u8], kind: Kind) -> io::Result<()> {
+        let (folder, name) = self.locate(path)?;
+        Ok(fs::unlinkat(
+            folder,
+            name,
+            if kind == Kind::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() },
+        )?)
+    }
+
+    fn write(&self, path: &[u8]) -> io::Result<Box<dyn FileWriter>> {
+        Ok(Box::new(self.regular(path, OFlags::WRONLY)?))
+    }
+
+    fn set_metadata(&self, path: &[u8], stat: &Stat, details: &Details) -> io::Result<()> {
+        let (folder, name) = self.locate(path)?;
+        // First, because it clears setuid and capabilities.
+        let (uid, gid) = (Uid::from_raw(stat.uid), Gid::from_raw(stat.gid));
+        fs::chownat(&folder, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
+        let full = through_proc(&folder, name);
+        for inherited in xattr_names(&full)? {
+            fs::lremovexattr(&full[..], &inherited[..])?;
+        }
+        for (attribute, value) in &details.xattrs {
+            fs::lsetxattr(&full[..], &attribute[..], value, fs::XattrFlags::empty())?;
+        }
+        if stat.kind != Kind::Symlink {
+            fs::chmodat(&folder, name, Mode::from_raw_mode(stat.mode), AtFlags::empty())?;
+        }
+        let (seconds, ns) = (stat.mtime_ns.div_euclid(NS_PER_S), stat.mtime_ns.rem_euclid(NS_PER_S));
+        let time = Timespec { tv_sec: seconds as _, tv_nsec: ns as _ };
+        let times = fs::Timestamps { last_access: time, last_modification: time };
+        Ok(fs::utimensat(&folder, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+impl FileReader for File {
+    fn stat(&self) -> io::Result<Stat> {
+        Ok(stat_of(&fs::fstat(self)?).ok_or(ErrorKind::NotFound)?)
+    }
+
+    fn data_from(&self, offset: u64) -> io::Result<Option<Range<u64>>> {
+        let start = fs::seek(self, SeekFrom::Data(offset));
+        match start.and_then(|start| Ok(start..fs::seek(self, SeekFrom::Hole(start))?)) {
+            Err(Errno::NXIO) => Ok(None),
+            data => Ok(Some(data?)),
+        }
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut done = 0;
+        while done < buffer.len() {
+            match FileExt::read_at(self, &mut buffer[done..], offset + done as u64) {
+                Ok(0) => break,
+                Ok(read) => done += read,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(done)
+    }
+}
+
+impl FileWriter for File {
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        File::set_len(self, len)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+}

@@ -1,0 +1,103 @@
+//! The root of a point: all that is needed to find the rest.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::PointError;
+use crate::chunk::Chunk;
+use crate::pack::{PACK_BYTES_MAX, Pack, PackInfo};
+use crate::seal::{Opener, PointKeys, Sealer};
+use crate::tree::encode;
+
+const MAGIC: &[u8; 8] = b"LSPOINT\n";
+const VERSION: u16 = 1;
+/// Bytes of a root that [`Root::stored_len`] needs: magic, version, fleet and length.
+pub const ROOT_HEADER_BYTES: usize = 8 + 2 + 16 + 4;
+const CUT_OFF: PointError = PointError::Damaged("it is cut off");
+const CHANGED: PointError = PointError::Damaged("its root was changed");
+
+/// A volume of a point.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct VolumeSummary {
+    pub name: String,
+    /// Files of all kinds, without the volume's own folder.
+    pub files: u64,
+    /// Without holes.
+    pub bytes: u64,
+}
+
+/// See the module's docs.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Root {
+    pub volumes: Vec<VolumeSummary>,
+    /// The encoded trees, one for each volume.
+    pub trees: Vec<Chunk>,
+    /// The packs with the chunks of trees and files, by number.
+    pub packs: BTreeMap<u32, PackInfo>,
+    pub(crate) next_pack: u32,
+    /// What else belongs to the point. This crate does not read it.
+    pub payload: Vec<u8>,
+}
+
+impl Root {
+    /// Bytes of all volumes, without holes.
+    pub fn bytes(&self) -> u64 {
+        self.volumes.iter().map(|volume| volume.bytes).sum()
+    }
+
+    pub(crate) fn seal(&self, sealer: &mut Sealer) -> Result<Pack, PointError> {
+        let plain = encode(self);
+        let id = sealer.keys.id(&plain);
+        let mut body = [&id[..], &(plain.len() as u32).to_le_bytes()].concat();
+        sealer.seal(&id, &plain, &mut body);
+        let len = ROOT_HEADER_BYTES + body.len();
+        if len.max(plain.len()) > PACK_BYTES_MAX {
+            return Err(PointError::TooLarge("root"));
+        }
+        let fleet = &sealer.keys.fleet;
+        Ok(Pack::of([&MAGIC[..], &VERSION.to_le_bytes(), fleet, &(len as u32).to_le_bytes(), &body].concat()))
+    }
+
+    /// The length of the stored root that begins with these bytes, at most [`PACK_BYTES_MAX`].
+    ///
+    /// # Errors
+    /// If they are no root of this fleet that this version can read.
+    pub fn stored_len(keys: &PointKeys, stored: &[u8]) -> Result<usize, PointError> {
+        let compared = stored.len().min(MAGIC.len());
+        if stored.is_empty() || stored[..compared] != MAGIC[..compared] {
+            return Err(PointError::Foreign);
+        }
+        let (version, rest) = stored[compared..].split_first_chunk().ok_or(CUT_OFF)?;
+        match u16::from_le_bytes(*version) {
+            VERSION => {}
+            0 => return Err(CHANGED),
+            newer => return Err(PointError::Newer(newer)),
+        }
+        let (fleet, rest) = rest.split_first_chunk().ok_or(CUT_OFF)?;
+        if *fleet != keys.fleet {
+            return Err(PointError::OtherFleet);
+        }
+        let len = u32::from_le_bytes(*rest.first_chunk().ok_or(CUT_OFF)?) as usize;
+        (ROOT_HEADER_BYTES..=PACK_BYTES_MAX).contains(&len).then_some(len).ok_or(CHANGED)
+    }
+
+    /// Reads a stored root.
+    ///
+    /// # Errors
+    /// As [`Self::stored_len`], or if any byte differs from what was stored.
+    pub fn open(keys: &PointKeys, stored: &[u8]) -> Result<Self, PointError> {
+        if Self::stored_len(keys, stored)? != stored.len() {
+            return Err(CUT_OFF);
+        }
+        let opened = || {
+            let (id, rest) = stored[ROOT_HEADER_BYTES..].split_first_chunk()?;
+            let (len, sealed) = rest.split_first_chunk()?;
+            let len = Some(u32::from_le_bytes(*len)).filter(|len| *len as usize <= PACK_BYTES_MAX)?;
+            let plain = Opener::new(keys).open_as(id, len, sealed)?;
+            let config = bincode::config::standard().with_limit::<{ 4 * PACK_BYTES_MAX }>();
+            Some(bincode::decode_from_slice(&plain, config).ok()?.0)
+        };
+        opened().ok_or(CHANGED)
+    }
+}

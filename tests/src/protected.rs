@@ -1,0 +1,93 @@
+//! Three nodes with engines and guards, for tests of recovery points.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use longshore_client::api::types::{PointView, SessionView};
+use serde::de::DeserializeOwned;
+
+use crate::cli::{Cli, CommandOutput, Running};
+use crate::registry::UNLIMITED;
+use crate::testbed::Testbed;
+use crate::wait::{eventually, eventually_value};
+
+/// Time limit of a command, and of a container's start.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// See the module's docs.
+#[derive(Debug)]
+pub struct Protected {
+    /// One for each peer.
+    pub guards: Vec<Running>,
+    pub testbed: Testbed,
+    /// An image with busybox, which all engines have.
+    pub image: String,
+}
+
+impl Protected {
+    /// `label` becomes part of the folder's name.
+    pub fn start(label: &str) -> Self {
+        let testbed = Testbed::of(3, label, UNLIMITED);
+        let image = testbed.registry.image(testbed.hosts.small_image()).clone();
+        let start =
+            |peer: &crate::peer::Peer| Cli::new(["guard", "--data-dir"]).arg(&peer.spec.data_dir).start();
+        let guards: Vec<Running> = testbed.fleet.peers.iter().map(start).collect();
+        testbed.cli_pull(0, &["--strategy", "replicated"], &[&image]).ok();
+        testbed.fleet.wait_ring_settled();
+        eventually("the guards to be ready", TIMEOUT, || {
+            guards.iter().all(|guard| guard.stdout().contains("ready"))
+        });
+        Self { guards, testbed, image: image.to_string() }
+    }
+
+    /// Runs a command through the last node that runs.
+    #[track_caller]
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
+        let peer = self.testbed.fleet.running().last().expect("a node runs");
+        peer.cli(args.iter().copied()).timeout(TIMEOUT).run()
+    }
+
+    /// The same for words without quotes.
+    #[track_caller]
+    pub fn cli(&self, words: &str) -> CommandOutput {
+        self.run(&words.split(' ').collect::<Vec<_>>())
+    }
+
+    /// What a command prints as JSON. Panics if it fails.
+    #[track_caller]
+    pub fn json<T: DeserializeOwned>(&self, words: &str) -> T {
+        serde_json::from_str(self.cli(&format!("{words} --format json")).ok()).expect("it prints JSON")
+    }
+
+    /// Takes a point.
+    #[track_caller]
+    pub fn point(&self, session: &str) -> PointView {
+        self.json(&format!("point create {session}"))
+    }
+
+    /// Index of the peer that has the volumes of a session.
+    #[track_caller]
+    pub fn home(&self, session: &str) -> usize {
+        let view: SessionView = self.json(&format!("session inspect {session}"));
+        self.testbed.fleet.index_of(&view.home.expect("the session has runs"))
+    }
+
+    /// The folder of a session's volume on its present host.
+    #[track_caller]
+    pub fn folder(&self, session: &str, volume: &str) -> PathBuf {
+        let view: SessionView = self.json(&format!("session inspect {session}"));
+        self.testbed
+            .hosts
+            .engine_dir(self.home(session))
+            .join(format!("data/volumes/{}/_data", view.volumes[volume]))
+    }
+
+    /// Runs a script in a container until it succeeds, and returns what it has printed.
+    #[track_caller]
+    pub fn exec(&self, container: &str, script: &str) -> String {
+        eventually_value(&format!("{script:?} to succeed in {container}"), TIMEOUT, || {
+            let ended = self.run(&["op", "exec", container, "sh", "-ec", script]);
+            if ended.code == 0 { Ok(ended.stdout.trim().to_owned()) } else { Err(ended.to_string()) }
+        })
+    }
+}
