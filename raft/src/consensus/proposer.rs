@@ -44,7 +44,8 @@ impl Clock {
     /// `seen` is the log time according to this replica's state.
     fn stamp(&mut self, term: u64, seen: LogTime) -> LogTime {
         if term != self.term {
-            *self = Clock { term, base: seen, since: Instant::now(), last: self.last };
+            // A stamp of an earlier term may never have been committed, and be ahead of the log.
+            *self = Clock { term, base: seen, since: Instant::now(), last: seen };
         }
         let elapsed = self.since.elapsed().as_millis() as u64;
         // Entries of the previous leader that were not applied when this one became leader may
@@ -200,5 +201,18 @@ impl Core {
             },
             Err(e) => Outcome::Unknown(e.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn new_term_forgets_stamps_that_the_log_does_not_have() {
+        let mut clock = Clock { term: 0, base: LogTime(0), since: Instant::now(), last: LogTime(0) };
+        assert_eq!(clock.stamp(1, LogTime(9_000)), LogTime(9_000));
+        assert_eq!(clock.stamp(1, LogTime(8_000)), LogTime(9_000));
+        assert_eq!(clock.stamp(3, LogTime(5_000)), LogTime(5_000));
     }
 }
