@@ -83,7 +83,7 @@ impl Points {
         self.change(name, SessionChange::Points { points: vec![point.id], change }).await.map(drop)
     }
 
-    /// Reads the packs of a point, and replaces bad ones. `None`: the routine check is not finished.
+    /// Reads the packs of a point, and replaces bad ones. `None`: a routine check goes on later.
     async fn check(self: &Arc<Self>, point: &Point, holder: Holder, pass: &mut Pass) -> Option<PointChange> {
         let (me, is_routine) = (self.core.me, holder.state == HolderState::Complete);
         let since = match holder.state {

@@ -18,7 +18,7 @@ const OF_A_NETWORK: [&str; 4] = ["link", "link-local-ip", "publish-all", "expose
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct SavedRun {
     pub(super) plan: RunPlan,
-    /// The image that its container had, whatever its tag names by now. `None`: it had no container.
+    /// The id of its container's image. `None`: it had no container.
     pub(super) image_id: Option<String>,
     /// The same in its registry. `None`: it was built on a host.
     pub(super) digest: Option<String>,
@@ -44,34 +44,16 @@ impl Payload {
         let keys =
             present.values.keys().chain(self.values.keys().filter(|key| !present.values.contains_key(*key)));
         let keys = keys.filter(|key| present.values.get(*key) != self.values.get(*key));
+        let tagged = |plan: &RunPlan| {
+            let image = &plan.spec.container.image;
+            image.without_digest().unwrap_or_else(|| image.clone())
+        };
         let runs = plans_of(present).filter_map(|now| {
-            match self.runs.iter().find(|run| run.plan.name() == now.name()) {
-                None => Some(format!("run {} was added", now.name())),
-                Some(then)
-                    if then
-                        .plan
-                        .spec
-                        .container
-                        .image
-                        .without_digest()
-                        .as_ref()
-                        .unwrap_or(&then.plan.spec.container.image)
-                        != now
-                            .spec
-                            .container
-                            .image
-                            .without_digest()
-                            .as_ref()
-                            .unwrap_or(&now.spec.container.image) =>
-                {
-                    Some(format!(
-                        "run {} had the image {}",
-                        now.name(),
-                        then.plan.spec.container.image.familiar()
-                    ))
-                }
-                Some(_) => None,
-            }
+            let Some(then) = self.runs.iter().find(|run| run.plan.name() == now.name()) else {
+                return Some(format!("run {} was added", now.name()));
+            };
+            let image = then.plan.spec.container.image.familiar();
+            (tagged(&then.plan) != tagged(&now)).then(|| format!("run {} had the image {image}", now.name()))
         });
         keys.map(|key| format!("state key {key:?} was changed")).chain(runs).collect()
     }

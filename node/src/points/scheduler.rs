@@ -45,7 +45,7 @@ pub(crate) struct Scheduler {
 struct Nodes {
     members: BTreeSet<NodeId>,
     draining: BTreeSet<NodeId>,
-    /// They leave, or have been dead for so long that the ring has replaced them.
+    /// Nodes that are leaving, and dead ones that the ring has replaced.
     lost: BTreeSet<NodeId>,
 }
 

@@ -19,7 +19,7 @@ use super::failure::Failure;
 
 /// Subfolder of the data folder.
 const FOLDER: &str = "points";
-/// How long a pack that was stored or asked for is safe without any other reason.
+/// A pack that was stored or asked for stays for at least this part of the grace period.
 const SETTLE_PART: u32 = 60;
 
 /// Time since the store was made.
@@ -164,8 +164,8 @@ impl PackStore {
         is_intact
     }
 
-    /// Deletes the packs that nothing has needed for the grace period. Those that are not needed any
-    /// more may go earlier, to make room. Returns their number.
+    /// Deletes the packs that nothing has needed for the grace period. Returns their number.
+    /// Unneeded packs may go earlier, to make room.
     pub(super) fn collect(&self, needs: Needs) -> Result<usize, Failure> {
         let (blobs, now, Needs { as_of, mut packs, jobs }) = (self.blobs()?, self.now(), needs);
         let stored: BTreeSet<Digest> = blobs.list().into_iter().map(|blob| blob.digest.0).collect();

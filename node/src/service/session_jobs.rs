@@ -73,7 +73,9 @@ impl Service {
         name: SessionId,
         asked: JobSubmission,
     ) -> Result<JobPlan, ApiError> {
-        let need = if asked.kind == JobKind::Point { Permission::Run } else { Permission::Admin };
+        // The containers that it stops may belong to other users.
+        let is_harmless = asked.kind == JobKind::Point && asked.consistency != Some(PointConsistency::Stop);
+        let need = if is_harmless { Permission::Run } else { Permission::Admin };
         self.permit_in(need, &name).await?;
         self.linearize().await?;
         let draft = match asked.kind {

@@ -42,7 +42,8 @@ impl SessionService for Service {
             Some(_) => !edit.keep_schedule,
             None => !info.session.points.is_empty(),
         });
-        if (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some() {
+        let stops = edit.points.is_some_and(|schedule| schedule.consistency == PointConsistency::Stop);
+        if stops || (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some() {
             self.permit_in(Permission::Admin, &name).await?;
         }
         self.change_session(&name, "change", SessionChange::Update(update_of(edit)?)).await?;

@@ -70,8 +70,7 @@ fn serve_one(data_dir: &Path, mut stream: UnixStream) -> io::Result<()> {
         stream.read_exact(&mut [0])?;
         io::Result::Ok(all.iter().all(|group| group.is_frozen().unwrap_or(false)))
     })();
-    ours.iter().for_each(|group| drop(group.set(false)));
-    let _ = std::fs::remove_file(data_dir.join(FROZEN));
+    thaw(data_dir, &ours);
     writeln!(stream, "{}", has_held.unwrap_or(false))
 }
 
@@ -116,8 +115,12 @@ fn freeze(
 /// Thaws what a guard had frozen when it died.
 fn thaw_noted(data_dir: &Path) {
     let noted = std::fs::read(data_dir.join(FROZEN)).unwrap_or_default();
-    let groups: Vec<Freezer> = serde_json::from_slice(&noted).unwrap_or_default();
-    if groups.iter().all(|group| group.set(false).is_ok() || group.is_set().is_err()) {
+    thaw(data_dir, &serde_json::from_slice::<Vec<Freezer>>(&noted).unwrap_or_default());
+}
+
+/// Tries every group. The note stays if one of them still exists and cannot be thawed.
+fn thaw(data_dir: &Path, groups: &[Freezer]) {
+    if groups.iter().filter(|group| group.set(false).is_err() && group.is_set().is_ok()).count() == 0 {
         let _ = std::fs::remove_file(data_dir.join(FROZEN));
     }
 }

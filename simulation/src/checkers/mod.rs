@@ -25,7 +25,7 @@
 //! | [`terms`] | no replica campaigns when a majority would not elect it |
 //! | [`versions`] | versions of keys only increase |
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
-//! | [`points`] | applications start on what they had written, once; listed points survive a holder |
+//! | [`points`] | applications start on what they wrote; points survive the loss of a holder |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 

@@ -125,7 +125,7 @@ fn describe(top: &Path) -> BTreeMap<PathBuf, String> {
     all
 }
 
-/// Changes a folder. Steps that do not fit what is there fail, and are left out.
+/// Changes a folder. A step that fails is skipped.
 fn change(top: &Path, (action, a, b, size): (u8, u8, u8, usize)) {
     const NAMES: [&[u8]; 8] = [b"a", b"b", b"a/x", b"a/x/y", b"a.b", b"b/\xff\n", b"c", b"b/z"];
     let [path, other] = [a, b].map(|name| top.join(OsStr::from_bytes(NAMES[usize::from(name)])));

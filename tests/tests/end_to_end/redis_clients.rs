@@ -44,8 +44,8 @@ fn check_commands(connection: &mut dyn ConnectionLike) {
     }
 }
 
-/// What go-redis, lettuce and StackExchange.Redis send with a password or a name, and how each reply
-/// must begin so that they go on.
+/// What go-redis, lettuce and StackExchange.Redis send with a password or a name, and how each
+/// reply must begin so that they go on.
 const HANDSHAKES: [&[(&str, &str)]; 3] = [
     &[
         ("hello 3 auth go any", "%7"),

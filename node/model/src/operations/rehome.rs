@@ -1,7 +1,7 @@
 //! Replaces the runs of a session that have named volumes, for a restore or a move.
 //!
-//! A replaced run is down and tied to its new node. So the usual repair creates its container there,
-//! and the usual verdict removes the old one.
+//! A replaced run is down and tied to its new node. So the usual repair creates its container
+//! there, and the usual verdict removes the old one.
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;

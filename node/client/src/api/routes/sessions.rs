@@ -69,8 +69,8 @@ pub(in crate::api) async fn list_points(
 
 /// Begins a job: a point, a restore, a test, a move, a failover or an undo.
 ///
-/// All but a point need the permission `admin`. The error is `busy` while the session has another
-/// job. The session shows how the job goes on.
+/// All but a point with a pause need the permission `admin`. The error is `busy` while the session
+/// has another job. The session shows how the job goes on.
 #[utoipa::path(post, path = "/v1/sessions/{session}/job", tag = "points", params(("session" = String, Path)),
     request_body = JobSubmission, responses(
     (status = 200, body = JobPlan), (status = "default", body = ApiError)))]
