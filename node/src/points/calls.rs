@@ -48,6 +48,8 @@ pub(super) enum Call {
     Validate(Box<Restoration>),
     /// `Vec<Gap>`: what is not protected in these groups, as its replicas have it. Wakes no group.
     Gaps { groups: Vec<GroupId> },
+    /// `bool`: the receiver has read the pack, and it is intact. A damaged one counts as missing.
+    Check(PackInfo),
 }
 
 impl Message for Call {
@@ -68,6 +70,7 @@ impl Message for Call {
                 wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes")?;
                 wire::at_most(from.len(), SOURCES_MAX, "nodes")
             }
+            Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
             Self::Gaps { groups } => wire::at_most(groups.len(), 256, "groups"),
             Self::Look { .. } | Self::Room | Self::Validate(_) => Ok(()),
         }

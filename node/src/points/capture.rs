@@ -72,7 +72,9 @@ impl Attempt {
         let (points, point) = (&self.points, self.source_point()?);
         let source = points.source(point).await?;
         let candidates = points.holder_candidates(&self.info.session.name, self.job.home, &[]);
-        let uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
+        let mut uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
+        // People import a point when the fleet's own copies of these very packs have rotted.
+        uploader.rereads = true;
         let holders = self.complete(uploader, source.root.packs.values().copied(), root_of(point)).await?;
         let holders = holders.into_iter().map(|node| self.holder(node, None)).collect();
         Ok(Report::Captured(Box::new(Point { holders, taken: self.info.now, ..point.clone() })))

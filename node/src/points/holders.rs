@@ -44,6 +44,8 @@ pub(super) struct Uploader {
     refusals: Vec<Failure>,
     sending: VecDeque<JoinHandle<Sent>>,
     pub(super) sent_bytes: u64,
+    /// Holders must read the packs that they have already, instead of counting on them.
+    pub(super) rereads: bool,
 }
 
 impl Points {
@@ -100,6 +102,7 @@ impl Uploader {
             refusals: Vec::new(),
             sending: VecDeque::new(),
             sent_bytes: 0,
+            rereads: false,
         };
         while this.holders.len() < HOLDERS && this.add_holder().await {}
         if this.holders.is_empty() { Err(this.no_holder()) } else { Ok(this) }
@@ -190,6 +193,9 @@ impl Uploader {
         on_copied: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), Failure> {
         longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
+        for pack in packs.iter().filter(|_| self.rereads) {
+            self.points.ask::<bool>(node, Call::Check(*pack)).await?;
+        }
         let mut missing: Vec<PackInfo> = Vec::new();
         for some in packs.chunks(PACKS_MAX) {
             let call = Call::Missing { job: Some(self.job), packs: some.to_vec() };

@@ -63,7 +63,9 @@ impl Points {
     pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let (lane, timeout) = match call {
             Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
-            Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) => (Lane::Control, LONG_TIMEOUT),
+            Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
+                (Lane::Control, LONG_TIMEOUT)
+            }
             Call::Look { .. } | Call::Room | Call::Gaps { .. } => (Lane::Control, SHORT_TIMEOUT),
         };
         let has_died = async {
@@ -112,6 +114,9 @@ impl Points {
                         other => other.map(drop),
                     };
                     wire::encode_reply(&copied)
+                }
+                Call::Check(pack) => {
+                    wire::encode_reply(&blocking(move || Ok::<_, Failure>(store.check(pack))).await)
                 }
                 Call::Validate(restoration) => wire::encode_reply(&self.validate(&restoration, false).await),
                 Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),

@@ -40,6 +40,7 @@ fn formats_of_points_match_the_records() {
         ("copy", Call::Copy { job, pack, from: vec![NodeId(507)] }),
         ("validate", Call::Validate(Box::new(restoration))),
         ("gaps", Call::Gaps { groups: vec![GroupId(8)] }),
+        ("check", Call::Check(longshore_volumes::PackInfo { digest: [9; 32], bytes: 10 })),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };

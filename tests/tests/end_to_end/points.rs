@@ -21,11 +21,12 @@ const FLEET_AT: usize = 16;
 /// Appends to `ticks` until it receives SIGTERM.
 const SCRIPT: &str = "trap 'exit 0' TERM; while true; do echo >> /data/ticks; sleep 0.05; done";
 
-/// A fleet with the session `app`, whose volume has the file `note`.
+/// A fleet with the session `app`, whose volume has the file `note`. It is on the node that gets
+/// the commands, so that node holds no points.
 fn with_app(label: &str) -> Protected {
     let fleet = Protected::start(label);
     let words = format!(
-        "op run --name app --restart-on-failure --points every=1h -v data:/data {} sh -c",
+        "op run --name app --on p3 --restart-on-failure --points every=1h -v data:/data {} sh -c",
         fleet.image
     );
     fleet.run(&words.split(' ').chain([SCRIPT]).collect::<Vec<_>>()).ok();
