@@ -24,6 +24,7 @@ mod gateway;
 mod history;
 mod images;
 mod inventory;
+mod leases;
 mod lineage;
 mod load;
 mod membership;

@@ -20,6 +20,10 @@ ROUNDS = int(os.environ.get("LONGSHORE_ROUNDS", "5"))
 BYTES, PAGE = 1 << 30, 4096
 # Notes the time every 10 ms.
 WRITER = "trap 'exit 0' TERM; while true; do read now rest < /proc/uptime; echo $now >> /data/ticks; sleep 0.01; done"
+# Changes up to 100 random pages a second while /data/busy exists. That file has the numbers of files and of their pages.
+BUSY = """while sleep 0.01; do [ -e /data/busy ] && read files pages < /data/busy && busybox dd status=none if=/dev/urandom bs=4096 \\
+    count=1 conv=notrunc of=/data/file-$((RANDOM % files)) seek=$(((RANDOM * 32768 + RANDOM) % pages)); done &"""
+IDLE_SESSIONS, IDLE_SECONDS = 1000, 20
 # What is measured, its unit, and the most that is asked for 1,000 files and for one.
 ROWS = [
     ("first point", "s", None, None),
@@ -27,12 +31,15 @@ ROWS = [
     ("point without changes", "s", 1, 1),
     ("point without changes: stored", "KiB", 64, 64),
     ("1 % of the pages changed: stored", "%", 9, 9),
+    ("the same: sent to each holder", "%", 9, 9),
     ("the same with restic", "%", None, None),
     ("the same: pause", "s", None, None),
     ("the same: longest gap of a writer", "s", 0.5, 1.5),
     ("restore on a holder, until healthy", "s", 10, 10),
     ("restore, beside restic", "x", 1.5, 1.5),
     ("move: away", "s", 5, 5),
+    ("while pages change: gap at a point", "s", None, None),
+    ("while pages change: away at a move", "s", 5, 5),
 ]
 
 
@@ -48,6 +55,11 @@ def run(*words):
 
 def size(folder):
     return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
+
+
+def sent():
+    """Bytes on the loopback interface, with headers."""
+    return int(Path("/sys/class/net/lo/statistics/tx_bytes").read_text())
 
 
 def docker(engine, *words):
@@ -82,7 +94,7 @@ def measure(fleet, count, is_restic_first):
     stored = lambda: size(fleet.folder / "2" / "points")
     longshore("op", "pull", IMAGE)
     options = "--name db --on p1 -v data:/data --restart-on-failure --health-cmd true --health-interval 500ms --session db"
-    longshore("op", "run", *options.split(), IMAGE, "sh", "-c", WRITER)
+    longshore("op", "run", *options.split(), IMAGE, "sh", "-c", f"{BUSY} {WRITER}")
     folder, seen = volume(fleet), {}
     files = [folder / f"file-{number}" for number in range(count)]
     for file in files:
@@ -97,7 +109,9 @@ def measure(fleet, count, is_restic_first):
     change_pages(files)
     os.sync()
     before, repository, ticks = stored(), size(fleet.folder / "restic"), (folder / "ticks").read_text()
+    wire = sent()
     longshore("point", "create", "db")
+    seen["the same: sent to each holder"] = 100 * (sent() - wire) / 2 / BYTES
     seen["the same: longest gap of a writer"] = longest_gap(folder, ticks)
     seen["the same: pause"] = fleet.show("session", "inspect", "db")["newest"]["paused_ms"] / 1000
     seen["1 % of the pages changed: stored"] = 100 * (stored() - before) / BYTES
@@ -115,7 +129,36 @@ def measure(fleet, count, is_restic_first):
     run("diff", "-r", "-x", "ticks", folder, volume(fleet))
     assert (volume(fleet) / "ticks").read_text().startswith((folder / "ticks").read_text()), "writes were lost"
     seen["move: away"] = longest_gap(volume(fleet), ticks)
+
+    folder = volume(fleet)
+    (folder / "busy").write_text(f"{count} {BYTES // count // PAGE}\n")
+    longshore("point", "create", "db")
+    ticks = (folder / "ticks").read_text()
+    longshore("point", "create", "db")
+    seen["while pages change: gap at a point"] = longest_gap(folder, ticks)
+    ticks = (folder / "ticks").read_text()
+    longshore("session", "move", "db", "--to", "p2")
+    seen["while pages change: away at a move"] = longest_gap(volume(fleet), ticks)
     return seen
+
+
+def idle_cost():
+    """By how much of a core, in percent, sessions with a schedule raise the use of the busiest node."""
+    with running_fleet(LONGSHORE) as fleet:
+        used = lambda: [sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{node.pid}/task").glob("*/schedstat")) for node in fleet.processes]
+
+        def shares():
+            # Until the groups rest and idle threads have ended.
+            time.sleep(15)
+            before = used()
+            time.sleep(IDLE_SECONDS)
+            return [(after - first) / 1e7 / IDLE_SECONDS for first, after in zip(before, used())]
+
+        without = shares()
+        for number in range(IDLE_SESSIONS):
+            fleet.ask("session", "create", f"s{number}", "--points", "every=15m")
+        assert len(fleet.show("session", "ls")) == IDLE_SESSIONS
+        return max(more - less for less, more in zip(without, shares()))
 
 
 def one_round(count, number):
@@ -141,5 +184,8 @@ for what, unit, *limits in ROWS:
     medians = [statistics.median(results[what, count]) for count in (1000, 1)]
     print(f"{what:40}", *(f"{median:10.2f} {unit:3}" for median in medians), f" asked: {limits}" if limits[0] else "")
     missed += [what] * any(limit and median > limit for median, limit in zip(medians, limits))
+idle = idle_cost()
+print(f"{IDLE_SESSIONS} sessions without containers: {idle:+.2f} % of a core per node; asked: 0.5")
+missed += ["idle sessions"] * (idle > 0.5)
 if missed:
     sys.exit(f"missed: {'; '.join(missed)}")

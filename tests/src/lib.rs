@@ -37,6 +37,7 @@ pub mod protected;
 pub mod registry;
 pub mod ring;
 pub mod screen;
+pub mod small_disk;
 pub mod sources;
 pub mod strace;
 pub mod testbed;

@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hyper::Method;
 use longshore_client::api::types::{PointView, SessionView};
 use serde::de::DeserializeOwned;
 
 use crate::cli::{Cli, CommandOutput, Running};
+use crate::http::Http;
+use crate::peer::{Peer, PeerSpec};
 use crate::registry::UNLIMITED;
 use crate::testbed::Testbed;
 use crate::wait::{eventually, eventually_value};
@@ -24,19 +27,26 @@ pub struct Protected {
     pub image: String,
 }
 
+/// Returns once it is ready.
+pub fn start_guard(peer: &Peer) -> Running {
+    let guard = Cli::new(["guard", "--data-dir"]).arg(&peer.spec.data_dir).start();
+    eventually("a guard to be ready", TIMEOUT, || guard.stdout().contains("ready"));
+    guard
+}
+
 impl Protected {
     /// `label` becomes part of the folder's name.
     pub fn start(label: &str) -> Self {
-        let testbed = Testbed::of(3, label, UNLIMITED);
+        Self::with(label, |spec| spec)
+    }
+
+    /// `change` may modify the settings of each peer.
+    pub fn with(label: &str, change: impl Fn(PeerSpec) -> PeerSpec) -> Self {
+        let testbed = Testbed::with(3, label, UNLIMITED, change);
         let image = testbed.registry.image(testbed.hosts.small_image()).clone();
-        let start =
-            |peer: &crate::peer::Peer| Cli::new(["guard", "--data-dir"]).arg(&peer.spec.data_dir).start();
-        let guards: Vec<Running> = testbed.fleet.peers.iter().map(start).collect();
+        let guards: Vec<Running> = testbed.fleet.peers.iter().map(start_guard).collect();
         testbed.cli_pull(0, &["--strategy", "replicated"], &[&image]).ok();
         testbed.fleet.wait_ring_settled();
-        eventually("the guards to be ready", TIMEOUT, || {
-            guards.iter().all(|guard| guard.stdout().contains("ready"))
-        });
         Self { guards, testbed, image: image.to_string() }
     }
 
@@ -57,6 +67,24 @@ impl Protected {
     #[track_caller]
     pub fn json<T: DeserializeOwned>(&self, words: &str) -> T {
         serde_json::from_str(self.cli(&format!("{words} --format json")).ok()).expect("it prints JSON")
+    }
+
+    /// Sends a POST without a body to an engine, past its node. Panics if that fails.
+    #[track_caller]
+    pub fn tell_engine(&self, engine: usize, path: &str) {
+        let reply = self.engine(engine).send(Method::POST, path, &[], None).expect("the engine answers");
+        assert!(reply.status.is_success(), "{path}: {}", reply.text());
+    }
+
+    pub fn engine(&self, engine: usize) -> Http {
+        Http::unix(self.testbed.hosts.socket(engine)).with_timeout(TIMEOUT)
+    }
+
+    /// What an engine says of a container's state. `null`: it has no such container.
+    pub fn state(&self, engine: usize, container: &str) -> serde_json::Value {
+        let path = format!("/containers/{container}/json");
+        let reply = self.engine(engine).send(Method::GET, &path, &[], None).expect("the engine answers");
+        serde_json::from_str::<serde_json::Value>(&reply.text()).expect("it is JSON")["State"].take()
     }
 
     /// Takes a point.

@@ -23,7 +23,7 @@ pub enum Tool {
     /// Clients of Redis: `redis-cli` and `redis-benchmark`, and redis-py and ioredis, which
     /// [`redis_clients`] finds.
     Redis,
-    /// The servers of PostgreSQL and Redis.
+    /// The servers of PostgreSQL and Redis, and Python.
     Databases,
     /// Root, for tests of files that another user may not access.
     Root,
@@ -61,9 +61,9 @@ impl Tool {
             Self::Faketime => faketime_library()
                 .is_none()
                 .then(|| "libfaketimeMT.so.1 is missing (Debian package faketime)".to_owned()),
-            Self::Databases => {
-                lacks("pg_ctlcluster", "postgresql").or_else(|| lacks("redis-server", "redis-server"))
-            }
+            Self::Databases => lacks("pg_ctlcluster", "postgresql")
+                .or_else(|| lacks("redis-server", "redis-server"))
+                .or_else(|| lacks("python3", "python3")),
             Self::Root => not_root(),
         }
     }

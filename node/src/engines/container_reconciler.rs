@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::expected_containers::ExpectedContainers;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, ContainerState, EngineError};
+use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
 /// Interval of the reconciliation without events. It finds what a lost event missed.
@@ -60,6 +61,7 @@ pub(crate) struct ContainerReconciler {
     front: PartitionRouter,
     engine: Arc<dyn ContainerEngine>,
     expected: Arc<ExpectedContainers>,
+    leases: Arc<Leases>,
     stop: CancellationToken,
     restarts: Mutex<BTreeMap<String, Restarts>>,
     /// Healthy containers whose health is reported, or need not be.
@@ -92,11 +94,12 @@ impl ContainerReconciler {
         core: Arc<Core>,
         front: PartitionRouter,
         expected: Arc<ExpectedContainers>,
+        leases: Arc<Leases>,
         stop: CancellationToken,
     ) -> Option<Arc<Self>> {
         let engine = core.engine.clone()?;
         let (restarts, healthy) = (Mutex::default(), Mutex::default());
-        Some(Arc::new(Self { core, front, engine, expected, stop, restarts, healthy }))
+        Some(Arc::new(Self { core, front, engine, expected, leases, stop, restarts, healthy }))
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -284,6 +287,9 @@ impl ContainerReconciler {
             return Some(RETRY_PAUSE);
         }
         if !container.state.is_up() {
+            if !self.is_leased(origin).await {
+                return Some(RETRY_PAUSE);
+            }
             tracing::info!(container = %container.name, "starting a stopped container: its group confirms that it should run");
             match self.engine.start(&container.id).await {
                 Ok(()) => self.expected.is_up(&container.id),
@@ -317,6 +323,9 @@ impl ContainerReconciler {
     /// Starts a copy that should run but does not: it failed, its engine restarted, or a person
     /// stopped it.
     async fn restart_stopped(&self, container: &Container, origin: Origin) -> Option<Duration> {
+        if !self.is_leased(origin).await {
+            return Some(RETRY_PAUSE);
+        }
         if let Some(pause) = self.restart_pause(&container.id) {
             return Some(pause);
         }
@@ -352,7 +361,7 @@ impl ContainerReconciler {
                 // by itself.
                 self.expected.was_stopped(&container.id);
                 // The stop may have taken long, and the run may be stopped by now.
-                if !self.should_still_run(origin).await {
+                if !self.is_leased(origin).await || !self.should_still_run(origin).await {
                     return Some(RETRY_PAUSE);
                 }
                 self.engine.start(&container.id).await
@@ -366,6 +375,13 @@ impl ContainerReconciler {
                 Some(RETRY_PAUSE)
             }
         }
+    }
+
+    /// Whether the node's lease allows a start, or the container needs none. The time is limited
+    /// because the verdict gets older meanwhile.
+    async fn is_leased(&self, origin: Origin) -> bool {
+        let Some(copy) = origin.kept else { return true };
+        matches!(Runtime::timeout(VERDICT_TIMEOUT, self.leases.may_start(copy.run)).await, Ok(Ok(true)))
     }
 
     /// Asks the group again whether a copy should run. False if the group does not answer in time.

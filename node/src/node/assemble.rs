@@ -37,6 +37,7 @@ use crate::gateway::{Gateway, NodeGuard};
 use crate::history::{History, HistoryClient};
 use crate::images::Images;
 use crate::inventory::Inventory;
+use crate::leases::{LeaseWatch, Leases};
 use crate::lineage::{Lineage, PeerGatekeeper};
 use crate::load::{ImageWatch, Loads, Sampler};
 use crate::membership::admission::Admission;
@@ -47,7 +48,7 @@ use crate::membership::{
 use crate::metrics::{MetricsClient, MetricsServer, Sources as MetricsSources};
 use crate::node_store::{NodeStore, StoredNode};
 use crate::observed_replica::{ObservedPeers, ObservedReplica};
-use crate::operations::{Dispatcher, Executor, Offers, Rescheduler, ShutdownNotices};
+use crate::operations::{AttemptTools, Dispatcher, Executor, Offers, Rescheduler, ShutdownNotices};
 use crate::points::{PointPeers, Points, PointsOptions, Scheduler};
 use crate::policy::PolicyCache;
 use crate::ports::{ApiEndpoint, NodeOptions, Ports, Seed, StartedCommitter};
@@ -335,10 +336,19 @@ pub(super) async fn assemble(
             (Arc::clone(inventory), Arc::clone(&expected), Arc::clone(&core.loads));
         Runtime::run_loop("engine events", follow_engine(inventory, expected, loads, tasks.clone()));
     }
+    let leases = Leases::new(
+        Arc::clone(&core),
+        partition_router.clone(),
+        ports.volumes.clone(),
+        options.point_timings,
+    );
+    run_until_stopped("node lease", &tasks, Arc::clone(&leases).keep());
+    run_until_stopped("lease watch", &tasks, LeaseWatch::new(Arc::clone(&core), ports.fence).run());
     if let Some(container_reconciler) = ContainerReconciler::new(
         Arc::clone(&core),
         partition_router.clone(),
         Arc::clone(&expected),
+        Arc::clone(&leases),
         tasks.clone(),
     ) {
         Runtime::run_loop("container reconciler", container_reconciler.run());
@@ -349,6 +359,7 @@ pub(super) async fn assemble(
         transport: Arc::clone(&transport),
         expected: Arc::clone(&expected),
         volumes: ports.volumes,
+        leases: Arc::clone(&leases),
         disk: Arc::clone(&disk),
         floor,
         timings: options.point_timings,
@@ -361,12 +372,12 @@ pub(super) async fn assemble(
         &tasks,
         Scheduler::new(Arc::clone(&points), Arc::clone(&replicas)).run(),
     );
+    let builds = BuildRunner::new(Arc::clone(&core), Arc::clone(&contexts), Arc::clone(&transport));
     let executor = Executor::new(
         Arc::clone(&core),
         partition_router,
         Arc::clone(&offers),
-        Arc::clone(&expected),
-        BuildRunner::new(Arc::clone(&core), Arc::clone(&contexts), Arc::clone(&transport)),
+        AttemptTools { expected: Arc::clone(&expected), builds, leases },
         options.work_limits.docker_operations,
         tasks.clone(),
     );

@@ -19,6 +19,7 @@ use crate::counters::{Outcome, Reason};
 use crate::credentials::allowed;
 use crate::docker::{ContainerEngine, EngineError};
 use crate::engines::ExpectedContainers;
+use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
 /// How long a claim waits for the group's log: as long as an election takes. Meanwhile the claim
@@ -29,6 +30,14 @@ const FINISH_RETRY: Duration = Duration::from_millis(500);
 /// How long to try to record a result. After the lease and its grace time, the attempt no longer
 /// counts.
 const FINISH_TIMEOUT: Duration = LEASE.saturating_mul(2);
+
+/// The parts of the node that attempts work with.
+#[derive(Clone)]
+pub(crate) struct AttemptTools {
+    pub(crate) expected: Arc<ExpectedContainers>,
+    pub(crate) builds: Arc<BuildRunner>,
+    pub(crate) leases: Arc<Leases>,
+}
 
 /// The result of a claim.
 pub(super) enum ClaimOutcome {
@@ -109,8 +118,7 @@ pub(super) async fn claim(core: &Core, router: &PartitionRouter, key: SubOperati
 pub(super) async fn carry_out(
     core: &Arc<Core>,
     router: &PartitionRouter,
-    expected: &Arc<ExpectedContainers>,
-    builds: &Arc<BuildRunner>,
+    tools: &AttemptTools,
     lease: Arc<HeldLease>,
     granted: GrantedWork,
     stop: CancellationToken,
@@ -119,9 +127,9 @@ pub(super) async fn carry_out(
     let (is_run, kind, begun) =
         (matches!(granted.work, Work::Run { .. }), granted.work.kind(), Instant::now());
     let trace = granted.trace.clone();
-    let (for_work, builds) = (Arc::clone(expected), Arc::clone(builds));
+    let expected = &tools.expected;
     let mut work =
-        Box::pin(perform(Arc::clone(core), router.clone(), for_work, builds, Arc::clone(&lease), granted));
+        Box::pin(perform(Arc::clone(core), router.clone(), tools.clone(), Arc::clone(&lease), granted));
     let outcome = tokio::select! {
         biased;
         () = stop.cancelled() => return AttemptOutcome { again: None, met: EngineContact::Nothing },
@@ -241,8 +249,7 @@ async fn check_image(core: &Core, engine: &dyn ContainerEngine, work: &Work) -> 
 async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
-    expected: Arc<ExpectedContainers>,
-    builds: Arc<BuildRunner>,
+    AttemptTools { expected, builds, leases }: AttemptTools,
     lease: Arc<HeldLease>,
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
@@ -262,8 +269,8 @@ async fn perform(
         Work::Tag { source, target } => engine.tag(&source, &target).await?,
         Work::Build(spec) => builds.build(engine, *spec, on_progress(&lease)).await?,
         Work::Run { name, container, kept } => {
-            let (core, router, lease, expected) = (&core, &router, &lease, &expected);
-            let attempt = RunAttempt { core, router, engine, lease, expected, is_pinned };
+            let (core, router, lease, expected, leases) = (&core, &router, &lease, &expected, &leases);
+            let attempt = RunAttempt { core, router, engine, lease, expected, leases, is_pinned };
             return attempt.run(name, *container, kept).await;
         }
         Work::Stop { container, grace_s } => {

@@ -24,6 +24,7 @@ use crate::credentials::allowed;
 use crate::docker::gateway::Refusal;
 use crate::docker::{ContainerEngine, EngineError, LocalImage, NewContainer};
 use crate::engines::ExpectedContainers;
+use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
 /// A reply that took longer may be outdated: the work may have been withdrawn since.
@@ -47,6 +48,7 @@ pub(super) struct RunAttempt<'a> {
     pub(super) engine: &'a Arc<dyn ContainerEngine>,
     pub(super) lease: &'a Arc<HeldLease>,
     pub(super) expected: &'a ExpectedContainers,
+    pub(super) leases: &'a Leases,
     /// Whether the image was pinned, so that its tag must follow.
     pub(super) is_pinned: bool,
 }
@@ -105,6 +107,12 @@ impl RunAttempt<'_> {
             self.engine.start(&id).await?;
             return Ok(id);
         });
+        if let Some(copy) = kept.filter(|_| !new.spec.named_volumes().is_empty()) {
+            // If the run has left this node, the attempt's own lease ends.
+            while !matches!(self.leases.may_start(copy.run).await, Ok(true)) {
+                Runtime::sleep(RETRY_PAUSE).await;
+            }
+        }
         self.confirm().await;
         if new.spec.more.option("attach").is_some() {
             // The client that attaches to it starts it, so that it misses no output.

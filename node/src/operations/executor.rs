@@ -12,13 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::attempt::{self, AttemptOutcome, ClaimOutcome, EngineContact};
+use super::attempt::{self, AttemptOutcome, AttemptTools, ClaimOutcome, EngineContact};
 use super::breaker::{Breaker, Gate};
 use super::lease::HeldLease;
 use super::offers::Offers;
-use crate::builds::BuildRunner;
 use crate::core::Core;
-use crate::engines::ExpectedContainers;
 use crate::ring::PartitionRouter;
 
 /// How long the engine may take to answer a trial.
@@ -33,8 +31,7 @@ pub(crate) struct Executor {
     core: Arc<Core>,
     router: PartitionRouter,
     offers: Arc<Offers>,
-    expected: Arc<ExpectedContainers>,
-    builds: Arc<BuildRunner>,
+    tools: AttemptTools,
     /// Limit of the attempts that run at the same time.
     attempts_max: usize,
     breaker: Mutex<Breaker<Instant>>,
@@ -59,8 +56,7 @@ impl Executor {
         core: Arc<Core>,
         router: PartitionRouter,
         offers: Arc<Offers>,
-        expected: Arc<ExpectedContainers>,
-        builds: Arc<BuildRunner>,
+        tools: AttemptTools,
         attempts_max: usize,
         stop: CancellationToken,
     ) -> Arc<Self> {
@@ -68,8 +64,7 @@ impl Executor {
             core,
             router,
             offers,
-            expected,
-            builds,
+            tools,
             attempts_max,
             breaker: Mutex::new(Breaker::new()),
             slots: Mutex::default(),
@@ -167,10 +162,10 @@ impl Executor {
                 self.slots.lock().insert(sub, Slot::Running(Arc::clone(&lease)));
                 self.update_running();
                 self.changed.notify_one();
-                let Self { core, router, expected, builds, .. } = &*self;
+                let Self { core, router, tools, .. } = &*self;
                 let stop = self.stop.clone();
                 let trace = work.trace.clone();
-                let attempt = attempt::carry_out(core, router, expected, builds, lease, work, stop);
+                let attempt = attempt::carry_out(core, router, tools, lease, work, stop);
                 let AttemptOutcome { again, met } = match trace {
                     Some(trace) => trace.follow(core, attempt).await,
                     None => attempt.await,
@@ -183,7 +178,7 @@ impl Executor {
                 }
                 drop(breaker);
                 // It may have left a container, which the container reconciler looks for.
-                self.expected.look();
+                self.tools.expected.look();
                 again
             }
             ClaimOutcome::Later(wait) => Some(wait),

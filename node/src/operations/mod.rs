@@ -24,6 +24,7 @@ mod recent_placements;
 mod rescheduler;
 mod shutdown_notices;
 
+pub(crate) use attempt::AttemptTools;
 pub(crate) use candidates::{candidate, images_of, open_parts, unable};
 pub(crate) use dispatcher::Dispatcher;
 pub(crate) use executor::Executor;

@@ -29,6 +29,8 @@ pub(crate) enum Duty {
     Job,
     /// Checking or copying points, and removing retained volumes.
     Keep,
+    /// Arming it for automatic failover. Since release 0.11.0.
+    Cover,
 }
 
 /// A request. The names of the replies follow.
@@ -50,6 +52,8 @@ pub(super) enum Call {
     Gaps { groups: Vec<GroupId> },
     /// `bool`: the receiver has read the pack, and it is intact. A damaged one counts as missing.
     Check(PackInfo),
+    /// `()`: the receiver has covered this session. `None`: it has a guard. Since release 0.11.0.
+    Cover(Option<SessionId>),
 }
 
 impl Message for Call {
@@ -72,7 +76,7 @@ impl Message for Call {
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
             Self::Gaps { groups } => wire::at_most(groups.len(), 256, "groups"),
-            Self::Look { .. } | Self::Room | Self::Validate(_) => Ok(()),
+            Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }
     }
 }

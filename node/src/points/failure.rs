@@ -6,6 +6,7 @@ use longshore_storage::blobs::BlobError;
 use longshore_volumes::PointError;
 
 use crate::docker::EngineError;
+use crate::leases::LeaseError;
 use crate::ports::VolumeError;
 use crate::ring::PartitionRouterError;
 
@@ -58,6 +59,12 @@ impl From<VolumeError> for Failure {
             VolumeError::NotCovered { .. } | VolumeError::NoGuard => Self::lasting(error),
             _ => Self::passing(error),
         }
+    }
+}
+
+impl From<LeaseError> for Failure {
+    fn from(error: LeaseError) -> Self {
+        Self::passing(error)
     }
 }
 

@@ -8,8 +8,9 @@ use bincode::{Decode, Encode};
 use futures_util::future::join_all;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
+use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
-use longshore_model::sessions::Session;
+use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Session, Stays};
 
 use super::Points;
 use super::calls::Call;
@@ -70,8 +71,13 @@ impl Points {
         let policy = session.and_then(|session| session.policy);
         let is_failing_over =
             session.is_some_and(|session| session.job.as_ref().is_some_and(|job| job.node() != home));
-        if newest.is_some() && !(self.responds(home) || is_failing_over) {
-            let what = format!("{} does not respond, and {state}", self.name(home));
+        let lease = session.and_then(|session| self.lease_of(session, home));
+        let has_given_up = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
+        if newest.is_some() && (has_given_up || !self.responds(home)) && !is_failing_over {
+            let how = if self.responds(home) { "has lost its lease" } else { "does not respond" };
+            let stays = session.and_then(|session| self.why_it_stays(session, home, now));
+            let stays = stays.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
+            let what = format!("{} {how}, and {state}{stays}", self.name(home));
             return gap(what, format!("longshore session failover {name}"), policy.is_some());
         }
         let Some((session, policy)) = session.zip(policy) else {
@@ -112,8 +118,30 @@ impl Points {
                 "longshore node ls".to_owned(),
                 false,
             ),
-            _ => None,
+            _ if is_failing_over => None,
+            _ => self.why_it_stays(session, home, now).and_then(|why| {
+                let hint = format!("longshore session inspect {name}");
+                gap(format!("it would not fail over by itself: {why}"), hint, false)
+            }),
         }
+    }
+
+    /// Why a session with `--failover auto` cannot have one at present.
+    fn why_it_stays(&self, session: &Session, home: NodeId, now: LogTime) -> Option<String> {
+        session.failover.as_ref()?;
+        Some(match (session.epoch_at(home), session.failover_point(now)) {
+            (None, _) => format!("the guard of {} does not watch it", self.name(home)),
+            (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
+            (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
+            (_, Err(Stays::TooOften)) => {
+                format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
+            }
+            (Some(epoch), Ok(_)) => {
+                let task = longshore_model::sessions::Task::AutoFailover { epoch };
+                let last = session.ended.last().filter(|last| last.task == task && !self.responds(home));
+                format!("the last attempt has failed: {}", last?.error.as_ref()?)
+            }
+        })
     }
 
     /// According to this node's replicas of these groups.

@@ -11,10 +11,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{MemberStatus, NodeRecord};
 use longshore_core::runtime::JoinHandle;
-use longshore_core::{NodeId, Runtime};
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::operations::placement::lot;
-use longshore_model::sessions::JobId;
+use longshore_model::sessions::{JobId, PointId};
 use longshore_volumes::{Pack, PackInfo};
 
 use super::Points;
@@ -82,6 +82,24 @@ impl Points {
             }
             chosen
         })
+    }
+
+    /// The points that only `leaver` has, among the nodes that are going to stay.
+    pub(crate) async fn only_on(&self, leaver: NodeId) -> Result<Vec<PointId>, Failure> {
+        if !self.router.knows(FormatLevel::V0_10) {
+            return Ok(Vec::new());
+        }
+        let stays = |node: NodeId| {
+            let is_available =
+                |record: &NodeRecord| record.standing == MemberStatus::Active && !record.is_draining();
+            let is_available =
+                self.core.group.with_state(|state| state.membership.get(node).is_some_and(is_available));
+            node != leaver && is_available && self.responds(node)
+        };
+        let sessions = self.router.all_sessions(Some(leaver)).await?;
+        let held = sessions.iter().flat_map(|info| &info.session.points);
+        let held = held.filter(|point| !point.is_damaged && point.complete().any(|node| node == leaver));
+        Ok(held.filter(|point| !point.complete().any(stays)).map(|point| point.id).collect())
     }
 }
 

@@ -12,6 +12,7 @@
 mod calls;
 mod capture;
 mod collector;
+mod failover;
 mod failure;
 mod gaps;
 mod holders;
@@ -54,11 +55,14 @@ pub(crate) use validate::Restoration;
 use crate::core::Core;
 use crate::docker::ContainerEngine;
 use crate::engines::ExpectedContainers;
+use crate::leases::Leases;
 use crate::ports::{PointTimings, VolumeHost};
 use crate::ring::PartitionRouter;
 
 /// Scheduled points that a node takes at the same time.
 const SCHEDULED_AT_ONCE: usize = 2;
+/// Automatic failovers for which a node fills volumes at the same time.
+const FAILOVERS_AT_ONCE: usize = 4;
 /// Requests for pieces of packs that a node has under way. The transport allows 64 to one peer, and
 /// snapshots share them.
 const PIECES_AT_ONCE: usize = 16;
@@ -70,6 +74,7 @@ pub(crate) struct PointsOptions {
     pub(crate) transport: TransportRef,
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
+    pub(crate) leases: Arc<Leases>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) floor: MinFreeSpace,
     pub(crate) timings: PointTimings,
@@ -83,12 +88,14 @@ pub(crate) struct Points {
     transport: TransportRef,
     expected: Arc<ExpectedContainers>,
     volumes: Option<Arc<dyn VolumeHost>>,
+    leases: Arc<Leases>,
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
     /// Duties with a task. True: it must look again when it is done.
     working: Mutex<BTreeMap<(SessionId, Duty), bool>>,
     scheduled: Semaphore,
+    failing_over: Semaphore,
     pieces: Semaphore,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
@@ -96,7 +103,7 @@ pub(crate) struct Points {
 
 impl Points {
     pub(crate) fn new(options: PointsOptions) -> Arc<Self> {
-        let PointsOptions { core, router, transport, expected, volumes, disk, floor, timings, stop } =
+        let PointsOptions { core, router, transport, expected, volumes, leases, disk, floor, timings, stop } =
             options;
         Arc::new(Self {
             core,
@@ -104,11 +111,13 @@ impl Points {
             transport,
             expected,
             volumes,
+            leases,
             timings,
             stop,
             store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),
             working: Mutex::default(),
             scheduled: Semaphore::new(SCHEDULED_AT_ONCE),
+            failing_over: Semaphore::new(FAILOVERS_AT_ONCE),
             pieces: Semaphore::new(PIECES_AT_ONCE),
             checking: Default::default(),
         })

@@ -63,6 +63,7 @@ impl Points {
     pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let (lane, timeout) = match call {
             Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
+            Call::Cover(_) => (Lane::Control, READ_TIMEOUT),
             Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
                 (Lane::Control, LONG_TIMEOUT)
             }
@@ -119,9 +120,25 @@ impl Points {
                     wire::encode_reply(&blocking(move || Ok::<_, Failure>(store.check(pack))).await)
                 }
                 Call::Validate(restoration) => wire::encode_reply(&self.validate(&restoration, false).await),
+                Call::Cover(session) => {
+                    let covered = match session {
+                        Some(session) => self.leases.cover(&session).await,
+                        None => self.leases.check_guard().await,
+                    };
+                    wire::encode_reply(&covered.map_err(Failure::from))
+                }
                 Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
             }
         })
+    }
+
+    /// Lets a node cover a session now. `None`: only asks whether its guard runs.
+    pub(crate) async fn cover_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        session: Option<SessionId>,
+    ) -> Result<(), Failure> {
+        self.ask(node, Call::Cover(session)).await
     }
 
     /// Tells a node, which may be this one, that it has something to do. Returns at once.

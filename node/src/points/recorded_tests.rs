@@ -35,6 +35,7 @@ fn formats_of_points_match_the_records() {
     let calls = each![
         ("look", Call::Look { session, duty: Duty::Keep }),
         ("room", Call::Room),
+        ("cover", Call::Cover(Some(payload().session))),
         ("read", Call::Read { pack: pack.digest, ranges: vec![(505, 506)] }),
         ("missing", Call::Missing { job: Some(job), packs: vec![pack] }),
         ("copy", Call::Copy { job, pack, from: vec![NodeId(507)] }),
@@ -43,6 +44,7 @@ fn formats_of_points_match_the_records() {
         ("check", Call::Check(longshore_volumes::PackInfo { digest: [9; 32], bytes: 10 })),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
+    records.check_standard(vec![("duty-cover", Duty::Cover)]);
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
     let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::passing("why")))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);

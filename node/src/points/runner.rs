@@ -44,6 +44,7 @@ impl Points {
                     match duty {
                         Duty::Job => Box::pin(this.do_steps(&key.0)).await,
                         Duty::Keep => Box::pin(this.keep(&key.0)).await,
+                        Duty::Cover => Ok(Box::pin(this.leases.cover(&key.0)).await?),
                     }
                 };
                 if let Some(Err(failure)) = this.stop.run_until_cancelled(work).await {
@@ -76,6 +77,7 @@ impl Points {
             }
             let _turn = match job.task {
                 Task::Point { reason: PointReason::Policy, .. } => self.scheduled.acquire().await.ok(),
+                _ if super::failover::is_copying(&job) => self.failing_over.acquire().await.ok(),
                 _ => None,
             };
             let claimed = self.change(name, SessionChange::Claim { node: self.core.me }).await?;
@@ -125,6 +127,7 @@ impl Attempt {
             Step::Validate => self.validate().await,
             Step::Fill | Step::CatchUp => self.fill().await,
             Step::Stop => self.stop_runs(true).await.map(|_| Report::Done),
+            Step::Fence => self.until_fenced().await,
             Step::Switch => self.switch().await,
             Step::Verify => self.verify().await,
         }

@@ -1,5 +1,5 @@
-//! Runs on the leader of each group: begins the points and moves that are due, ends the jobs of
-//! dead nodes, replaces lost holders, and reminds nodes of their duties.
+//! Runs on the leader of each group: begins the points, moves and failovers that are due, ends the
+//! jobs of dead nodes, replaces lost holders, and reminds nodes of their duties.
 //!
 //! How long a node has been silent is only this node's view. That is enough: a job may be ended at
 //! any time, and a holder too many does no harm.
@@ -11,12 +11,14 @@ use std::time::Duration;
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
 use longshore_core::{Instant, NodeId, Runtime};
-use longshore_model::operations::{CopyState, Operations, RunPlan, SessionId};
+use longshore_model::control::LeaseState;
+use longshore_model::operations::{CopyState, Kept, Operations, RunPlan, SessionId};
 use longshore_model::sessions::*;
 use parking_lot::Mutex;
 
 use super::Points;
 use super::calls::Duty;
+use super::failover::{home_of, is_copying};
 use super::holders::HOLDERS;
 use crate::ring::Replicas;
 
@@ -29,6 +31,9 @@ const SILENT_MAX_WHILE_DOWN: Duration = Duration::from_secs(5);
 /// Longest pause after a point has failed, and the pause after a move for a drain has.
 const POINT_RETRY_MS: u64 = 300_000;
 const MOVE_RETRY_MS: u64 = 60_000;
+/// Automatic failovers that copy at the same time in the fleet. Each group has its share of them,
+/// and one at least.
+const FAILOVERS_IN_FLEET: usize = 32;
 
 /// See the module's docs. One per node.
 pub(crate) struct Scheduler {
@@ -47,6 +52,7 @@ struct Nodes {
     draining: BTreeSet<NodeId>,
     /// Nodes that are leaving, and dead ones that the ring has replaced.
     lost: BTreeSet<NodeId>,
+    failovers_per_group: usize,
 }
 
 impl Scheduler {
@@ -68,11 +74,14 @@ impl Scheduler {
             for (_, replica) in led {
                 let now = replica.log_time();
                 replica.with_state(|state| {
+                    let copying = state.sessions().all().filter(|it| it.job.as_ref().is_some_and(is_copying));
+                    let mut room = nodes.failovers_per_group.saturating_sub(copying.count());
                     for session in state.sessions().all() {
-                        let change = match &session.job {
+                        let failover = self.fail_over(session, state.operations(), &mut room, now, pass == 0);
+                        let change = failover.or_else(|| match &session.job {
                             Some(job) => self.supervise(session, job, state.operations(), &nodes),
                             None => self.due(session, state.operations(), &nodes, now),
-                        };
+                        });
                         let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
                         self.propose(&session.name, change.into_iter().chain(kept).collect());
                     }
@@ -84,6 +93,8 @@ impl Scheduler {
     fn look_at_nodes(&mut self) -> Nodes {
         let (core, mut nodes) = (&self.points.core, Nodes::default());
         core.group.with_state(|state| {
+            let groups = state.ring.as_ref().map_or(1, |ring| ring.groups().get() as usize);
+            nodes.failovers_per_group = FAILOVERS_IN_FLEET.div_ceil(groups);
             for node in state.membership.members() {
                 nodes.members.insert(node.id);
                 nodes.draining.extend(node.is_draining().then_some(node.id));
@@ -107,12 +118,41 @@ impl Scheduler {
             (Arc::clone(&self.points), Arc::clone(&self.proposing), session.clone());
         Runtime::run_task("change a session", async move {
             for change in changes {
-                if let Err(failure) = points.change(&session, change).await {
-                    tracing::debug!(%session, %failure, "cannot change a session; retrying");
+                let target = if let SessionChange::Begin(job) = &change { job.target } else { None };
+                match points.change(&session, change).await {
+                    Ok(_) => target.into_iter().for_each(|node| points.remind(node, &session, Duty::Job)),
+                    Err(failure) => tracing::debug!(%session, %failure, "cannot change a session; retrying"),
                 }
             }
             proposing.lock().remove(&session);
         });
+    }
+
+    /// `room`: further failovers that the group may begin. `reminds`: also a home that has no lease
+    /// for the session.
+    fn fail_over(
+        &self,
+        session: &Session,
+        operations: &Operations,
+        room: &mut usize,
+        now: LogTime,
+        reminds: bool,
+    ) -> Option<SessionChange> {
+        let is_auto = |job: &Job| matches!(job.task, Task::AutoFailover { .. });
+        if session.failover.is_none() && !session.job.as_ref().is_some_and(is_auto) {
+            return None;
+        }
+        let runs: Vec<&Kept> = operations.stateful(&session.name).collect();
+        if let Some(home) = home_of(&runs).filter(|home| !self.silent.contains_key(home))
+            && self.points.lease_of(session, home).map_or(reminds, |(_, state)| state != LeaseState::Open)
+        {
+            self.points.remind(home, &session.name, Duty::Cover);
+        }
+        let change = self.points.failover_change(session, &runs, now)?;
+        if matches!(change, SessionChange::Begin(_)) {
+            *room = room.checked_sub(1)?;
+        }
+        Some(change)
     }
 
     fn supervise(
@@ -130,8 +170,7 @@ impl Scheduler {
             return None;
         }
         let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
-        let may_retarget =
-            job.may_retarget && matches!(job.step, Step::Validate | Step::Fill) && !runs.is_empty();
+        let may_retarget = job.can_retarget() && !runs.is_empty();
         let targets = self.points.targets(&runs, job.draft.as_ref().or(job.source.as_ref()), job.home);
         Some(match targets.ok().filter(|_| may_retarget).and_then(|targets| targets.first().copied()) {
             Some(node) => SessionChange::Retarget { job: job.id, node },

@@ -48,14 +48,10 @@ pub(super) fn is_writing(user: &VolumeUser) -> bool {
     user.may_write && user.state.is_up()
 }
 
-fn is_own(info: &SessionInfo, user: &VolumeUser) -> bool {
-    info.runs.iter().any(|run| run.spec.container_name(run.run, 0) == user.name)
-}
-
 /// Fails if a container that is no run of the session writes to its volumes. Nothing would start it
 /// again after a stop, and it would go on with the old volume after a switch.
 pub(super) fn check_strangers(info: &SessionInfo, users: &[VolumeUser]) -> Result<(), Failure> {
-    match users.iter().find(|user| is_writing(user) && !is_own(info, user)) {
+    match users.iter().find(|user| is_writing(user) && !info.has_container(&user.name)) {
         None => Ok(()),
         Some(other) => Err(Failure::lasting(format!(
             "a volume is in use by the container {}, which is no run of the session; stop that first",
@@ -80,7 +76,7 @@ impl Attempt {
         let mut stopped = Stopped { points, containers: Vec::new(), reserved: Vec::new(), verdicts_expire };
         let info = self.reread(false).await?;
         let volumes = info.volumes();
-        for user in host.users(&volumes).await?.iter().filter(|user| is_own(&info, user)) {
+        for user in host.users(&volumes).await?.iter().filter(|user| info.has_container(&user.name)) {
             loop {
                 match self.points.expected.reserve(&user.id) {
                     Some(reserved) => break stopped.reserved.push(reserved),
@@ -95,8 +91,9 @@ impl Attempt {
         if self.job.step != longshore_model::sessions::Step::Verify {
             check_strangers(&info, &users)?;
         }
-        let running =
-            |users: Vec<VolumeUser>| users.into_iter().filter(|user| must_stop(user) && is_own(&info, user));
+        let running = |users: Vec<VolumeUser>| {
+            users.into_iter().filter(|user| must_stop(user) && info.has_container(&user.name))
+        };
         stopped.containers = running(users).map(|user| user.id).collect();
         try_join_all(stopped.containers.iter().map(|id| engine.stop(id, None))).await?;
         match running(host.users(&volumes).await?).next() {

@@ -5,6 +5,7 @@ mod cache;
 mod fixed_host;
 mod gateway;
 mod host;
+mod leases;
 mod network;
 mod observer;
 mod options;
@@ -27,6 +28,7 @@ pub use cache::CachePort;
 pub use fixed_host::{FixedHost, probe_conforms};
 pub use gateway::{GatewayClient, GatewayHost, GatewayListener, Subnet};
 pub use host::{ContainerUsage, HostProbe, HostSample, ProcessUsage};
+pub use leases::{Fence, GuardReport, GuardedLease, LeaseOrder};
 pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
@@ -70,6 +72,8 @@ pub struct Ports {
     pub engine: Option<Arc<dyn ContainerEngine>>,
     /// The volumes of that engine.
     pub volumes: Option<Arc<dyn VolumeHost>>,
+    /// None without `[fence] command`.
+    pub fence: Option<Arc<dyn Fence>>,
     /// Measures the load of the node's host.
     pub host: Arc<dyn HostProbe>,
     pub doors: Vec<ApiEndpoint>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use longshore_volumes::VolumeFiles;
 
+use super::leases::{GuardReport, LeaseOrder};
 use crate::docker::{BoxFuture, EngineError, VolumeUser};
 
 /// After this time, paused containers go on, whatever has become of the node.
@@ -51,6 +52,8 @@ pub trait VolumeHost: Send + Sync + 'static {
     /// Pauses running containers for [`PAUSE_MAX`] at most. Those that are paused already stay so.
     /// Without containers, it tells whether pausing is possible.
     fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>>;
+    /// Tells the guard about the node's lease. `None`: no guard has answered.
+    fn order(&self, order: LeaseOrder) -> BoxFuture<'_, Option<GuardReport>>;
 }
 
 /// Paused containers. They go on when this is dropped.
@@ -61,7 +64,7 @@ pub trait Pause: Send {
     fn end(self: Box<Self>) -> BoxFuture<'static, bool>;
 }
 
-/// The times of a holder of recovery points. The simulator shortens them.
+/// The times of recovery points and of failover. The simulator shortens them.
 #[derive(Debug, Clone, Copy)]
 pub struct PointTimings {
     /// How long a pack stays that no point needs. Also, how long a node must have been running
@@ -71,11 +74,16 @@ pub struct PointTimings {
     pub survey_every: Duration,
     /// How often a holder reads each pack.
     pub check_every: Duration,
+    /// How long the containers with automatic failover run without a renewal.
+    pub node_lease: Duration,
+    /// A node whose engine is away for longer gives up its lease. An upgrade of Docker is shorter.
+    pub engine_away_max: Duration,
 }
 
 impl Default for PointTimings {
     fn default() -> Self {
         let (grace, survey_every) = (Duration::from_hours(1), Duration::from_mins(10));
-        Self { grace, survey_every, check_every: Duration::from_hours(7 * 24) }
+        let (node_lease, engine_away_max) = (Duration::from_secs(8), Duration::from_secs(45));
+        Self { grace, survey_every, check_every: Duration::from_hours(7 * 24), node_lease, engine_away_max }
     }
 }

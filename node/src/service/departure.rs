@@ -76,7 +76,8 @@ impl DepartureService for Service {
             self.check_votes(id)?
         } else {
             self.check_data(id)?;
-            self.check_volumes(id).await?
+            self.check_volumes(id).await?;
+            self.check_points(id).await?
         }
         self.propose(Command::Remove { node: id, left: false }).await?;
         self.until_shown().await?;
@@ -101,6 +102,7 @@ impl DepartureService for Service {
         self.check_others_reachable(me)?;
         if !query.force {
             self.check_volumes(me).await?;
+            self.check_points(me).await?;
         }
         let name = self.core.group.with_state(|s| name_of(s, me));
         let availability = Some(self.order(Availability::Draining, None));
@@ -108,7 +110,8 @@ impl DepartureService for Service {
         self.propose(Command::UpdateNode { node: me, change }).await?;
         let work = self.until_idle(me, Duration::from_millis(deadline_ms)).await;
         // Other nodes may have failed in the meantime.
-        may_go().map_err(|error| ApiError {
+        let points = if query.force { Ok(()) } else { self.check_points(me).await };
+        may_go().and(points).map_err(|error| ApiError {
             message: format!("{}; {name} stays drained", error.message),
             ..error
         })?;

@@ -47,6 +47,7 @@ mod ring_plan;
 mod ring_watch;
 mod runs;
 mod secure_api;
+mod session_failover;
 mod session_jobs;
 mod session_views;
 mod sessions;

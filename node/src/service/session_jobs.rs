@@ -3,6 +3,7 @@
 use longshore_client::api::types::*;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::access::Permission;
+use longshore_model::control::LeaseState;
 use longshore_model::operations::{RunPlan, SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
 
@@ -86,6 +87,10 @@ impl Service {
             JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?)?,
             JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
         };
+        if let Some(job) = self.hasten(&draft.info, &asked).await? {
+            let name = (!asked.dry_run).then(|| job_name(job.id));
+            return Ok(JobPlan { job: name, ..self.plan_of(&draft, job.target)? });
+        }
         // That of a silent node would only end later.
         let stuck = draft.info.session.job.as_ref().filter(|job| !self.work.points.responds(job.node()));
         if draft.info.session.job.is_some() && stuck.is_none() && !asked.dry_run {
@@ -101,7 +106,7 @@ impl Service {
             self.change_session(draft.name(), "cancel", SessionChange::Cancel { job: job.id, why }).await?;
         }
         let request = JobRequest {
-            may_retarget: asked.to.is_none() && matches!(draft.task, Task::Move | Task::Failover { .. }),
+            may_retarget: asked.to.is_none() && matches!(asked.kind, JobKind::Move | JobKind::Failover),
             checked: Some((draft.home()?, draft.info.session.version)),
             task: draft.task,
             source: draft.source.map(|(point, _)| point),
@@ -283,10 +288,14 @@ impl Service {
     }
 
     async fn draft_failover(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
-        let draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
+        let mut draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
         let (name, home) = (draft.name().clone(), draft.needed_home()?);
         let host = self.node_name(home);
+        let lease = self.work.points.lease_of(&draft.info.session, home);
+        let ending = lease.filter(|(_, state)| *state != LeaseState::Open).map(|(epoch, _)| epoch);
         match (self.work.points.responds(home), asked.confirmed_off) {
+            // The end of the lease proves what the operator would have to confirm.
+            (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
             (true, true) => {
                 return Err(conflict(format!("{host} is not off: it responds"))
                     .hint(format!("`longshore session move {name}` loses nothing")));

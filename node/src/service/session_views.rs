@@ -1,13 +1,16 @@
 //! Sessions, points and jobs as the API shows them.
 
 use longshore_client::api::types::*;
-use longshore_core::NodeId;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::{Kept, RunPlan};
 use longshore_model::sessions::*;
 
 use super::Service;
 use super::views::name_of;
 use crate::points::Gap;
+
+/// Most sessions that the manifest of a snapshot names.
+const LINES_MAX: usize = 10_000;
 
 pub(super) fn job_name(job: JobId) -> String {
     PointId(job).to_string().replacen("pt", "job", 1)
@@ -20,7 +23,7 @@ pub(super) fn kind_of(task: &Task) -> JobKind {
         Task::Restore | Task::Copy => JobKind::Restore,
         Task::Test => JobKind::Test,
         Task::Move => JobKind::Move,
-        Task::Failover { .. } => JobKind::Failover,
+        Task::Failover { .. } | Task::AutoFailover { .. } => JobKind::Failover,
         Task::Undo => JobKind::Undo,
     }
 }
@@ -55,6 +58,7 @@ fn job_view(id: JobId, task: &Task, step: Step) -> JobView {
         Step::CatchUp => "catch up",
         Step::Switch => "switch",
         Step::Verify => "verify",
+        Step::Fence => "fence",
     };
     JobView {
         id: job_name(id),
@@ -108,6 +112,20 @@ impl Service {
         }
     }
 
+    /// A line for each session with points. None if a group does not answer.
+    pub(super) async fn points_in_words(&self) -> Vec<String> {
+        if self.core.formats.agreed() < FormatLevel::V0_10 {
+            return Vec::new();
+        }
+        let line = |SessionInfo { session, .. }: SessionInfo| {
+            let (name, count, newest) = (&session.name, session.points.len(), session.points.last()?);
+            let holders: Vec<String> = newest.complete().map(|node| self.node_name(node)).collect();
+            Some(format!("{name}: {count} in all, {} on {}", newest.id, holders.join(", ")))
+        };
+        let all = self.router.all_sessions(None).await.unwrap_or_default();
+        all.into_iter().filter_map(line).take(LINES_MAX).collect()
+    }
+
     fn job_views(&self, info: &SessionInfo) -> Vec<JobView> {
         let ended = info.session.ended.iter().map(|job| JobView {
             node: self.node_name(job.target),
@@ -136,14 +154,20 @@ impl Service {
             Some(RetainedVolume { node: self.node_name(old.node), name: old.volume.clone(), expires_in_ms })
         });
         let volumes = info.volumes().into_iter().map(|name| (session.given_name(&name).to_owned(), name));
+        let home = info.home().ok().flatten();
+        let failover = |auto: &AutoFailover| FailoverView {
+            max_loss_ms: auto.max_loss_ms,
+            guarded: home.is_some_and(|home| session.epoch_at(home).is_some()),
+        };
         SessionView {
             name: session.name.to_string(),
             version: session.version,
             labels: session.labels.clone(),
             schedule: session.policy.map(schedule_of),
+            failover: session.failover.as_ref().map(failover),
             quota_bytes: session.quota_bytes,
             ttl_ms: session.ttl_ms,
-            home: info.home().ok().flatten().map(|node| self.node_name(node)),
+            home: home.map(|node| self.node_name(node)),
             runs: runs.iter().map(|run| RunPlan::of(run).name().to_owned()).collect(),
             volumes: volumes.collect(),
             points: session.points.len() as u32,

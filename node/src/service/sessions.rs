@@ -14,6 +14,7 @@ use super::operations::invalid_session;
 use super::placing::PlacementRequest;
 use super::policy_checks::shown_session;
 use super::requested_work::RequestedWork;
+use super::session_failover::failover_change;
 use super::session_views::consistency_of;
 use super::{Service, group_error};
 use crate::membership::formats::until_agreed;
@@ -38,15 +39,27 @@ impl SessionService for Service {
         let name = parse_session(&name)?;
         self.permit_in(Permission::Run, &name).await?;
         // A shorter `keep` deletes points, so it is not for everyone who may run containers.
-        let may_delete = self.session(&name, false).await?.is_some_and(|info| match info.session.policy {
+        let before = self.session(&name, false).await?;
+        let may_delete = before.as_ref().is_some_and(|info| match info.session.policy {
             Some(_) => !edit.keep_schedule,
             None => !info.session.points.is_empty(),
         });
         let stops = edit.points.is_some_and(|schedule| schedule.consistency == PointConsistency::Stop);
-        if stops || (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some() {
+        let failover = failover_change(&edit, before.as_ref().map(|info| &info.session))?;
+        let loses = (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some();
+        if stops || loses || failover.is_some() {
             self.permit_in(Permission::Admin, &name).await?;
         }
+        if let Some(Some(_)) = failover {
+            self.check_guard(before.as_ref()).await?;
+        }
+        let had_failover = before.as_ref().is_some_and(|info| info.session.failover.is_some());
+        let concerns_guard = failover.is_some() || (had_failover && edit.no_points);
         self.change_session(&name, "change", SessionChange::Update(update_of(edit)?)).await?;
+        if let Some(max_loss_ms) = failover {
+            self.change_session(&name, "change", SessionChange::SetFailover { max_loss_ms }).await?;
+        }
+        self.tell_guard(before.as_ref().filter(|_| concerns_guard)).await;
         self.inspect_session(name.to_string()).await
     }
 
@@ -56,8 +69,10 @@ impl SessionService for Service {
         }
         let name = parse_session(&name)?;
         self.permit_in(Permission::Admin, &name).await?;
-        let view = self.session_view(&self.known_session(&name, false).await?);
-        self.change_session(&name, "remove", SessionChange::Remove { force }).await.map(|_| view)
+        let info = self.known_session(&name, false).await?;
+        self.change_session(&name, "remove", SessionChange::Remove { force }).await?;
+        self.tell_guard(Some(&info).filter(|info| info.session.failover.is_some())).await;
+        Ok(self.session_view(&info))
     }
 
     async fn session_state(&self, name: String) -> Result<SessionState, ApiError> {

@@ -35,6 +35,8 @@ impl SnapshotService for Service {
         }
         let image = self.core.group.image();
         let (manifest, groups) = self.core.group.with_state(|state| manifest(state, query))?;
+        let points = if query.stale { Vec::new() } else { self.points_in_words().await };
+        let manifest = Manifest { points, ..manifest };
         let index = image.last.map_or(0, |last| last.index);
         let control = match query.without_keys {
             true => without_keys(&image.data)?,
@@ -74,6 +76,7 @@ fn manifest(state: &ControlState, query: SnapshotQuery) -> Result<(Manifest, Vec
         with_keys: !query.without_keys,
         stale: query.stale,
         notes: notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| (*note).to_owned()).collect(),
+        points: Vec::new(),
     };
     Ok((manifest, groups))
 }

@@ -111,6 +111,24 @@ impl Service {
         problems
     }
 
+    /// Fails if recovery points would be lost with `leaver`.
+    pub(super) async fn check_points(&self, leaver: NodeId) -> Result<(), ApiError> {
+        let (name, only) = (self.node_name(leaver), self.work.points.only_on(leaver).await);
+        let only = only.map_err(|failure| {
+            let message = format!("cannot check whether {name} holds recovery points: {failure}");
+            ApiError::new(ErrorCode::Conflict, message).hint("try again, or use --force")
+        })?;
+        let only: Vec<String> = only.iter().map(ToString::to_string).collect();
+        let only: Vec<&str> = only.iter().map(String::as_str).collect();
+        if only.is_empty() {
+            return Ok(());
+        }
+        let message =
+            format!("only {name} has these recovery points, of the nodes in service: {}", list_names(&only));
+        Err(ApiError::new(ErrorCode::Conflict, message)
+            .hint("wait until `longshore point ls` shows another holder, or use --force and lose them"))
+    }
+
     /// Fails if runs have volumes on `leaver`.
     pub(super) async fn check_volumes(&self, leaver: NodeId) -> Result<(), ApiError> {
         let name = self.core.group.with_state(|state| name_of(state, leaver));

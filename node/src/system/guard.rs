@@ -1,5 +1,5 @@
 //! The guard: a process beside the node that pauses containers for it, and lets them go on after
-//! [`PAUSE_MAX`] even if the node is dead or hangs.
+//! [`PAUSE_MAX`] even if the node is dead or hangs. It also [enforces](super::enforcer) the lease.
 //!
 //! On its socket, the node sends a line of JSON with the containers, and gets one with the files
 //! that they have mapped. Any further byte, or the end of the connection, ends the pause. The last
@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use longshore_core::Runtime;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
+use super::enforcer;
 use super::freezer::Freezer;
 use crate::docker::{BoxFuture, VolumeUser};
 use crate::ports::{PAUSE_MAX, Pause, VolumeError};
@@ -43,14 +44,19 @@ pub fn serve(data_dir: &Path, on_ready: impl FnOnce()) -> io::Result<std::conver
         return Err(io::Error::new(io::ErrorKind::AddrInUse, "another guard runs with this data folder"));
     }
     thaw_noted(data_dir);
-    let _ = std::fs::remove_file(&socket);
-    let listener = UnixListener::bind(&socket)?;
-    std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o600))?;
+    let listener = listen(&socket)?;
+    enforcer::start(data_dir, listen(&data_dir.join(enforcer::SOCKET))?);
     on_ready();
     loop {
         // A node that goes away is no error of the guard.
         let _ = serve_one(data_dir, listener.accept()?.0);
     }
+}
+
+fn listen(socket: &Path) -> io::Result<UnixListener> {
+    let _ = std::fs::remove_file(socket);
+    let listener = UnixListener::bind(socket)?;
+    std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600)).map(|()| listener)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the guard runs outside the simulated world only")]

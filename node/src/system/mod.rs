@@ -9,6 +9,8 @@
 mod cache;
 mod cgroups;
 mod collector;
+mod enforcer;
+mod fence;
 mod freezer;
 mod gateway;
 pub mod guard;

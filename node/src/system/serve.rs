@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cache::TcpCachePort;
 use super::collector::HttpCollector;
+use super::fence::FenceProgram;
 use super::gateway::UnixGatewayHost;
 use super::host::ProcHost;
 use super::lock::{DataDirLock, LockError};
@@ -34,7 +35,8 @@ use crate::logging::LogHandle;
 use crate::node::{Event, Exit, Node, NodeError, Start};
 use crate::node_store::NodeStore;
 use crate::ports::{
-    ApiEndpoint, CachePort, GatewayHost, NodeOptions, OpenTables, Ports, StartedCommitter, VERSION,
+    ApiEndpoint, CachePort, GatewayHost, NodeOptions, OpenTables, PointTimings, Ports, StartedCommitter,
+    VERSION,
 };
 
 /// Data bytes in a log segment. Large segments are created less often; a small one is rewritten
@@ -143,6 +145,7 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
                 data_dir: config.host.data_dir.clone(),
             }) as _
         }),
+        fence: config.failover.fence.clone().map(|program| Arc::new(FenceProgram(program)) as _),
         host: Arc::new(ProcHost::new(&config.host.data_dir)),
         doors,
         secure_api: config.host.api_tls.map(|address| Arc::new(TlsPort(address)) as _),
@@ -206,7 +209,7 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
             ),
             ..Timings::partition()
         },
-        point_timings: Default::default(),
+        point_timings: PointTimings { node_lease: config.failover.node_lease, ..PointTimings::default() },
         small_fleet: SMALL_FLEET,
         segment_bytes: SEGMENT_BYTES,
         given: config.given.clone(),

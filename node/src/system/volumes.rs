@@ -6,9 +6,9 @@ use std::sync::Arc;
 use longshore_core::Runtime;
 use longshore_volumes::{RealVolume, VolumeFiles};
 
-use super::guard;
-use crate::docker::{BollardEngine, ContainerEngine, EngineError, VolumeUser};
-use crate::ports::{Pause, VolumeError, VolumeHost, VolumeResult};
+use super::{enforcer, guard};
+use crate::docker::{BollardEngine, BoxFuture, ContainerEngine, EngineError, VolumeUser};
+use crate::ports::{GuardReport, LeaseOrder, Pause, VolumeError, VolumeHost, VolumeResult};
 
 /// Reads and writes the folders of volumes directly. The engine's archive endpoint drops files
 /// silently after an error, loses holes, attributes and nanoseconds, and locks the container.
@@ -76,5 +76,9 @@ impl VolumeHost for LocalVolumes {
 
     fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {
         Box::pin(guard::pause(&self.data_dir, users))
+    }
+
+    fn order(&self, order: LeaseOrder) -> BoxFuture<'_, Option<GuardReport>> {
+        Box::pin(enforcer::order(&self.data_dir, order))
     }
 }

@@ -13,8 +13,8 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 10] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
+const RELEASES: [&str; 11] =
+    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"];
 
 impl FormatLevel {
     /// The formats of release 0.1.0.
@@ -37,6 +37,8 @@ impl FormatLevel {
     pub const V0_9: Self = Self(9);
     /// Adds the records of sessions, and recovery points.
     pub const V0_10: Self = Self(10);
+    /// Adds node leases, and automatic failover.
+    pub const V0_11: Self = Self(11);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -138,7 +140,8 @@ mod tests {
             ("0.4.0", FormatLevel::V0_4),
             ("0.5.0", FormatLevel::V0_5),
             ("0.6.0", FormatLevel::V0_6),
-            ("0.10.0", FormatLevel::LATEST),
+            ("0.10.0", FormatLevel::V0_10),
+            ("0.11.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

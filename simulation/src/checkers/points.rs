@@ -4,13 +4,14 @@
 //!   moment when it was paused or stopped.
 //! - One that only moves finds its very last write in a new volume.
 //! - Two copies never run at once, unless an operator has wrongly said that a host is off.
+//! - A node that is listed as a holder has all packs of the point.
 //! - A listed point can be exported although one holder is lost, and has such a state.
 //! - Liveness: after the faults each application runs, and gets a point with two holders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::unsafe_at;
-use crate::observation::points::{AppState, MOVED, PointEvent};
+use crate::observation::points::{AppState, LEASED, MOVED, PointEvent};
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::HostId;
 
@@ -26,7 +27,10 @@ pub struct Points {
     at_rest: BTreeSet<(String, AppState)>,
     running: BTreeMap<u64, (HostId, String)>,
     unfenced: BTreeSet<String>,
+    abandoned: BTreeSet<String>,
     new_volumes: u64,
+    /// New volumes of [`LEASED`] that lack writes.
+    failovers: u64,
     exports: u64,
 }
 
@@ -58,10 +62,13 @@ impl Points {
         match (self.volumes.get(place), self.newest.get(&original)) {
             (Some(last), _) if *last != found => Err(says(&format!("it had left {last:?} there"))),
             (Some(_), _) | (None, None) => Ok(()),
-            (None, Some(newest)) if container == MOVED && *newest != found => {
+            (None, Some(newest))
+                if container == MOVED && *newest != found && !self.abandoned.contains(MOVED) =>
+            {
                 Err(says(&format!("the move has lost writes up to {newest:?}")))
             }
-            _ if self.at_rest.contains(&(original, found)) => {
+            (_, newest) if self.at_rest.contains(&(original, found)) => {
+                self.failovers += u64::from(container == LEASED && newest != Some(&found));
                 self.new_volumes += 1;
                 Ok(())
             }
@@ -81,6 +88,10 @@ impl Points {
             }
             PointEvent::Paused { host, container } => self.rest(*host, container),
             PointEvent::Unfenced { session } => _ = self.unfenced.insert(session.clone()),
+            PointEvent::Abandoned { session } => _ = self.abandoned.insert(session.clone()),
+            PointEvent::Held { point, node, has_all: false } => {
+                return Err(format!("{node} is listed as a holder of {point}, but lacks a pack"));
+            }
             PointEvent::Exported { session, point, state } => {
                 let state = state.clone().map_err(|why| format!("{point} is listed, but is lost: {why}"))?;
                 if !self.at_rest.contains(&(session.clone(), state)) {
@@ -90,7 +101,7 @@ impl Points {
                 }
                 self.exports += 1;
             }
-            PointEvent::Ended { .. } => {}
+            PointEvent::Ended { .. } | PointEvent::Held { .. } => {}
         }
         Ok(())
     }
@@ -120,8 +131,10 @@ impl Checker for Points {
     }
 
     fn finish(&mut self) -> Result<Verified, Violation> {
-        let claim =
-            format!("{} new volumes and {} exports had a state at rest", self.new_volumes, self.exports);
+        let Self { new_volumes, exports, failovers, .. } = self;
+        let claim = format!(
+            "{new_volumes} new volumes and {exports} exports had a state at rest; {failovers} failovers by a lease"
+        );
         Ok(Verified { checker: NAME.into(), claim, events: self.new_volumes + self.exports, undecided: 0 })
     }
 }

@@ -86,6 +86,7 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
         cache: Vec::new(),
         gateway: None,
         collector: None,
+        fence: None,
         volumes: None,
         observer: Some(shown.clone()),
     };

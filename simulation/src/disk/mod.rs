@@ -280,6 +280,14 @@ impl HostDisk {
         }
     }
 
+    /// The names and sizes of the packs.
+    pub fn packs(&self) -> Vec<(String, usize)> {
+        let state = self.shared.state.lock();
+        let size = |name: &str| state.disk.open(&format!("{PACK_DIR}/{name}"), false).ok()?.len().ok();
+        let names = state.disk.list(PACK_DIR).unwrap_or_default().into_iter();
+        names.filter_map(|name| size(&name).map(|size| (name, size as usize))).collect()
+    }
+
     /// Flips a random bit in the durable data of the log or of a snapshot. Returns `false` if there
     /// is no such data.
     pub fn rot(&self, random: &mut SmallRng) -> bool {

@@ -10,6 +10,7 @@
 //! all engines of the run.
 
 mod connection;
+mod guard;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -158,6 +159,7 @@ struct Shared {
     /// Notified when hanging pulls must fail.
     pulls_released: Notify,
     volumes: volumes::Volumes,
+    guard: Mutex<guard::Guard>,
 }
 
 struct EngineBehaviour {
@@ -223,6 +225,7 @@ impl HostEngine {
                 released,
                 pulls_released,
                 volumes: volumes::Volumes::default(),
+                guard: Mutex::default(),
             }),
         }
     }
@@ -247,6 +250,7 @@ impl HostEngine {
         self.fault("power loss");
         self.shared.fake.power_loss();
         self.shared.volumes.lose_power();
+        self.restart_guard(false);
         self.report_condition();
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_node::docker::{BoxFuture, ContainerState, VolumeUser};
-use longshore_node::ports::{PAUSE_MAX, Pause, VolumeError, VolumeHost, VolumeResult};
+use longshore_node::ports::{
+    GuardReport, LeaseOrder, PAUSE_MAX, Pause, VolumeError, VolumeHost, VolumeResult,
+};
 use longshore_volumes::{MemoryVolume, VolumeFiles};
 use parking_lot::Mutex;
 
@@ -15,7 +17,7 @@ use crate::observation::points::{AppState, FILES, PointEvent, content_of, state_
 use crate::runtime::{self, global_ns, sleep_global};
 
 /// Between two writes of an application.
-const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// What a call to the engine or the guard takes.
 const CALL_TIME: Duration = Duration::from_millis(12);
 
@@ -64,6 +66,7 @@ impl HostEngine {
         drop(runtime::spawn_in(&self.shared.context, async move {
             loop {
                 sleep_global(WRITE_INTERVAL).await;
+                engine.enforce_lease();
                 let all = engine.shared.fake.volume_users().into_iter();
                 for (user, volumes) in all.filter(|(user, _)| user.state == ContainerState::Running) {
                     engine.write(&user, &volumes[0]);
@@ -172,6 +175,10 @@ impl VolumeHost for HostEngine {
             let containers = users.iter().map(|user| user.id.clone()).collect();
             Ok(Box::new(Frozen { engine: self.clone(), containers, until_ns }) as _)
         })
+    }
+
+    fn order(&self, order: LeaseOrder) -> BoxFuture<'_, Option<GuardReport>> {
+        Box::pin(async move { Some(self.obey(order).await) })
     }
 }
 

@@ -450,7 +450,7 @@ pub const MUTANTS: &[Mutant] = &[
         description: "a point is listed although a holder lacks the packs that it shares",
         class: BugClass::AcknowledgedTooEarly,
         plant: InjectionPoint::Hook(&["node/src/points/holders.rs"]),
-        exposed_by: "A new holder, and the loss of the other one.",
+        exposed_by: "A new holder.",
         profiles: &[Profile::Points],
     },
     Mutant {
@@ -459,6 +459,22 @@ pub const MUTANTS: &[Mutant] = &[
         class: BugClass::AcknowledgedTooEarly,
         plant: InjectionPoint::Hook(&["node/src/points/restore.rs"]),
         exposed_by: "Any move.",
+        profiles: &[Profile::Points],
+    },
+    Mutant {
+        name: "count-lease-from-grant",
+        description: "a node counts its lease from the fleet's answer, not from its own question",
+        class: BugClass::LeaseOutlived,
+        plant: InjectionPoint::Hook(&["node/src/leases/renewal.rs"]),
+        exposed_by: "A slow renewal, just before the node is cut off.",
+        profiles: &[Profile::Points],
+    },
+    Mutant {
+        name: "close-before-the-lease-ends",
+        description: "the fleet fails a session over while the lease of its host still holds",
+        class: BugClass::LeaseOutlived,
+        plant: InjectionPoint::Hook(&["node/src/leases/watch.rs"]),
+        exposed_by: "A node that is killed, paused or cut off, while its containers run.",
         profiles: &[Profile::Points],
     },
     Mutant {

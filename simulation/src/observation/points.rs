@@ -6,10 +6,15 @@ use super::HostId;
 
 /// Files of an application.
 pub const FILES: usize = 4;
-/// The container and session that only moves, and the one that is also restored.
+/// The container and session that only moves, the one that is also restored, and the one that fails
+/// over by itself.
 pub const MOVED: &str = "moved";
 pub const RESTORED: &str = "restored";
-const FILE_BYTES: usize = 600;
+pub const LEASED: &str = "leased";
+pub const APPLICATIONS: [&str; 3] = [MOVED, RESTORED, LEASED];
+/// Bytes of a file. The last one, which never changes, takes most of a pack: so later points keep
+/// it.
+const FILE_BYTES: [usize; FILES] = [600, 600, 600, 5_000];
 
 /// For each file, the serial of its last write. 0: it is missing or damaged.
 pub type AppState = [u64; FILES];
@@ -33,6 +38,16 @@ pub enum PointEvent {
     Unfenced {
         session: String,
     },
+    /// The operator fails this session over, because its node has left the fleet.
+    Abandoned {
+        session: String,
+    },
+    /// Whether a node that is listed as a holder of all of a point has its packs on its disk.
+    Held {
+        point: String,
+        node: String,
+        has_all: bool,
+    },
     /// What the export of a listed point contains, after a holder was lost or has rotted.
     Exported {
         session: String,
@@ -50,7 +65,7 @@ pub enum PointEvent {
 pub fn content_of(file: usize, serial: u64) -> Vec<u8> {
     let mut bytes = format!("<file {file}={serial:012}>").into_bytes();
     let (head, mut noise) = (bytes.len(), blake3::Hasher::new().update(&bytes).finalize_xof());
-    bytes.resize(FILE_BYTES, 0);
+    bytes.resize(FILE_BYTES[file], 0);
     noise.fill(&mut bytes[head..]);
     bytes
 }

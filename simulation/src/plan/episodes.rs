@@ -26,6 +26,19 @@ impl Episode {
         self.faults.last().expect("an episode has a fault").at_ms
     }
 
+    /// A host is cut off, killed or paused for a while.
+    pub(super) fn outage(dice: &mut Dice, host: HostId, at_ms: u64, length_ms: u64) -> Self {
+        let (name, mut script) = ("outage".to_owned(), FaultSchedule::from(at_ms));
+        let (begin, end) = match dice.within(0..=3) {
+            0 => (vec![Fault::Kill { host }], Fault::Start { host }),
+            1 => (vec![Fault::Pause { host }], Fault::Resume { host }),
+            _ => (cut(&name, &[host], None), Fault::RemoveRule { name }),
+        };
+        begin.into_iter().for_each(|fault| script.add(fault));
+        script.after(length_ms).add(end);
+        Self { faults: script.faults, is_permanent: false, disrupts: true }
+    }
+
     /// A permanent fault of one host.
     pub(super) fn permanent_fault(dice: &mut Dice, host: HostId, at_ms: u64, number: u64) -> Self {
         let name = format!("for-good-{number}");

@@ -93,6 +93,9 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
     } else if profile == Profile::Cache {
         cache::draw(&mut plan);
     } else if profile == Profile::Points {
+        for episode in points::episodes(&plan) {
+            try_to_add(&mut plan, episode, None);
+        }
         points::draw(&mut plan);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);

@@ -96,6 +96,12 @@ pub struct PointLoad {
     pub think: Latency,
     /// The packs of one host rot.
     pub rots: bool,
+    /// Nodes can find out that a host has no power, as with `fence.command`.
+    #[serde(default)]
+    pub fences: bool,
+    /// Some orders to guards take seconds.
+    #[serde(default)]
+    pub has_busy_guards: bool,
 }
 
 /// A period without new calls. Times are relative to the formation of the fleet.

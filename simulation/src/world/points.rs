@@ -1,9 +1,33 @@
 //! What the operator of recovery points can see and do outside the API.
 
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use longshore_node::docker::BoxFuture;
+use longshore_node::ports::Fence;
 use rand::rngs::SmallRng;
 
 use super::World;
-use crate::plan::HostId;
+use crate::engine::HostEngine;
+use crate::plan::{Fault, HostId};
+use crate::runtime;
+
+/// What it takes to ask a host's power supply.
+const FENCE_TIME: Duration = Duration::from_millis(300);
+
+/// Only the plan turns hosts off. This finds out whether it has.
+struct PowerSupply(Weak<World>);
+
+impl Fence for PowerSupply {
+    fn turn_off(&self, node: String, _: IpAddr) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            runtime::sleep_global(FENCE_TIME).await;
+            let is_off = self.0.upgrade().is_some_and(|world| world.without_power(&node).is_some());
+            is_off.then_some(()).ok_or_else(|| "it has power".to_owned())
+        })
+    }
+}
 
 impl World {
     /// The host of a node, and its number of starts, if it is without power.
@@ -20,7 +44,28 @@ impl World {
         self.hosts.lock()[&id].disk.rot_packs(all, random);
     }
 
-    pub(crate) fn run_applications(&self) {
-        self.hosts.lock().values().flat_map(|host| &host.engine).for_each(|engine| engine.run_applications());
+    /// The names and sizes of the packs on a node's disk. `None`: that disk was wiped.
+    pub(crate) fn packs_of(&self, node: &str) -> Option<Vec<(String, usize)>> {
+        Some(self.hosts.lock().values().find(|host| host.node_name() == node)?.disk.packs())
+    }
+
+    /// The host that the plan takes out of the fleet, if any.
+    pub(crate) fn departing(&self) -> Option<HostId> {
+        self.plan.faults.iter().find_map(|scheduled| match scheduled.fault {
+            Fault::Leave { host } | Fault::Remove { host } => Some(host),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn engines(&self) -> Vec<HostEngine> {
+        self.hosts.lock().values().filter_map(|host| host.engine.clone()).collect()
+    }
+
+    pub(super) fn fence(self: &Arc<Self>) -> Option<Arc<dyn Fence>> {
+        self.plan
+            .load
+            .points
+            .filter(|load| load.fences)
+            .map(|_| Arc::new(PowerSupply(Arc::downgrade(self))) as _)
     }
 }

@@ -16,7 +16,9 @@ use longshore_core::ring::Ring;
 use longshore_core::token::JoinToken;
 use longshore_core::{NodeId, ReplicaId};
 use longshore_node::node::{Event, Exit, Node, NodeError, Start};
-use longshore_node::ports::{ApiEndpoint, NodeOptions, Observer, PeersView, Ports, ReplicaView};
+use longshore_node::ports::{
+    ApiEndpoint, NodeOptions, Observer, PeersView, PointTimings, Ports, ReplicaView,
+};
 use longshore_raft::consensus::config::Timings;
 use tokio_util::sync::CancellationToken;
 
@@ -32,7 +34,6 @@ use crate::plan::{HostId, UNUSED_RING};
 use crate::random;
 use crate::recorder::Recorder;
 use crate::runtime::{self, Context};
-use longshore_node::ports::PointTimings;
 
 /// Pause before the service manager restarts a failed process.
 const RESTART_PAUSE: Duration = Duration::from_millis(1_000);
@@ -60,6 +61,8 @@ const POINT_TIMINGS: PointTimings = PointTimings {
     grace: Duration::from_secs(20),
     survey_every: Duration::from_secs(5),
     check_every: Duration::from_secs(30),
+    node_lease: Duration::from_secs(5),
+    engine_away_max: Duration::from_secs(8),
 };
 
 impl World {
@@ -140,6 +143,7 @@ impl World {
             gateway: None,
             collector: None,
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
+            fence: self.fence(),
             observer: Some(Arc::new(observer)),
         });
         let timings = Timings {

@@ -3,37 +3,18 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
 use longshore_tests::fleet::{Fleet, Sandbox};
 use longshore_tests::peer::{DISK_FLOOR, PeerSpec};
+use longshore_tests::small_disk::SmallDisk;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::wait::eventually_value;
 use longshore_tests::{Peer, machine};
 
 /// Time limit until all nodes report the state of a disk.
 const REPORTED_WITHIN: Duration = Duration::from_secs(40);
-
-/// A small tmpfs. Dropping the value unmounts it.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(at: &Path, size: &str) -> Self {
-        std::fs::create_dir_all(at).expect("a folder");
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(at).status();
-        assert!(mount.expect("mount runs").success(), "a small file system at {}", at.display());
-        Self(at.to_owned())
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Unmounts lazily, because a process left by a failed test may still use it.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
-    }
-}
 
 /// Writes to a file until the disk is full.
 fn fill(path: &Path) {

@@ -44,6 +44,7 @@ mod operations;
 mod overhead;
 mod points;
 mod points_databases;
+mod points_failover;
 mod policy;
 mod policy_on_engines;
 mod ports;

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use longshore_client::api::types::{
     AccessTokenView, CopyStateView, EvictionPolicy, FleetHealth, KeyPageView, NamespaceView, OperationState,
-    OperationView, RegistryView, RoleView, RunView, UserView,
+    OperationView, RegistryView, RoleView, RunView, SessionView, UserView,
 };
 use longshore_tests::binary::workspace;
 use longshore_tests::fleet::Sandbox;
@@ -106,6 +106,10 @@ fn assert_points(peer: &Peer, folder: &Path) {
         return assert_eq!(run(&["point", "ls", "--quiet"]), "");
     }
     assert_eq!(run(&["session", "get", "shop", "schema"]), "42\n");
+    // Releases before 0.11.0 have neither a schedule for it nor automatic failover.
+    let shop: SessionView =
+        serde_json::from_str(&run(&["session", "inspect", "shop", "--format", "json"])).expect("JSON");
+    assert_eq!(shop.failover.map(|auto| auto.max_loss_ms), shop.schedule.map(|_| 90 * 60_000));
     run(&["point", "import", &export.to_string_lossy()]);
     let (points, tar) = (run(&["point", "ls", "--quiet"]), folder.join("shop.tar"));
     assert!(points.lines().count() >= 2, "{points}");

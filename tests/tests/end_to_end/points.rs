@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use longshore_client::api::types::{PointView, SessionView};
+use longshore_client::api::types::{NodeState, PointView, SessionView};
+use longshore_tests::cli::Cli;
 use longshore_tests::http::Http;
 use longshore_tests::protected::{Protected, TIMEOUT};
+use longshore_tests::small_disk::SmallDisk;
 use longshore_tests::tools::{Tool, have};
+use longshore_tests::users::tls_host;
 use longshore_tests::wait::pause;
 use longshore_tests::{eventually, machine};
 use rustix::process::Signal;
@@ -99,6 +102,11 @@ fn damage_is_repaired_or_refused_and_the_session_stays_as_it_was() {
     let fleet = with_app("damage");
     let point = fleet.point("app");
     let path = |name: &str| fleet.testbed.hosts.dir().join(name).display().to_string();
+    fs::write(path("words"), "a passphrase that is long enough").expect("the file can be written");
+    let snapshot = format!("{} --passphrase-file {}", path("fleet"), path("words"));
+    fleet.cli(&format!("snapshot save {snapshot}")).ok();
+    let inspected = fleet.cli(&format!("snapshot inspect {snapshot}"));
+    assert!(inspected.ok().contains(&format!("{} on p", point.id)), "{inspected}");
     fleet.cli(&format!("point export app --tar {}", path("app.tar"))).ok();
     let unpacked =
         Command::new("tar").args(["-xOf", &path("app.tar"), "data/note"]).output().expect("tar runs");
@@ -173,4 +181,102 @@ fn paused_containers_go_on_when_their_node_hangs_and_failing_points_are_reported
     let (view, stopped): (SessionView, _) = (fleet.json("session inspect app"), ticks());
     assert_eq!(view.unprotected, None);
     eventually("the container to run again", TIMEOUT, || ticks() > stopped);
+}
+
+/// Runs an idle container with a volume, in a session of the same name on `p3`.
+fn run_idle(fleet: &Protected, name: &str, options: &str) {
+    let run =
+        format!("op run --name {name} --session {name} --on p3 --restart-on-failure --stop-signal KILL");
+    fleet.cli(&format!("{run} {options} sleep 1000")).ok();
+}
+
+fn check_permissions(fleet: &Protected) {
+    let peer = &fleet.testbed.fleet.peers[0];
+    let token = fleet.testbed.fleet.add_user_with_token("dev", "developer");
+    let dev = |words: &str| {
+        let cli = Cli::new(["--host", &tls_host(peer)].into_iter().chain(words.split(' ')));
+        cli.env("LONGSHORE_TOKEN", &token).timeout(TIMEOUT).run()
+    };
+    eventually("the port for users to open", TIMEOUT, || dev("access whoami").code == 0);
+    dev("point create app").ok();
+    for words in [
+        "point create app --consistency stop",
+        "point restore app",
+        "point export app --tar -",
+        "session move app",
+        "session set app --points every=10s,keep=10s",
+        "session set app --failover auto --max-loss 2h",
+        "session rm app --force --yes",
+    ] {
+        let refused = dev(words);
+        assert!(refused.code == 3 && refused.stderr.contains("admin"), "{refused}");
+    }
+}
+
+fn check_refusals(fleet: &Protected) {
+    let options = "volume-opt=type=tmpfs,volume-opt=device=tmpfs";
+    run_idle(fleet, "shared", &format!("--mount type=volume,src=remote,dst=/data,{options} {}", fleet.image));
+    let refused = fleet.cli("point create shared");
+    assert!(refused.code == 1 && refused.stderr.contains("\"remote\" is not covered"), "{refused}");
+
+    fleet.tell_engine(2, &format!("/images/{}/tag?repo=made-here&tag=1", fleet.image));
+    run_idle(fleet, "made", "-v made:/data --pull never made-here:1");
+    fleet.point("made");
+    fleet.cli("point restore made --as copy --on p1").fails(
+        1,
+        &["image made-here:1"],
+        &["nothing was changed"],
+    );
+    fleet.cli("op rm --force shared made").ok();
+}
+
+#[test]
+fn points_that_cannot_be_taken_or_restored_are_refused_and_containers_stay_as_they_were() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let _machine = machine::lock_shared();
+    let mut fleet = with_app("refusals");
+    fleet.point("app");
+    check_permissions(&fleet);
+    check_refusals(&fleet);
+
+    fleet.tell_engine(2, "/containers/app/pause");
+    for consistency in ["pause", "stop"] {
+        fleet.cli(&format!("point create app --consistency {consistency}")).ok();
+        assert_eq!(fleet.state(2, "app")["Status"], "paused");
+    }
+    fleet.tell_engine(2, "/containers/app/unpause");
+    fleet.cli("op stop app").ok();
+    fleet.cli("point create app --consistency stop").ok();
+    assert_eq!(fleet.state(2, "app")["Status"], "exited");
+    fleet.cli("op start app").ok();
+
+    // A holder must not take the last copy with it.
+    fleet.cli("node update p2 --availability draining").ok();
+    let left = fleet.testbed.fleet.peers[0].cli(["leave", "--yes"]).run();
+    left.fails(1, &["only p1 has these recovery points"], &["--force"]);
+    fleet.cli("node update p2 --availability active").ok();
+
+    let points = || fleet.json::<Vec<PointView>>("point ls app").len();
+    let (before, peers) = (points(), &fleet.testbed.fleet.peers);
+    let full = [0, 1].map(|holder| SmallDisk::mount(&peers[holder].spec.data_dir.join("points"), "size=4k"));
+    fleet.exec("app", "busybox head -c 100000 /dev/urandom > /data/large");
+    fleet.cli("point create app --detach").ok();
+    eventually("the holders to refuse", TIMEOUT, || {
+        fleet.cli("session inspect app").ok().contains("no node can hold the point (p")
+    });
+    fleet.cli("session cancel app").ok();
+    drop(full);
+    assert_eq!((points(), &fleet.state(2, "app")["Status"]), (before, &"running".into()));
+    fleet.point("app");
+
+    fleet.cli("node fence p3 --confirmed-off").fails(1, &["is not off"], &["node drain"]);
+    fleet.testbed.fleet.peers[2].kill9();
+    [0, 1]
+        .into_iter()
+        .for_each(|at| fleet.testbed.fleet.wait_node_state(at, "p3", NodeState::Failed, TIMEOUT));
+    fleet.cli("node fence p3").fails(2, &["may still run"], &["--confirmed-off"]);
+    fleet.cli("node fence p3 --confirmed-off --yes").ok();
+    assert_eq!(note(&fleet, "app"), "one");
 }

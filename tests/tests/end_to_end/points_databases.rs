@@ -1,9 +1,13 @@
 //! Debian's PostgreSQL and Redis in containers, under load: after a restore, a move and a failover
 //! they start, pass their own checks, and have every transaction that they should have.
 
+use std::process::Command;
+use std::time::Duration;
+
 use longshore_client::api::types::NodeState;
 use longshore_tests::protected::{Protected, TIMEOUT};
 use longshore_tests::tools::{Tool, have};
+use longshore_tests::wait::pause;
 use longshore_tests::{eventually, machine};
 
 /// The containers use the programs of this machine.
@@ -69,6 +73,7 @@ fn databases_under_load_survive_a_restore_a_move_and_the_death_of_their_host() {
         let words = format!("op run --restart-on-failure --points every=1h {options} {} sh -ec", fleet.image);
         fleet.run(&words.split(' ').chain([script.as_str()]).collect::<Vec<_>>()).ok();
     }
+    check_writes_without_a_new_mtime(&fleet);
     eventually("the load to run", TIMEOUT, || committed(&fleet).iter().all(|count| *count > 100));
 
     mark(&fleet, "mark1");
@@ -110,4 +115,40 @@ fn databases_under_load_survive_a_restore_a_move_and_the_death_of_their_host() {
             .lines()
             .any(|line| line.contains(&name) && line.contains("6d"))
     );
+}
+
+/// Maps a file and closes it. Writes the text of `/next` through the mapping, and sets a second
+/// file to the same text with its old mtime, as `touch -r` does.
+const MAPPER: &str = "
+import mmap, os, time
+for name in ('mapped', 'touched'): open('/data/' + name, 'wb').write(b'none')
+with open('/data/mapped', 'r+b') as file: pages = mmap.mmap(file.fileno(), 0)
+while True:
+    time.sleep(0.02)
+    if os.path.exists('/next'):
+        pages[:] = text = open('/next', 'rb').read(4)
+        before = os.stat('/data/touched')
+        with open('/data/touched', 'r+b') as file: file.write(text)
+        os.utime('/data/touched', ns=(before.st_atime_ns, before.st_mtime_ns))
+        os.remove('/next')";
+
+fn check_writes_without_a_new_mtime(fleet: &Protected) {
+    let words = format!(
+        "op run --restart-on-failure --name lmdb --session lmdb -v lmdb:/data {SYSTEM} {}",
+        fleet.image
+    );
+    fleet.run(&words.split(' ').chain(["/usr/bin/python3", "-c", MAPPER]).collect::<Vec<_>>()).ok();
+    let tar = fleet.testbed.hosts.dir().join("lmdb.tar").display().to_string();
+    for text in ["1111", "2222"] {
+        fleet.exec(
+            "lmdb",
+            &format!("echo {text} > /new; busybox mv /new /next; while [ -e /next ]; do sleep 0.02; done"),
+        );
+        // A file that has changed within 2 s is read again in any case.
+        pause(Duration::from_millis(2_100));
+        fleet.cli(&format!("point export {} --force --tar {tar}", fleet.point("lmdb").id)).ok();
+        let unpacked = Command::new("tar").args(["-xOf", &tar]).output().expect("tar runs");
+        assert_eq!(unpacked.stdout, text.repeat(2).as_bytes());
+    }
+    fleet.cli("op rm --force lmdb").ok();
 }

@@ -205,6 +205,7 @@ fn write_newer_snapshot(path: &Path) {
         with_keys: true,
         stale: false,
         notes: Vec::new(),
+        points: Vec::new(),
     };
     let mut writer = SnapshotWriter::default();
     let mut tar = writer.manifest(&manifest);

@@ -144,7 +144,7 @@ Examples:
     /// List volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Run the process that pauses containers for recovery points, and never for more than 5 s
+    /// Pause containers for recovery points, and kill those whose lease has ended
     #[command(after_help = "\
 Examples:
   longshore guard

@@ -16,8 +16,8 @@ use super::streams::{self, Printer, without_dashes};
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use super::terminal::Terminal;
 use crate::api::types::{
-    Action, CopyStateView, ExecRequest, OutputStream, PointSchedule, RunChange, RunRequest, RunView,
-    SessionEdit,
+    Action, CopyStateView, ExecRequest, FailoverMode, OutputStream, PointSchedule, RunChange, RunRequest,
+    RunView, SessionEdit,
 };
 use crate::config::text;
 use crate::config::units::{parse_memory, parse_seconds};
@@ -196,8 +196,14 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
         options: docker_run.with_files()?,
         keep: restart_on_failure,
     };
-    if let Some(schedule) = points.schedule() {
-        protect(session, schedule, &request, &mut how).await?;
+    match (points.schedule(), points.failover()?) {
+        (Some(schedule), failover) => protect(session, (schedule, failover), &request, &mut how).await?,
+        (None, Some(FailoverMode::Auto { .. })) => {
+            return Err(
+                CliError::new(Exit::Usage, "--failover auto needs --points").hint("add --points every=15m")
+            );
+        }
+        (None, _) => {}
     }
     let is_set = |name| is_set(&request.options, name);
     if !how.is_detached() && (!attach.is_empty() || is_set("interactive") || is_set("tty")) {
@@ -210,7 +216,7 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
 /// Gives the run's session a schedule of recovery points, unless it has one.
 async fn protect(
     session: &mut Session<'_>,
-    schedule: PointSchedule,
+    (schedule, failover): (PointSchedule, Option<FailoverMode>),
     request: &RunRequest,
     how: &mut SubmitArgs,
 ) -> Result<(), CliError> {
@@ -223,11 +229,15 @@ async fn protect(
         return Err(usage("--restart-on-failure").hint("a restore starts only what the fleet keeps up"));
     }
     let name = how.session_or(request.name.as_deref()).ok_or_else(|| usage("--session or --name"))?;
-    let edit = SessionEdit { points: Some(schedule), keep_schedule: true, ..SessionEdit::default() };
-    if session.client.edit_session(name, &edit).await?.schedule != Some(schedule) {
-        session
-            .terminal
-            .report(&format!("note: {name} keeps its schedule; `longshore session set` changes it\n"));
+    let edit =
+        SessionEdit { points: Some(schedule), failover, keep_schedule: true, ..SessionEdit::default() };
+    let view = session.client.edit_session(name, &edit).await?;
+    let has =
+        view.failover.map_or(FailoverMode::Manual, |it| FailoverMode::Auto { max_loss_ms: it.max_loss_ms });
+    if view.schedule != Some(schedule) || failover.is_some_and(|asked| asked != has) {
+        session.terminal.report(&format!(
+            "note: {name} keeps its schedule and failover; `longshore session set` changes them\n"
+        ));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `longshore guard`: the process that pauses containers for recovery points, and its unit.
+//! `longshore guard`: the process that pauses containers and enforces the lease, and its unit.
 
 use std::path::Path;
 

@@ -71,8 +71,8 @@ settings! {
             .flag("--api-tls", "IP[:PORT]|none")
             .kept(),
 
-        /// Address for clients of Redis, or none. On loopback, clients need an access token once the
-        /// fleet has a user. Other addresses always need TLS and a token.
+        /// Address for clients of Redis, or none. On loopback, clients need an access token once
+        /// the fleet has a user. Other addresses always need TLS and a token.
         cache: Option<SocketAddr> = required("cache", addresses::parse_cache)
             .default_from("port 7401 of 127.0.0.1, or of the listen address if that is loopback", defaults::cache)
             .example("\"127.0.0.1:7401\"")
@@ -253,6 +253,21 @@ settings! {
             .kept(),
     }
 
+    /// Sessions with `--failover auto`.
+    pub struct FailoverConfig {
+        /// How long their containers go on while this node cannot reach a majority. Their failover
+        /// takes a second longer.
+        node_lease: Duration = required("failover.node_lease", duration("5s", "2m"))
+            .default("8s")
+            .kept(),
+
+        /// Program that turns off a dead host with such sessions. It gets the node's name and IP
+        /// address, and must exit with 0 only once the host is off.
+        fence: Option<PathBuf> = optional("fence.command", parse_program)
+            .example("\"/etc/longshore/fence\"")
+            .kept(),
+    }
+
     /// Limits of one API listener. Each listener counts on its own, so that a flood on TCP leaves
     /// the unix socket usable.
     pub struct ApiLimits {
@@ -331,6 +346,13 @@ impl Default for HistoryConfig {
     fn default() -> Self {
         setting::defaults()
     }
+}
+
+fn parse_program(text: &str) -> Result<PathBuf, String> {
+    let is_path = text.starts_with('/') && !text.contains(" -");
+    is_path
+        .then(|| text.into())
+        .ok_or(format!("{text:?} is not the absolute path of a program, without options"))
 }
 
 impl Default for MetricsConfig {

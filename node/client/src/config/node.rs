@@ -11,8 +11,8 @@ use super::defaults::SYSTEM_DATA_DIR;
 use super::error::{ConfigError, Problem, Problems};
 use super::host::Host;
 use super::keys::{
-    self, ApiLimits, HistoryConfig, HostConfig, JoinConfig, KEYS, LogConfig, MetricsConfig, ProfileConfig,
-    RingConfig, TracesConfig, WorkLimits,
+    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, JoinConfig, KEYS, LogConfig, MetricsConfig,
+    ProfileConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use super::layers::{Settings, Source};
 use super::setting::Section;
@@ -62,6 +62,7 @@ pub struct NodeConfig {
     pub history: HistoryConfig,
     pub metrics: MetricsConfig,
     pub traces: TracesConfig,
+    pub failover: FailoverConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
     /// The address at which other nodes reach this one. Port 0 stands for the port that the
@@ -146,6 +147,7 @@ impl Settings {
                 history: self.section()?,
                 metrics: self.section()?,
                 traces: self.section()?,
+                failover: self.section()?,
                 api_limits: self.section()?,
                 work_limits,
                 advertise: advertise?,

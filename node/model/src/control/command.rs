@@ -9,6 +9,7 @@ use longshore_core::{FleetId, GroupId, NodeId, ReplicaId};
 use super::access::AccessCommand;
 use super::cache::CacheCommand;
 use super::credentials::CredentialRecord;
+use super::leases::LeaseCommand;
 use super::led::LeadershipReport;
 use super::mutes::MuteCommand;
 use super::namespaces::NamespaceCommand;
@@ -112,4 +113,6 @@ pub enum Command {
     Namespace(Box<NamespaceCommand>),
     /// Changes what release 0.9.0 has added to the cache.
     Cache(Box<CacheCommand>),
+    /// Changes the lease of a node.
+    Lease(LeaseCommand),
 }

@@ -12,6 +12,7 @@ pub mod access;
 mod cache;
 pub mod command;
 pub mod credentials;
+pub mod leases;
 pub mod led;
 pub mod mutes;
 pub mod namespaces;
@@ -32,6 +33,7 @@ pub use cache::{
 };
 pub use command::{AuthorityRecord, Command};
 pub use credentials::{CredentialRecord, Credentials};
+pub use leases::{LeaseCommand, LeaseState, NODE_LEASE_MS, NodeLease, NodeLeases};
 pub use led::{GroupLeader, GroupLeaders, LeadershipReport};
 pub use mutes::{Mute, MuteCommand, Muted, Mutes};
 pub use namespaces::{

@@ -100,6 +100,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("command.mute", Command::Mute(Box::new(mute_commands().swap_remove(1).1))),
         ("command.cache", Command::Cache(Box::new(cache_commands().swap_remove(3).1))),
+        ("command.lease", Command::Lease(LeaseCommand::Doubt { node: NodeId(1), epoch: 379 })),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
     ]
 }
@@ -248,6 +249,7 @@ fn state() -> ControlState {
         policy: PolicyHistory::default(),
         mutes: Mutes::default(),
         namespaces: Namespaces::default(),
+        leases: NodeLeases::default(),
         cache: CacheState::default(),
     }
 }
@@ -310,6 +312,15 @@ fn state_with_namespace() -> ControlState {
     state
 }
 
+/// A state with a lease, as release 0.11.0 encodes it.
+fn state_with_lease() -> ControlState {
+    let mut state = state_with_cache();
+    let node = state.membership.members().next().expect("it has a member").id;
+    let at = ApplyContext { index: 383, position: 0, time: state.time, level: FormatLevel::V0_11 };
+    assert_eq!(state.apply(at, Command::Lease(LeaseCommand::Open { node, ms: 8_000 })), Reply::Done);
+    state
+}
+
 #[test]
 fn control_formats_match_the_records() {
     let mut records = Records::beside(file!());
@@ -361,5 +372,18 @@ fn control_formats_match_the_records() {
     records.check_standard(cache_commands());
     let ninth = vec![("state-0.9", state_with_cache())];
     records.check(ninth, |state| state.snapshot(FormatLevel::V0_9), ControlState::restore);
+    let (node, epoch, ms) = (NodeId(1), 380, 8_000);
+    records.check_standard(each![
+        ("lease.open", LeaseCommand::Open { node, ms }),
+        ("lease.confirm", LeaseCommand::Confirm { node, epoch, ms }),
+        ("lease.doubt", LeaseCommand::Doubt { node, epoch }),
+        ("lease.close", LeaseCommand::Close { node, epoch, doubt: Some(381) }),
+    ]);
+    records.check_standard(vec![(
+        "lease-states",
+        [LeaseState::Open, LeaseState::Doubted(382), LeaseState::Closed],
+    )]);
+    let eleventh = vec![("state-0.11", state_with_lease())];
+    records.check(eleventh, |state| state.snapshot(FormatLevel::V0_11), ControlState::restore);
     records.finish();
 }

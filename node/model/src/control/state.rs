@@ -10,6 +10,7 @@ use super::access::{AccessCommand, AccessControl};
 use super::cache::CacheState;
 use super::command::{AuthorityRecord, Command};
 use super::credentials::Credentials;
+use super::leases::NodeLeases;
 use super::led::GroupLeaders;
 use super::mutes::Mutes;
 use super::namespaces::Namespaces;
@@ -52,14 +53,28 @@ pub struct ControlState {
     pub namespaces: Namespaces,
     /// Encoded since release 0.9.0. Older releases leave it empty.
     pub cache: CacheState,
+    /// Encoded since release 0.11.0. Older releases leave it empty.
+    pub leases: NodeLeases,
 }
 
-/// The fields of release 0.1.0.
-type FirstFields =
-    (Option<FleetRecord>, Membership, Tokens, Credentials, Option<Ring>, GroupLeaders, LogTime);
+/// The encoded fields of a state of this level.
+struct Fields<'a> {
+    rest: &'a [u8],
+    level: FormatLevel,
+}
 
-/// The fields of releases 0.4.0, 0.5.0, 0.6.0 and 0.8.0.
-type LaterFields = (AccessControl, (AuditChain, PolicyHistory), Mutes, Namespaces);
+impl Fields<'_> {
+    /// The next field, which is empty in levels before `first`.
+    fn since<T: Decode<()> + Default>(&mut self, first: FormatLevel) -> Result<T, String> {
+        if self.level < first {
+            return Ok(T::default());
+        }
+        let (field, used) =
+            codec::decode_first(self.rest, codec::ENCODED_BYTES_MAX).map_err(|error| error.to_string())?;
+        self.rest = &self.rest[used..];
+        Ok(field)
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct FleetRecord {
@@ -210,6 +225,10 @@ impl ControlState {
                 self.tidy_cache();
                 Ok(Reply::Done)
             }
+            Command::Lease(command) => {
+                self.leases.apply(command, at.index, &self.membership)?;
+                Ok(Reply::Done)
+            }
         }
     }
 
@@ -256,6 +275,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_9 {
             codec::encode_into(&self.cache, &mut bytes);
         }
+        if level >= FormatLevel::V0_11 {
+            codec::encode_into(&self.leases, &mut bytes);
+        }
         bytes
     }
 
@@ -264,44 +286,9 @@ impl StateMachine for ControlState {
             return Err("the state is truncated".into());
         };
         let level = FormatLevel::of_version(STATE_VERSION, u16::from_le_bytes(*version))?;
-        let mut cache = CacheState::default();
-        let decoded = if level >= FormatLevel::V0_9 {
-            codec::decode::<((FirstFields, Recovery, LaterFields), CacheState)>(state).map(
-                |(earlier, read)| {
-                    cache = read;
-                    earlier
-                },
-            )
-        } else if level >= FormatLevel::V0_8 {
-            codec::decode::<(FirstFields, Recovery, LaterFields)>(state)
-        } else if level >= FormatLevel::V0_6 {
-            type Until0_7 = (AccessControl, (AuditChain, PolicyHistory), Mutes);
-            codec::decode::<(FirstFields, Recovery, Until0_7)>(state).map(
-                |(first, recovery, (access, later, mutes))| {
-                    (first, recovery, (access, later, mutes, Namespaces::default()))
-                },
-            )
-        } else if level >= FormatLevel::V0_5 {
-            codec::decode::<(FirstFields, Recovery, (AccessControl, (AuditChain, PolicyHistory)))>(state).map(
-                |(first, recovery, (access, later))| {
-                    (first, recovery, (access, later, Mutes::default(), Namespaces::default()))
-                },
-            )
-        } else if level >= FormatLevel::V0_4 {
-            codec::decode::<(FirstFields, Recovery, AccessControl)>(state).map(|(first, recovery, access)| {
-                (first, recovery, (access, Default::default(), Mutes::default(), Namespaces::default()))
-            })
-        } else if level >= FormatLevel::V0_2 {
-            codec::decode::<(FirstFields, Recovery)>(state)
-                .map(|(first, recovery)| (first, recovery, LaterFields::default()))
-        } else {
-            codec::decode::<FirstFields>(state)
-                .map(|first| (first, Recovery::default(), LaterFields::default()))
-        };
-        let (first, recovery, (access, (audit, policy), mutes, namespaces)) =
-            decoded.map_err(|e| e.to_string())?;
-        let (fleet, membership, tokens, credentials, ring, led, time) = first;
-        Ok(Self {
+        let mut fields = Fields { rest: state, level };
+        let (fleet, membership, tokens, credentials, ring, led, time) = fields.since(FormatLevel::V0_1)?;
+        let state = Self {
             fleet,
             membership,
             tokens,
@@ -309,14 +296,19 @@ impl StateMachine for ControlState {
             ring,
             led,
             time,
-            recovery,
-            access,
-            audit,
-            policy,
-            mutes,
-            namespaces,
-            cache,
-        })
+            recovery: fields.since(FormatLevel::V0_2)?,
+            access: fields.since(FormatLevel::V0_4)?,
+            audit: fields.since(FormatLevel::V0_5)?,
+            policy: fields.since(FormatLevel::V0_5)?,
+            mutes: fields.since(FormatLevel::V0_6)?,
+            namespaces: fields.since(FormatLevel::V0_8)?,
+            cache: fields.since(FormatLevel::V0_9)?,
+            leases: fields.since(FormatLevel::V0_11)?,
+        };
+        match fields.rest.len() {
+            0 => Ok(state),
+            left => Err(codec::CodecError::TrailingBytes(left).to_string()),
+        }
     }
 
     fn restarted(&mut self, _index: u64) {
@@ -331,6 +323,7 @@ impl StateMachine for ControlState {
             Command::Mute(_) => FormatLevel::V0_6,
             Command::Namespace(_) => FormatLevel::V0_8,
             Command::Cache(_) => FormatLevel::V0_9,
+            Command::Lease(_) => FormatLevel::V0_11,
             _ => FormatLevel::V0_1,
         }
     }

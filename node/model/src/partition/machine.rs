@@ -499,7 +499,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::Key(command) => command.level(),
             PartitionCommand::Keys(batch) => batch.level(),
             PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
-            PartitionCommand::Session(_) => FormatLevel::V0_10,
+            PartitionCommand::Session(command) => command.change.level(),
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
-use longshore_core::{Blob, NodeId};
+use longshore_core::{Blob, FormatLevel, NodeId};
 
 use super::job::{JobId, JobProgress, Task};
 use super::point::{Point, PointChange, PointId};
 use super::record::{PointPolicy, Session, Values};
-use crate::operations::{Kept, RunPlan, SessionId};
+use crate::operations::{Kept, OperationId, RunPlan, SessionId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SessionCommand {
@@ -58,6 +58,27 @@ pub enum SessionChange {
         node: NodeId,
         volume: String,
     },
+    /// Sets the most that an automatic failover may lose. `None`: there is none.
+    SetFailover {
+        max_loss_ms: Option<u64>,
+    },
+    /// The home sets [`AutoFailover::lease`](super::AutoFailover::lease), unless that was set after
+    /// `seen`.
+    Arm {
+        seen: JobId,
+        lease: Option<(NodeId, u64)>,
+    },
+}
+
+impl SessionChange {
+    /// The first level that has it.
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
+            Self::SetFailover { .. } | Self::Arm { .. } => FormatLevel::V0_11,
+            _ => FormatLevel::V0_10,
+        }
+    }
 }
 
 /// `None` leaves a setting as it is.
@@ -169,6 +190,8 @@ pub enum SessionRead {
         after: Option<SessionId>,
         concerning: Option<NodeId>,
     },
+    /// The session of this run, if that has named volumes. Since release 0.11.0.
+    OfRun(OperationId),
 }
 
 /// A session with its stateful runs.
@@ -191,6 +214,11 @@ impl SessionInfo {
     /// [`SessionError::Scattered`].
     pub fn home(&self) -> Result<Option<NodeId>, SessionError> {
         home_of(self.runs.iter())
+    }
+
+    /// Whether a container with this name belongs to one of the stateful runs.
+    pub fn has_container(&self, name: &str) -> bool {
+        self.runs.iter().any(|run| run.spec.container_name(run.run, 0) == name)
     }
 
     /// The names on the engine of the volumes that the runs use.

@@ -38,6 +38,11 @@ pub enum Task {
     },
     /// Returns to what the last switch has replaced.
     Undo,
+    /// A failover that switches once this epoch of the home's lease is closed. Since release
+    /// 0.11.0.
+    AutoFailover {
+        epoch: u64,
+    },
 }
 
 /// A step of a job.
@@ -59,6 +64,8 @@ pub enum Step {
     Switch,
     /// The target waits until the containers are healthy, and otherwise switches back.
     Verify,
+    /// The target waits until the home's lease is closed. Since release 0.11.0.
+    Fence,
 }
 
 /// How far a step is.
@@ -126,12 +133,17 @@ impl Task {
             }
             Self::Move => &[Capture, Validate, Fill, Stop, CatchUp, Switch, Verify],
             Self::Undo => &[Validate, Stop, Switch, Verify],
+            Self::AutoFailover { .. } => &[Validate, Fill, Fence, Switch, Verify],
         }
     }
 
     /// A host that was off must not start its containers if it returns before the switch.
     pub(super) fn holds_throughout(&self) -> bool {
-        *self == Self::Failover { is_off: true }
+        matches!(self, Self::Failover { is_off: true } | Self::AutoFailover { .. })
+    }
+
+    pub(super) fn is_failover(&self) -> bool {
+        matches!(self, Self::Failover { .. } | Self::AutoFailover { .. })
     }
 
     /// A word for people.
@@ -142,7 +154,7 @@ impl Task {
             Self::Restore | Self::Copy => "restore",
             Self::Test => "test",
             Self::Move => "move",
-            Self::Failover { .. } => "failover",
+            Self::Failover { .. } | Self::AutoFailover { .. } => "failover",
             Self::Undo => "undo",
         }
     }
@@ -155,6 +167,11 @@ impl Job {
             Step::Capture | Step::Stop => self.home.unwrap_or(self.target),
             _ => self.target,
         }
+    }
+
+    /// Whether it can still begin again on another target.
+    pub fn can_retarget(&self) -> bool {
+        self.may_retarget && matches!(self.step, Step::Validate | Step::Fill | Step::Fence)
     }
 
     /// Whether there are containers that must be stopped before the switch.

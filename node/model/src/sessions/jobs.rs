@@ -41,6 +41,7 @@ impl Stored {
         if runs.len() > RUNS_MAX || bytes > RUNS_BYTES_MAX {
             return Err(invalid("a session can have 32 runs with volumes, with 256 KiB of options"));
         }
+        session.check_epoch(&request.task, home)?;
         let version = session.version.max(1);
         let (source, target) = self.source_and_target(&request, home, now)?;
         if matches!(request.task, Task::Point { .. }) {
@@ -92,7 +93,9 @@ impl Stored {
             }
             Task::Point { .. } => Ok((base(), needed_home?)),
             Task::Move => needed_home.and_then(|_| Ok((base(), other()?))),
-            Task::Failover { .. } => needed_home.and_then(|_| Ok((given()?, other()?))),
+            Task::Failover { .. } | Task::AutoFailover { .. } => {
+                needed_home.and_then(|_| Ok((given()?, other()?)))
+            }
             Task::Copy | Task::Test if session.version > 0 || home.is_some() => Err(SessionError::Changed),
             Task::Import | Task::Copy | Task::Test => Ok((given()?, named()?)),
             Task::Restore => Ok((given()?, home.map_or_else(named, Ok)?)),
@@ -115,7 +118,7 @@ impl Stored {
 
     pub(super) fn retarget(&mut self, now: LogTime, id: JobId, node: NodeId) -> Replied {
         let job = self.job(id)?;
-        if !job.may_retarget || !matches!(job.step, Step::Validate | Step::Fill) || job.home == Some(node) {
+        if !job.can_retarget() || job.home == Some(node) {
             return Err(SessionError::Outdated);
         }
         (job.target, job.step, job.not_before, job.token) = (node, Step::Validate, now, job.token + 1);
@@ -154,7 +157,7 @@ impl Stored {
                 self.staged = staged;
             }
             (Step::Stop, Report::Done) if !is_move && job.holds_runs => self.advance(context),
-            (Step::Validate | Step::Fill | Step::CatchUp | Step::Verify, Report::Done) => {
+            (Step::Validate | Step::Fill | Step::Fence | Step::CatchUp | Step::Verify, Report::Done) => {
                 self.advance(context)
             }
             (Step::Stop, Report::Captured(point)) if is_move && job.holds_runs => {

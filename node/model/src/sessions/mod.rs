@@ -9,6 +9,8 @@
 //! that a run uses is not among the retained ones.
 
 mod command;
+mod encoding;
+mod failover;
 mod job;
 mod jobs;
 mod mounts;
@@ -25,6 +27,7 @@ pub use command::{
     JobRequest, Report, SessionAnswer, SessionChange, SessionCommand, SessionError, SessionInfo, SessionRead,
     SessionReply, SessionUpdate,
 };
+pub use failover::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
 pub use job::{EndedJob, Job, JobId, JobProgress, Step, Task};
 pub use mounts::{rename_volume, without_copying};
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason};

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, NodeId};
 
-use super::job::{EndedJob, Job};
+use super::job::{EndedJob, Job, JobId};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use crate::operations::{RunPlan, SessionId};
 
@@ -99,8 +99,23 @@ pub struct PointAttempt {
     pub error: Option<String>,
 }
 
-/// A session, without the values of its state.
+/// The settings and the state of `--failover auto`.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct AutoFailover {
+    /// The newest point may be this old.
+    pub max_loss_ms: u64,
+    /// The node whose guard knows the containers, and the epoch to which they are bound.
+    pub lease: Option<(NodeId, u64)>,
+    /// The place in the log at which `lease` was last set.
+    pub changed: JobId,
+    /// Earlier points have data that a restore has discarded.
+    pub points_from: LogTime,
+    /// The times of the last few.
+    pub happened: Vec<LogTime>,
+}
+
+/// A session, without the values of its state.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub name: SessionId,
     /// Rises with every change of the state. 0: the session has no record, only runs.
@@ -129,6 +144,8 @@ pub struct Session {
     pub job: Option<Job>,
     /// The last few, oldest first.
     pub ended: Vec<EndedJob>,
+    /// `None`: only an operator fails it over. Since release 0.11.0.
+    pub failover: Option<AutoFailover>,
 }
 
 impl Session {
@@ -151,6 +168,7 @@ impl Session {
             last_attempt: None,
             job: None,
             ended: Vec::new(),
+            failover: None,
         }
     }
 

@@ -108,6 +108,7 @@ fn session() -> Session {
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
         ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
+        failover: None,
     }
 }
 
@@ -125,6 +126,8 @@ fn check_commands(records: &mut Records) {
         ("claim", SessionChange::Claim { node: NODE }),
         ("report", SessionChange::Report { job: JOB, token: 440, report: Report::Done }),
         ("points", SessionChange::Points { points: vec![PointId(JOB)], change: PointChange::Check }),
+        ("set-failover", SessionChange::SetFailover { max_loss_ms: Some(454) }),
+        ("arm", SessionChange::Arm { seen: JOB, lease: Some((NODE, 456)) }),
         ("forget", SessionChange::Forget { node: NODE, volume: "data".into() }),
     ]);
     records.check_standard(each![
@@ -149,9 +152,18 @@ fn check_commands(records: &mut Records) {
     ]);
     records.check_standard(each![
         ("read-one", SessionRead::One { name: session().name, with_values: true }),
+        ("read-of-run", SessionRead::OfRun(JOB)),
         ("read-of-point", SessionRead::OfPoint(PointId(JOB))),
         ("read-page", SessionRead::Page { after: Some(session().name), concerning: Some(NODE) }),
     ]);
+}
+
+/// Since release 0.11.0.
+fn check_failover(records: &mut Records) {
+    let (lease, happened) = (Some((NODE, 450)), vec![LogTime(451)]);
+    let auto = AutoFailover { max_loss_ms: 452, lease, changed: JOB, points_from: LogTime(453), happened };
+    records.check_stored(vec![("with-failover", Session { failover: Some(auto), ..session() })]);
+    records.check_standard(vec![("auto-failover", (Task::AutoFailover { epoch: 455 }, Step::Fence))]);
 }
 
 #[test]
@@ -160,6 +172,7 @@ fn formats_of_sessions_match_the_records() {
     use Step::*;
     let mut records = Records::beside(file!());
     check_commands(&mut records);
+    check_failover(&mut records);
     let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };
     records.check_stored(vec![("info", info)]);
     let taken = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };

@@ -51,6 +51,7 @@ impl Stored {
         if job.task != Task::Move && job.version != session.version {
             return Err(SessionError::Changed);
         }
+        session.check_epoch(&job.task, job.home)?;
         let staged: BTreeSet<&str> = job.staged.values().map(String::as_str).collect();
         let (mut generation, values) = match (&job.task, &session.previous) {
             (Task::Undo, Some((previous, _))) => (previous.clone(), self.previous.clone()),
@@ -64,13 +65,13 @@ impl Stored {
                 (Generation { home: Some(job.target), runs, volumes }, values)
             }
         };
-        if matches!(job.task, Task::Move | Task::Failover { .. }) {
+        let is_failover = job.task.is_failover();
+        if is_failover || job.task == Task::Move {
             let stopped =
                 context.operations.stateful(&session.name).map(RunPlan::of).filter(|run| run.stopped);
             let stopped: Vec<_> = stopped.map(|run| run.spec.name).collect();
             generation.runs.iter_mut().for_each(|run| run.stopped = stopped.contains(&run.spec.name));
         }
-        let is_failover = matches!(job.task, Task::Failover { .. });
         self.swap(
             context,
             generation,
@@ -122,6 +123,7 @@ impl Stored {
             job.runs = operations.stateful(&session.name).map(|run| run.run).collect();
             (job.home, job.holds_runs) = (new.home, false);
         }
+        session.disarm_after_switch(context);
         Ok(())
     }
 

@@ -120,6 +120,8 @@ impl Sessions {
             SessionChange::Report { job, token, report } => stored.report(context, (job, token), report),
             SessionChange::Points { points, change } => stored.change_points(now, &points, change),
             SessionChange::Forget { node, volume } => Ok(stored.forget(node, &volume)),
+            SessionChange::SetFailover { max_loss_ms } => stored.set_failover(context, max_loss_ms),
+            SessionChange::Arm { seen, lease } => stored.arm(context, seen, lease),
         };
         if replied.is_ok() {
             stored.session.version = stored.session.version.max(1);
@@ -164,6 +166,10 @@ impl Sessions {
             SessionRead::OfPoint(id) => {
                 let found = self.all().find(|session| session.point(id).is_some());
                 found.and_then(|session| info(&session.name, false)).into_iter().collect()
+            }
+            SessionRead::OfRun(id) => {
+                let run = operations.kept_run(id).filter(|run| !run.volumes().is_empty());
+                run.and_then(|run| info(&run.session, false)).into_iter().collect()
             }
             SessionRead::Page { after, concerning } => {
                 let recorded =
@@ -258,6 +264,7 @@ impl Stored {
         if !(update.keeps_policy && session.policy.is_some()) {
             session.policy = update.policy.unwrap_or(session.policy);
         }
+        session.failover.take_if(|_| session.policy.is_none());
         session.quota_bytes = update.quota_bytes.unwrap_or(session.quota_bytes);
         session.ttl_ms = update.ttl_ms.unwrap_or(session.ttl_ms);
         Ok(SessionReply::Done)

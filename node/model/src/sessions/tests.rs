@@ -86,7 +86,7 @@ impl Log {
     fn begin(&mut self, task: Task, target: NodeId) -> Result<SessionReply, SessionError> {
         let request = JobRequest {
             task,
-            source: Some(point()),
+            source: self.info().session.newest().cloned().or(Some(point())),
             target: Some(target),
             may_retarget: true,
             checked: None,
@@ -116,7 +116,7 @@ impl Log {
                 job.staged.iter().for_each(|(from, to)| rename_volume(&mut run.spec.container, from, to));
                 Report::Switch(vec![run])
             }
-            Step::Validate | Step::CatchUp | Step::Verify => Report::Done,
+            Step::Validate | Step::Fence | Step::CatchUp | Step::Verify => Report::Done,
         };
         self.report(last)
     }
@@ -125,6 +125,28 @@ impl Log {
         while self.info().session.job.map(|job| job.step) != step {
             self.step().unwrap();
         }
+    }
+
+    /// Turns automatic failover on, if it is not, and arms the session.
+    fn arm(&mut self, node: NodeId, epoch: u64) -> Result<SessionReply, SessionError> {
+        let policy = PointPolicy { every_ms: 10_000, keep_ms: 900_000, consistency: Consistency::Pause };
+        self.change(SessionChange::Update(SessionUpdate {
+            policy: Some(Some(policy)),
+            ..Default::default()
+        }))?;
+        self.change(SessionChange::SetFailover { max_loss_ms: Some(60_000) })?;
+        let seen = self.info().session.failover.unwrap().changed;
+        self.change(SessionChange::Arm { seen, lease: Some((node, epoch)) })
+    }
+
+    fn take_point(&mut self) {
+        let task = Task::Point { reason: PointReason::Manual, label: None, consistency: Consistency::Pause };
+        self.begin(task, HOME).unwrap();
+        self.until(None);
+    }
+
+    fn stays(&self) -> Option<Stays> {
+        self.info().session.failover_point(self.at.time).err()
     }
 
     fn set(&mut self, key: &str) {
@@ -189,6 +211,52 @@ fn restore_that_meets_a_change_or_fails_leaves_the_session_as_it_was() {
     assert!(log.report(back()).is_err(), "the new containers must be stopped first");
     log.report(Report::Hold(true)).and_then(|_| log.report(back())).unwrap();
     assert_eq!((log.place(), log.info().session.job), (before, None));
+}
+
+#[test]
+fn either_the_home_arms_the_session_again_or_the_failover_switches() {
+    let mut log = Log::new();
+    log.arm(HOME, 7).unwrap();
+    assert_eq!(log.begin(Task::AutoFailover { epoch: 6 }, OTHER), Err(SessionError::Changed));
+    log.begin(Task::AutoFailover { epoch: 7 }, OTHER).unwrap();
+    log.until(Some(Step::Switch));
+    let seen = log.info().session.failover.unwrap().changed;
+    log.arm(HOME, 9).unwrap();
+    let late = SessionChange::Arm { seen, lease: Some((HOME, 7)) };
+    assert_eq!((log.change(late), log.step()), (Err(SessionError::Changed), Err(SessionError::Changed)));
+    log.report(Report::Failed { error: "changed".into(), may_pass: false }).unwrap();
+    assert_eq!(log.place().0, HOME);
+
+    log.begin(Task::AutoFailover { epoch: 9 }, OTHER).unwrap();
+    log.until(None);
+    assert_eq!((log.arm(HOME, 11), log.place().0), (Err(SessionError::Changed), OTHER));
+    assert_eq!(log.info().session.failover.unwrap().lease, None);
+}
+
+#[test]
+fn session_stays_if_too_much_would_be_lost_or_it_has_moved_too_often() {
+    let mut log = Log::new();
+    log.arm(HOME, 1).unwrap();
+    log.take_point();
+    assert_eq!(log.stays(), None);
+    log.at.time.0 += 60_001;
+    assert_eq!(log.stays(), Some(Stays::LosesMoreThan(60_000)));
+    log.take_point();
+    log.at.time.0 += 1;
+    log.begin(Task::Restore, HOME).unwrap();
+    log.until(None);
+    assert_eq!(log.stays(), Some(Stays::NoPoint), "the newest point has what the restore discarded");
+    log.take_point();
+    for (from, to) in [(HOME, OTHER), (OTHER, HOME), (HOME, OTHER)] {
+        assert_eq!(log.stays(), None);
+        log.arm(from, 1).unwrap();
+        log.begin(Task::AutoFailover { epoch: 1 }, to).unwrap();
+        log.until(None);
+    }
+    assert_eq!(log.stays(), Some(Stays::TooOften));
+    log.at.time.0 += FAILOVERS_WITHIN_MS;
+    log.take_point();
+    assert_eq!(log.stays(), None);
 }
 
 #[test]

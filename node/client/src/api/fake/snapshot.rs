@@ -24,6 +24,7 @@ impl SnapshotService for FakeFleet {
             with_keys: !query.without_keys,
             stale: query.stale,
             notes: Vec::new(),
+            points: Vec::new(),
         };
         let mut writer = SnapshotWriter::default();
         let mut pieces = writer.manifest(&manifest);

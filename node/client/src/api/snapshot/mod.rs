@@ -57,6 +57,10 @@ pub struct Manifest {
     pub stale: bool,
     /// Notes for a reader who opens the file without `longshore`.
     pub notes: Vec<String>,
+    /// For each session with recovery points: their number, and the holders of the newest. The
+    /// points themselves stay on these nodes. Empty with `stale`, and before release 0.11.0.
+    #[serde(default)]
+    pub points: Vec<String>,
 }
 
 impl Manifest {

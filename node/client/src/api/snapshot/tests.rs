@@ -26,6 +26,7 @@ fn manifest(groups: usize) -> Manifest {
         with_keys: true,
         stale: false,
         notes: Vec::new(),
+        points: Vec::new(),
     }
 }
 

@@ -28,6 +28,25 @@ pub struct PointSchedule {
     pub consistency: PointConsistency,
 }
 
+/// What happens to a session when its host dies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "mode", rename_all = "snake_case", deny_unknown_fields)]
+pub enum FailoverMode {
+    /// It waits for the host, or for an operator.
+    Manual,
+    /// Another node restores the newest point, unless that is older than `max_loss_ms`, which must
+    /// be more than the time between two points.
+    Auto { max_loss_ms: u64 },
+}
+
+/// The automatic failover of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverView {
+    pub max_loss_ms: u64,
+    /// The guard of its host enforces the lease. Until then, it does not fail over by itself.
+    pub guarded: bool,
+}
+
 /// Changes a session, and creates its record if it has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -39,9 +58,11 @@ pub struct SessionEdit {
     /// `null` removes a label.
     pub labels: BTreeMap<String, Option<String>>,
     pub points: Option<PointSchedule>,
-    /// `points` counts only for a session without a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverMode>,
+    /// `points` and `failover` count only for a session without a schedule.
     pub keep_schedule: bool,
-    /// Ends the schedule. The points stay.
+    /// Ends the schedule, and automatic failover. The points stay.
     pub no_points: bool,
     /// Most bytes of its volumes in a point; 0: no limit.
     pub quota_bytes: Option<u64>,
@@ -66,6 +87,9 @@ pub struct SessionView {
     pub version: u64,
     pub labels: BTreeMap<String, String>,
     pub schedule: Option<PointSchedule>,
+    /// `null`: manual.
+    #[serde(default)]
+    pub failover: Option<FailoverView>,
     pub quota_bytes: Option<u64>,
     pub ttl_ms: Option<u64>,
     /// Name of the node that has its volumes.

@@ -56,7 +56,9 @@ pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> R
     }
     session.terminal.report(&render::plan(&plan));
     let home = session.client.inspect_node(plan.from.as_deref().unwrap_or_default()).await;
-    if confirmed_off || home.is_ok_and(|home| home.state == NodeState::Alive) {
+    // The end of a lease makes --confirmed-off needless.
+    let is_guarded = session.client.inspect_session(&name).await?.failover.is_some_and(|auto| auto.guarded);
+    if confirmed_off || is_guarded || home.is_ok_and(|home| home.state == NodeState::Alive) {
         session.terminal.confirm("Fail over, and lose these writes?", how.yes)?;
     }
     let asked = JobSubmission { point: plan.point.map(|point| point.id), dry_run: false, ..asked };

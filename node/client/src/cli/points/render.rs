@@ -146,6 +146,17 @@ fn schedule(schedule: Option<PointSchedule>) -> String {
     })
 }
 
+fn failover(view: &SessionView) -> String {
+    view.failover.map_or("manual".to_owned(), |FailoverView { max_loss_ms, guarded }| {
+        let wait = if guarded || view.home.is_none() {
+            ""
+        } else {
+            "; suspended until `longshore guard` runs on its node"
+        };
+        format!("automatic, losing at most {}{wait}", span(max_loss_ms))
+    })
+}
+
 pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
     let row = |view: &SessionView| -> Vec<Text> {
         let protected = match &view.unprotected {
@@ -167,6 +178,7 @@ pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
 fn job(job: &JobView) -> String {
     let state = match &job.error {
         _ if job.running => step(job),
+        Some(error) if error.starts_with("not needed") => one_line(error),
         Some(error) => format!("failed: {}", one_line(error)),
         None => format!("done in {:.1} s", job.took_ms as f64 / 1e3),
     };
@@ -192,6 +204,7 @@ pub(super) fn session(view: &SessionView) -> String {
         ("runs", listed(&view.runs)),
         ("volumes", lines(view.volumes.iter().map(volume).collect())),
         ("schedule", schedule(view.schedule)),
+        ("failover", failover(view)),
         ("points", format!("{}{}", view.points, view.newest.as_ref().map(newest).unwrap_or_default())),
         ("retained", lines(view.retained.iter().map(retained).collect())),
         ("labels", lines(view.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),

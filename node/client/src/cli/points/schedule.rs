@@ -1,8 +1,11 @@
-//! `--points every=15m,keep=24h`.
+//! `--points every=15m,keep=24h` and `--failover auto --max-loss 20m`.
 
-use clap::Args;
+use std::time::Duration;
 
-use crate::api::types::{PointConsistency, PointSchedule};
+use clap::{Args, ValueEnum};
+
+use crate::api::types::{FailoverMode, PointConsistency, PointSchedule};
+use crate::cli::error::{CliError, Exit};
 use crate::config::units::parse_duration;
 
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
@@ -17,9 +20,39 @@ pub(in crate::cli) struct ScheduleArgs {
     /// How the containers are kept from writing while a point is finished [default: pause]
     #[arg(long, value_enum, requires = "points")]
     consistency: Option<PointConsistency>,
+    /// What happens when the session's host dies [default: manual]
+    #[arg(long, value_enum, ignore_case = true)]
+    failover: Option<FailoverArg>,
+    /// With --failover auto: fail over only if the newest point is younger than this, such as 20m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    max_loss: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum FailoverArg {
+    /// Wait for the host, or for `longshore session failover`
+    Manual,
+    /// Restore the newest point on another node; a host without a majority kills the containers
+    Auto,
 }
 
 impl ScheduleArgs {
+    pub(in crate::cli) fn failover(self) -> Result<Option<FailoverMode>, CliError> {
+        let usage = |message: &str| CliError::new(Exit::Usage, message);
+        match (self.failover, self.max_loss) {
+            (None, None) => Ok(None),
+            (Some(FailoverArg::Manual), None) => Ok(Some(FailoverMode::Manual)),
+            (Some(FailoverArg::Auto), Some(loss)) => Ok(Some(FailoverMode::Auto {
+                max_loss_ms: u64::try_from(loss.as_millis()).unwrap_or(u64::MAX),
+            })),
+            (Some(FailoverArg::Auto), None) => {
+                Err(usage("a failover loses the writes since the newest point")
+                    .hint("say how much you accept, such as --max-loss 20m"))
+            }
+            (_, Some(_)) => Err(usage("--max-loss needs --failover auto")),
+        }
+    }
+
     pub(in crate::cli) fn schedule(self) -> Option<PointSchedule> {
         self.points
             .map(|points| PointSchedule { consistency: self.consistency.unwrap_or_default(), ..points })

@@ -36,10 +36,11 @@ Examples:
 Examples:
   longshore session inspect shop")]
     Inspect(NameArgs),
-    /// Change the schedule, the state or the labels of a session
+    /// Change the schedule, the failover, the state or the labels of a session
     #[command(after_help = "\
 Examples:
   longshore session set shop --points every=15m,keep=24h
+  longshore session set shop --failover auto --max-loss 20m
   longshore session set shop schema=42 --unset draft --if-version 7")]
     Set(EditArgs),
     /// Print the state of a session, or one of its values
@@ -176,21 +177,22 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl EditArgs {
-    fn edit(&self) -> SessionEdit {
+    fn edit(&self) -> Result<SessionEdit, CliError> {
         let edits = |set: &[(String, String)], unset: &[String]| {
             let set = set.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
             unset.iter().map(|key| (key.clone(), None)).chain(set).collect()
         };
-        SessionEdit {
+        Ok(SessionEdit {
             if_version: self.if_version,
             state: edits(&self.state, &self.unset),
             labels: edits(&self.label, &self.label_rm),
             points: self.schedule.schedule(),
+            failover: self.schedule.failover()?,
             keep_schedule: false,
             no_points: self.no_points,
             quota_bytes: self.quota.map(|bytes| bytes as u64),
             ttl_ms: self.ttl.map(|ttl| ttl.as_millis() as u64),
-        }
+        })
     }
 }
 
@@ -214,7 +216,7 @@ pub(in crate::cli) async fn sessions(
         SessionCommand::Set(args) => {
             // A mistyped name must not look as if the session were protected now.
             session.client.inspect_session(&args.name.session).await?;
-            (session.client.edit_session(&args.name.session, &args.edit()).await?, args.name.format)
+            (session.client.edit_session(&args.name.session, &args.edit()?).await?, args.name.format)
         }
         SessionCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
         SessionCommand::Cancel(name) => (session.client.cancel_job(&name.session).await?, name.format),
@@ -228,7 +230,7 @@ async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, C
         return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
             .hint(format!("change it with `longshore session set {name}`")));
     }
-    Ok(session.client.edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit() }).await?)
+    Ok(session.client.edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit()? }).await?)
 }
 
 async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {

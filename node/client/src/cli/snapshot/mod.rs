@@ -256,6 +256,7 @@ fn render(view: &SnapshotView) -> String {
         ("keys", format!("{keys}, {}", output::bytes(*key_bytes))),
         ("size", output::bytes(*bytes)),
         ("restorable", if *restorable { "yes" } else { "no: it was saved without keys" }.to_owned()),
+        ("points", if manifest.points.is_empty() { "-".to_owned() } else { manifest.points.join("\n") }),
         ("notes", manifest.notes.join("\n")),
     ])
 }

@@ -1,0 +1,54 @@
+//! The stored format of a session.
+//!
+//! In release 0.10.0 it began with the name, which is never empty. An empty text in its place means
+//! that [`AutoFailover`](super::AutoFailover) comes first. So other sessions keep their bytes.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use super::record::Session;
+use crate::operations::SessionId;
+
+impl Encode for Session {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        if let Some(failover) = &self.failover {
+            ("", failover).encode(encoder)?;
+        }
+        (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
+        (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
+        (&self.retained, &self.previous, &self.points, &self.last_attempt).encode(encoder)?;
+        (&self.job, &self.ended).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Session {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (failover, name) = match SessionId::decode(decoder)? {
+            mark if mark.as_str().is_empty() => (Some(Decode::decode(decoder)?), Decode::decode(decoder)?),
+            name => (None, name),
+        };
+        Ok(Self {
+            name,
+            version: Decode::decode(decoder)?,
+            labels: Decode::decode(decoder)?,
+            policy: Decode::decode(decoder)?,
+            quota_bytes: Decode::decode(decoder)?,
+            ttl_ms: Decode::decode(decoder)?,
+            changed: Decode::decode(decoder)?,
+            home: Decode::decode(decoder)?,
+            switches: Decode::decode(decoder)?,
+            volumes: Decode::decode(decoder)?,
+            retained: Decode::decode(decoder)?,
+            previous: Decode::decode(decoder)?,
+            points: Decode::decode(decoder)?,
+            last_attempt: Decode::decode(decoder)?,
+            job: Decode::decode(decoder)?,
+            ended: Decode::decode(decoder)?,
+            failover,
+        })
+    }
+}
+
+bincode::impl_borrow_decode!(Session);

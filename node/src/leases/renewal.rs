@@ -1,0 +1,185 @@
+//! Renews this node's lease for as long as its guard has containers, and gives it up otherwise.
+//!
+//! The node remembers nothing: after a restart, its guard tells it what it has to keep alive.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::membership::EngineReport;
+use longshore_core::{Instant, Runtime};
+use longshore_model::control::{LeaseCommand, LeaseState, NodeLease};
+use longshore_model::operations::SessionId;
+
+use super::{LeaseError, Leases, propose};
+use crate::ports::{GuardReport, LeaseOrder};
+
+/// Between two renewals; and after one has failed.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often the guard's list is compared with the records, which wakes their groups. Sessions
+/// whose containers are forbidden are looked at every time.
+const TIDY_INTERVAL: Duration = Duration::from_secs(2);
+const TIDY_ALL_INTERVAL: Duration = Duration::from_mins(10);
+
+impl Leases {
+    /// Runs until the node stops.
+    pub(crate) async fn keep(self: Arc<Self>) {
+        if self.host.is_some() {
+            futures_util::future::join(self.keep_lease(), self.keep_list()).await;
+        }
+    }
+
+    fn has_lease(&self) -> bool {
+        self.own().is_some_and(|lease| lease.state != LeaseState::Closed)
+    }
+
+    async fn keep_lease(&self) {
+        let (mut has_containers, mut engine_seen) = (true, Instant::now());
+        loop {
+            if self.has_engine() {
+                engine_seen = Instant::now();
+            }
+            let mut pause = RENEW_INTERVAL;
+            if has_containers || self.has_lease() {
+                let guard = self.order(LeaseOrder::Look).await.ok();
+                has_containers = guard.as_ref().is_some_and(|guard| !guard.lease.sessions.is_empty());
+                let outcome = match guard {
+                    Some(_) if engine_seen.elapsed() > self.timings.engine_away_max => self.give_up().await,
+                    Some(_) if has_containers => self.alone(self.renew()).await.map(drop),
+                    Some(_) => self.give_up_unused().await,
+                    None => Ok(()),
+                };
+                if let Err(error) = outcome
+                    && !matches!(error, LeaseError::Closed)
+                {
+                    tracing::debug!(%error, "cannot renew the node's lease; retrying");
+                    pause = RETRY_PAUSE;
+                }
+            }
+            Runtime::sleep(pause).await;
+        }
+    }
+
+    fn has_engine(&self) -> bool {
+        self.core.group.with_state(|state| {
+            let own = state.membership.get(self.core.me);
+            !own.is_some_and(|own| matches!(own.engine, EngineReport::Unavailable { .. }))
+        })
+    }
+
+    /// Returns the epoch.
+    pub(super) async fn renew_or_open(&self) -> Result<u64, LeaseError> {
+        self.alone(async {
+            match self.renew().await {
+                Err(LeaseError::Closed) => {
+                    let open = LeaseCommand::Open { node: self.core.me, ms: self.lease_ms() };
+                    propose(&self.core, open).await?;
+                    self.renew().await
+                }
+                renewed => renewed,
+            }
+        })
+        .await
+    }
+
+    fn lease_ms(&self) -> u64 {
+        self.timings.node_lease.as_millis() as u64
+    }
+
+    /// Returns the epoch. The lease counts from before the control group was asked.
+    async fn renew(&self) -> Result<u64, LeaseError> {
+        let GuardReport { lease: guarded, now_ms, .. } = self.order(LeaseOrder::Look).await?;
+        self.core.group.read_barrier().await?;
+        let NodeLease { epoch, ms, state } = self.own().ok_or(LeaseError::Closed)?;
+        if state == LeaseState::Closed || guarded.surrendered == epoch {
+            if guarded.holds(epoch, now_ms) || state != LeaseState::Closed {
+                self.surrender(epoch).await?;
+            }
+            return Err(LeaseError::Closed);
+        }
+        // The fleet may count on a shorter lease only once the guard does.
+        let next_ms = if guarded.until_ms <= now_ms + self.lease_ms() { self.lease_ms() } else { ms };
+        let confirm = LeaseCommand::Confirm { node: self.core.me, epoch, ms: next_ms };
+        if (state != LeaseState::Open || next_ms != ms) && !propose(&self.core, confirm).await? {
+            return Err(LeaseError::Closed);
+        }
+        longshore_core::mutant!("count-lease-from-grant" => {
+            let until_ms = self.order(LeaseOrder::Look).await?.now_ms + ms;
+            return self.order(LeaseOrder::Renew { epoch, until_ms }).await.map(|_| epoch);
+        });
+        self.order(LeaseOrder::Renew { epoch, until_ms: now_ms + self.lease_ms() }).await?;
+        if guarded.epoch == epoch && now_ms >= guarded.until_ms {
+            tracing::warn!("the node's lease was not renewed in time, so the guard has killed containers");
+        }
+        Ok(epoch)
+    }
+
+    /// Lets the guard kill the containers, and closes the epoch once they are gone.
+    async fn surrender(&self, epoch: u64) -> Result<(), LeaseError> {
+        let has_stopped_all = self.order(LeaseOrder::Surrender { epoch }).await?.has_stopped_all;
+        if has_stopped_all && self.has_lease() {
+            propose(&self.core, LeaseCommand::Close { node: self.core.me, epoch, doubt: None }).await?;
+        }
+        Ok(())
+    }
+
+    async fn give_up(&self) -> Result<(), LeaseError> {
+        self.alone(async {
+            match self.own().filter(|lease| lease.state != LeaseState::Closed) {
+                Some(lease) => self.surrender(lease.epoch).await,
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Otherwise the fleet would turn off a silent host that has nothing to fail over.
+    async fn give_up_unused(&self) -> Result<(), LeaseError> {
+        let Ok(_turns) = self.turns.iter().map(|turn| turn.try_lock()).collect::<Result<Vec<_>, _>>() else {
+            return Ok(());
+        };
+        let guarded = self.order(LeaseOrder::Look).await?.lease;
+        if guarded.is_complete && guarded.sessions.is_empty() { self.give_up().await } else { Ok(()) }
+    }
+
+    async fn keep_list(&self) {
+        let (mut has_containers, mut has_disarmed, mut tidied) = (true, false, Instant::now());
+        loop {
+            if has_containers || self.has_lease() {
+                let guard = self.order(LeaseOrder::Look).await.ok();
+                has_containers = guard.as_ref().is_some_and(|guard| !guard.lease.sessions.is_empty());
+                has_disarmed &= guard.is_none();
+                let is_complete = guard.as_ref().map_or(has_disarmed, |guard| guard.lease.is_complete);
+                if !is_complete && self.has_lease() && self.cover_all().await.is_ok() {
+                    has_disarmed = self.order(LeaseOrder::Complete).await.is_err() && guard.is_none();
+                }
+                let is_due = tidied.elapsed() > TIDY_ALL_INTERVAL;
+                if let Some(guard) = guard {
+                    tidied = if is_due { Instant::now() } else { tidied };
+                    self.tidy(guard, is_due).await;
+                }
+            }
+            Runtime::sleep(TIDY_INTERVAL).await;
+        }
+    }
+
+    /// After the guard has started or ended, it may not know all sessions that count on it.
+    async fn cover_all(&self) -> Result<(), LeaseError> {
+        let mut all = self.router.all_sessions(None).await?;
+        all.retain(|info| info.session.failover.is_some() && self.has_runs_of(info));
+        for info in all {
+            self.cover_as(&info.session.name, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn tidy(&self, GuardReport { lease, now_ms, .. }: GuardReport, all: bool) {
+        let due = lease.sessions.iter().filter(|(_, (epoch, _))| all || !lease.holds(*epoch, now_ms));
+        let names: Vec<SessionId> = due.filter_map(|(name, _)| SessionId::existing(name).ok()).collect();
+        for name in names {
+            if let Err(error) = self.cover(&name).await {
+                tracing::debug!(session = %name, %error, "cannot cover a session; retrying");
+            }
+        }
+    }
+}
