@@ -24,9 +24,7 @@ const TIDY_ALL_INTERVAL: Duration = Duration::from_mins(10);
 impl Leases {
     /// Runs until the node stops.
     pub(crate) async fn keep(self: Arc<Self>) {
-        if self.host.is_some() {
-            futures_util::future::join(self.keep_lease(), self.keep_list()).await;
-        }
+        futures_util::future::join(self.keep_lease(), self.keep_list()).await;
     }
 
     fn has_lease(&self) -> bool {

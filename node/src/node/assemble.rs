@@ -342,7 +342,9 @@ pub(super) async fn assemble(
         ports.volumes.clone(),
         options.point_timings,
     );
-    run_until_stopped("node lease", &tasks, Arc::clone(&leases).keep());
+    if ports.volumes.is_some() {
+        run_until_stopped("node lease", &tasks, Arc::clone(&leases).keep());
+    }
     run_until_stopped("lease watch", &tasks, LeaseWatch::new(Arc::clone(&core), ports.fence).run());
     if let Some(container_reconciler) = ContainerReconciler::new(
         Arc::clone(&core),
