@@ -70,8 +70,9 @@ impl LeaseWatch {
         };
         let (since, is_fenced) = self.doubts.entry((node, doubt)).or_insert((Instant::now(), false));
         let close = LeaseCommand::Close { node, epoch, doubt: Some(doubt) };
-        if let Some(fence) =
-            self.fence.as_ref().filter(|_| is_leader && is_member && peer == PeerState::Failed)
+        // Not at once: the node may only be restarting.
+        let is_dead = peer != PeerState::Alive && since.elapsed() > Duration::from_millis(ms / 2);
+        if let Some(fence) = self.fence.as_ref().filter(|_| is_leader && is_member && is_dead)
             && !std::mem::replace(is_fenced, true)
         {
             let (core, fence) = (Arc::clone(&self.core), Arc::clone(fence));

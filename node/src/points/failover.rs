@@ -87,6 +87,8 @@ impl Attempt {
         loop {
             let seen = group.version();
             if group.with_state(|state| state.leases.state(home, *epoch)) == LeaseState::Closed {
+                let (session, from) = (&self.info.session.name, self.points.name(home));
+                tracing::warn!(%session, from, "taking over a session, since the lease of its node has ended");
                 return Ok(Report::Done);
             }
             let _ = Runtime::timeout(LEASE_POLL, group.changed(seen)).await;

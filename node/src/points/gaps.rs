@@ -10,7 +10,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
-use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Session, Stays};
+use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Session, Stays, Task};
 
 use super::Points;
 use super::calls::Call;
@@ -71,6 +71,17 @@ impl Points {
         let policy = session.and_then(|session| session.policy);
         let is_failing_over =
             session.is_some_and(|session| session.job.as_ref().is_some_and(|job| job.node() != home));
+        if let Some(job) = session.and_then(|session| session.job.as_ref())
+            && matches!(job.task, Task::AutoFailover { .. })
+            && job.target != home
+        {
+            let what = format!(
+                "it is failing over from {} to {}, and {state}",
+                self.name(home),
+                self.name(job.target)
+            );
+            return gap(what, format!("longshore session inspect {name}"), false);
+        }
         let lease = session.and_then(|session| self.lease_of(session, home));
         let has_given_up = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
         if newest.is_some() && (has_given_up || !self.responds(home)) && !is_failing_over {
@@ -137,7 +148,7 @@ impl Points {
                 format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
             }
             (Some(epoch), Ok(_)) => {
-                let task = longshore_model::sessions::Task::AutoFailover { epoch };
+                let task = Task::AutoFailover { epoch };
                 let last = session.ended.last().filter(|last| last.task == task && !self.responds(home));
                 format!("the last attempt has failed: {}", last?.error.as_ref()?)
             }
