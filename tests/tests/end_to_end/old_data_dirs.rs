@@ -189,7 +189,7 @@ fn assert_complete(http: &Http) {
     assert_ne!(run.copies[0].state, CopyStateView::Completed);
     let mut operations = http.operations(100).expect("the node answers");
     // See `assert_policy`, `assert_monitoring` and `assert_points`.
-    operations.retain(|operation| !["ci-1", "traced", "shop"].contains(&operation.session.as_str()));
+    operations.retain(|operation| !["ci-1", "traced", "shop", "queue"].contains(&operation.session.as_str()));
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
     };
