@@ -14,6 +14,7 @@ use bytes::Bytes;
 use longshore_core::lineage::{Claim, PeerRecord, Refusal, STARTS_MAX, Start, StartRecord};
 use longshore_core::{DataVersion, GroupId, Instant, NodeId};
 use longshore_model::codec;
+use longshore_storage::log::MAX_RECORD_META_BYTES;
 use longshore_storage::{LogOp, LogStore, StorageError, StorageResult, StreamId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -99,6 +100,9 @@ impl Register {
         let mut starts: Vec<StartRecord> = state.vote.as_deref().map(decode).transpose()?.unwrap_or_default();
         starts.drain(..(starts.len() + 1).saturating_sub(STARTS_MAX));
         starts.push(StartRecord { start, from });
+        while encode(&starts).len() > MAX_RECORD_META_BYTES {
+            starts.remove(0);
+        }
         self.write(self.me, encode(&starts)).await?;
         Ok(starts)
     }
@@ -255,4 +259,21 @@ impl Register {
 pub(super) enum ClaimFailure {
     Refused(Refusal),
     Storage(StorageError),
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_storage::log::MemLog;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn node_can_be_started_any_number_of_times() {
+        let register = Register::open(Arc::new(MemLog::new()), NodeId(1)).unwrap();
+        for number in 1..=100 {
+            let starts = register.begin(Start { number, id: u64::MAX - number }).await.unwrap();
+            assert_eq!(starts.last().unwrap().start.number, number);
+            assert_eq!(starts.len() as u64, number.min(42));
+        }
+    }
 }
