@@ -20,7 +20,8 @@ ROUNDS = int(os.environ.get("LONGSHORE_ROUNDS", "5"))
 BYTES, PAGE = 1 << 30, 4096
 # Notes the time every 10 ms.
 WRITER = "trap 'exit 0' TERM; while true; do read now rest < /proc/uptime; echo $now >> /data/ticks; sleep 0.01; done"
-# Changes up to 100 random pages a second while /data/busy exists. That file has the numbers of files and of their pages.
+# Changes up to 100 random pages a second while /data/busy exists.
+# That file has the numbers of files and of their pages.
 BUSY = """while sleep 0.01; do [ -e /data/busy ] && read files pages < /data/busy && busybox dd status=none if=/dev/urandom bs=4096 \\
     count=1 conv=notrunc of=/data/file-$((RANDOM % files)) seek=$(((RANDOM * 32768 + RANDOM) % pages)); done &"""
 IDLE_SESSIONS, IDLE_SECONDS = 1000, 20
