@@ -45,9 +45,7 @@ impl Leases {
         match (auto.filter(|_| is_here), self.order(LeaseOrder::Look).await) {
             (Some((info, auto)), Ok(guard)) => self.bind(info, auto, &guard).await?,
             (Some((_, auto)), Err(_)) if must_be_sure || auto.lease.is_some() => {
-                tracing::warn!(session = %name, "automatic failover is suspended: the guard does not answer");
-                let disarm = SessionChange::Arm { seen: auto.changed, lease: None };
-                self.router.change_session(name, disarm).await??;
+                self.suspend(name, auto, "the guard does not answer").await?;
             }
             (None, Ok(guard)) => {
                 let is_elsewhere = !is_here && info.is_some_and(|info| !info.runs.is_empty());
@@ -56,6 +54,18 @@ impl Leases {
             (_, Err(_)) => {}
         }
         Ok(is_here)
+    }
+
+    /// Disarms a session, until it can be covered again.
+    pub(super) async fn suspend(
+        &self,
+        name: &SessionId,
+        auto: &AutoFailover,
+        why: &str,
+    ) -> Result<(), LeaseError> {
+        tracing::warn!(session = %name, "automatic failover is suspended: {why}");
+        self.router.change_session(name, SessionChange::Arm { seen: auto.changed, lease: None }).await??;
+        Ok(())
     }
 
     pub(super) fn has_runs_of(&self, info: &SessionInfo) -> bool {

@@ -112,10 +112,11 @@ impl Leases {
         Ok(epoch)
     }
 
-    /// Lets the guard kill the containers, and closes the epoch once they are gone.
+    /// Lets the guard kill the containers, and closes the epoch once they are gone. A guard with
+    /// an incomplete list cannot know that.
     async fn surrender(&self, epoch: u64) -> Result<(), LeaseError> {
-        let has_stopped_all = self.order(LeaseOrder::Surrender { epoch }).await?.has_stopped_all;
-        if has_stopped_all && self.has_lease() {
+        let guard = self.order(LeaseOrder::Surrender { epoch }).await?;
+        if guard.has_stopped_all && guard.lease.is_complete && self.has_lease() {
             propose(&self.core, LeaseCommand::Close { node: self.core.me, epoch, doubt: None }).await?;
         }
         Ok(())
@@ -161,12 +162,17 @@ impl Leases {
         }
     }
 
-    /// After the guard has started or ended, it may not know all sessions that count on it.
+    /// After the guard has started or ended, it may not know all sessions that count on it. Those
+    /// that it cannot be told about must cease to count on it.
     async fn cover_all(&self) -> Result<(), LeaseError> {
-        let mut all = self.router.all_sessions(None).await?;
-        all.retain(|info| info.session.failover.is_some() && self.has_runs_of(info));
-        for info in all {
-            self.cover_as(&info.session.name, true).await?;
+        for info in self.router.all_sessions(None).await?.iter().filter(|info| self.has_runs_of(info)) {
+            let Some(auto) = &info.session.failover else { continue };
+            match self.cover_as(&info.session.name, true).await {
+                Err(error @ (LeaseError::Engine(_) | LeaseError::Closed)) => {
+                    self.suspend(&info.session.name, auto, &error.to_string()).await?;
+                }
+                covered => _ = covered?,
+            }
         }
         Ok(())
     }

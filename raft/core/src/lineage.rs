@@ -12,8 +12,8 @@ use bincode::{Decode, Encode};
 
 use crate::mutant;
 
-/// Most starts that a data folder remembers: as many as fit in one record of the log. A peer that
-/// missed more starts than this can no longer detect a copy.
+/// Most starts in a claim. A data folder remembers the 42 that fit in one record of the log. A peer
+/// that missed more starts than that can no longer detect a copy.
 pub const STARTS_MAX: usize = 48;
 
 /// One start of a node's process.
