@@ -31,6 +31,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+pub use self::guard::GuardPace;
 use crate::event;
 use crate::observation::{EngineCondition, Seen};
 use crate::plan::{CallBehaviour, EngineShape, HostId, Latency, PullBehaviour};

@@ -208,6 +208,7 @@ impl Fault {
             | Self::EnginePulls { host, .. }
             | Self::EngineCalls { host, .. }
             | Self::EngineForgets { host }
+            | Self::GuardForgets { host }
             | Self::ContainersAil { host } => Some(*host),
             Self::PowerLossAll
             | Self::AddRule { .. }
@@ -269,6 +270,7 @@ impl Fault {
             Self::EnginePulls { .. } => "engine_pulls",
             Self::EngineCalls { .. } => "engine_calls",
             Self::EngineForgets { .. } => "engine_forgets",
+            Self::GuardForgets { .. } => "guard_forgets",
             Self::ContainersAil { .. } => "containers_ail",
         }
     }

@@ -493,6 +493,10 @@ pub enum Fault {
         /// Percentage of the calls that are affected.
         percent: u32,
     },
+    /// The guard starts again, and has lost its note of the containers that it watches.
+    GuardForgets {
+        host: HostId,
+    },
     /// The engine loses all its images.
     EngineForgets {
         host: HostId,

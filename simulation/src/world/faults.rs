@@ -159,6 +159,7 @@ impl World {
             | Fault::EnginePulls { .. }
             | Fault::EngineCalls { .. }
             | Fault::EngineForgets { .. }
+            | Fault::GuardForgets { .. }
             | Fault::ContainersAil { .. } => self.apply_engine_fault(fault),
         }
     }
@@ -183,6 +184,7 @@ impl World {
         | Fault::EnginePulls { host, .. }
         | Fault::EngineCalls { host, .. }
         | Fault::EngineForgets { host }
+        | Fault::GuardForgets { host }
         | Fault::ContainersAil { host }) = fault
         else {
             unreachable!("only called for faults of engines")
@@ -194,6 +196,7 @@ impl World {
             Fault::EnginePulls { pulls, .. } => engine.set_pulls(*pulls),
             Fault::EngineCalls { calls, percent, .. } => engine.set_calls(*calls, *percent),
             Fault::ContainersAil { .. } => engine.fail_health_checks(),
+            Fault::GuardForgets { .. } => engine.restart_guard(false),
             _ => engine.forget_images(),
         }
         true
@@ -366,7 +369,9 @@ impl World {
         let Some(client) = self.client(other) else { return false };
         let mut removed = client.remove_node(name, RemoveQuery::default()).await;
         if let Err(ClientError::Api { error, .. }) = &removed
-            && error.message.contains("has volumes of runs")
+            && ["has volumes of runs", "has these recovery points"]
+                .iter()
+                .any(|it| error.message.contains(it))
         {
             // Force the removal: the host will not return as the same node.
             removed = client.remove_node(name, RemoveQuery { force: true }).await;

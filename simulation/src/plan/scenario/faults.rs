@@ -359,6 +359,7 @@ fn with_host(fault: &Fault, host: HostId) -> Fault {
         | Fault::EnginePulls { host: of, .. }
         | Fault::EngineCalls { host: of, .. }
         | Fault::EngineForgets { host: of }
+        | Fault::GuardForgets { host: of }
         | Fault::ContainersAil { host: of } => *of = host,
         Fault::PowerLossAll
         | Fault::AddRule { .. }

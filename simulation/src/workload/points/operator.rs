@@ -10,6 +10,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
+use crate::engine::GuardPace;
 use crate::observation::Seen;
 use crate::observation::points::{LEASED, MOVED, PointEvent, RESTORED};
 use crate::plan::{HostId, PointLoad};
@@ -70,7 +71,11 @@ impl Operator {
         let healed_ns = runtime::global_ns() + world.plan.fault_ms * 1_000_000;
         let rotting = load.rots.then(|| random.random_range(1..=world.host_count()));
         let mut this = Self { world, random, rotting, exported: Vec::new() };
-        this.world.engines().iter().for_each(|engine| engine.set_guard_busy(load.has_busy_guards));
+        // Only the first home of the leased application stalls. Its next one must start it quickly.
+        let paces = std::iter::once(GuardPace::Stalling).chain(std::iter::repeat(GuardPace::Busy));
+        for (engine, pace) in this.world.engines().iter().rev().zip(paces).filter(|_| load.has_busy_guards) {
+            engine.set_guard_pace(pace);
+        }
         while !stop.is_cancelled() && runtime::global_ns() < healed_ns {
             let host = this.random.random_range(1..=this.world.host_count());
             if let Some(client) = this.world.client(host) {
@@ -79,7 +84,7 @@ impl Operator {
             }
             runtime::sleep_global(random::draw(&mut this.random, &load.think)).await;
         }
-        this.world.engines().iter().for_each(|engine| engine.set_guard_busy(false));
+        this.world.engines().iter().for_each(|engine| engine.set_guard_pace(GuardPace::Prompt));
     }
 
     async fn act(&mut self, client: &Client) -> Result<(), ClientError> {
