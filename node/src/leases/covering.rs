@@ -3,11 +3,11 @@
 //! The guard learns of a container before the log says that it is guarded. And it allows a
 //! container of an earlier epoch again only after the log has accepted the new one.
 
-use longshore_core::FormatLevel;
+use longshore_core::{FormatLevel, Instant};
 use longshore_model::operations::{OperationId, SessionId};
 use longshore_model::sessions::{AutoFailover, SessionChange, SessionInfo, SessionRead};
 
-use super::{LeaseError, Leases};
+use super::{LeaseError, Leases, RENEWAL_TIMEOUT};
 use crate::ports::{GuardReport, LeaseOrder};
 
 impl Leases {
@@ -20,10 +20,12 @@ impl Leases {
         if self.core.formats.agreed() < FormatLevel::V0_11 {
             return Ok(true);
         }
-        match self.router.sessions(run.partition, SessionRead::OfRun(run)).await?.pop() {
-            Some(info) if info.session.failover.is_some() => self.cover_as(&info.session.name, true).await,
-            _ => Ok(true),
-        }
+        let info = self.router.sessions(run.partition, SessionRead::OfRun(run)).await?.pop();
+        let Some(info) = info.filter(|info| info.session.failover.is_some()) else { return Ok(true) };
+        let asked = Instant::now();
+        let is_here = self.cover_as(&info.session.name, true).await?;
+        // A process that was paused gets an old answer before any time limit ends the wait.
+        if asked.elapsed() > RENEWAL_TIMEOUT { Err(LeaseError::Late) } else { Ok(is_here) }
     }
 
     /// Arms a session that is on this node, or lets the guard forget one that needs it no more.

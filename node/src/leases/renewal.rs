@@ -116,8 +116,10 @@ impl Leases {
     /// an incomplete list cannot know that.
     async fn surrender(&self, epoch: u64) -> Result<(), LeaseError> {
         let guard = self.order(LeaseOrder::Surrender { epoch }).await?;
+        let close = LeaseCommand::Close { node: self.core.me, epoch, doubt: None };
+        longshore_core::mutant!("trust-an-incomplete-guard" => propose(&self.core, close).await?);
         if guard.has_stopped_all && guard.lease.is_complete && self.has_lease() {
-            propose(&self.core, LeaseCommand::Close { node: self.core.me, epoch, doubt: None }).await?;
+            propose(&self.core, close).await?;
         }
         Ok(())
     }
@@ -169,6 +171,7 @@ impl Leases {
             let Some(auto) = &info.session.failover else { continue };
             match self.cover_as(&info.session.name, true).await {
                 Err(error @ (LeaseError::Engine(_) | LeaseError::Closed)) => {
+                    longshore_core::mutant!("trust-an-incomplete-guard" => return Err(error));
                     self.suspend(&info.session.name, auto, &error.to_string()).await?;
                 }
                 covered => _ = covered?,

@@ -10,7 +10,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
-use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Session, Stays, Task};
+use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Task};
 
 use super::Points;
 use super::calls::Call;
@@ -109,6 +109,11 @@ impl Points {
         if damaged > 0 {
             let what = format!("{damaged} of {} recovery points are damaged", session.points.len());
             return gap(what, format!("longshore point ls {name}"), newest.is_none());
+        }
+        let is_away = |point: &&Point| !point.complete().any(|node| self.responds(node));
+        if let Some(old) = session.points.iter().find(is_away).filter(|_| !newest.iter().any(is_away)) {
+            let what = format!("no holder of the recovery point {} responds", old.id);
+            return gap(what, format!("longshore point ls {name}"), false);
         }
         let Some(newest) = newest else {
             return gap(
