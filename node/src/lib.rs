@@ -37,6 +37,7 @@ mod points;
 mod policy;
 mod recovery;
 mod ring;
+mod scaling;
 mod service;
 
 #[cfg(test)]

@@ -50,10 +50,14 @@ pub(crate) enum Kind {
     Cache = 0xE0,
     /// A request about recovery points.
     Points = 0xE1,
+    /// A request about the load of runs.
+    Scaling = 0xE2,
+    /// Like `Offers`, with the pool of each.
+    PoolOffers = 0xE3,
 }
 
 impl Kind {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 19] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -71,6 +75,8 @@ impl Kind {
         Self::Traces,
         Self::Cache,
         Self::Points,
+        Self::Scaling,
+        Self::PoolOffers,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -196,7 +202,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE2]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE4]] {
             assert_eq!(Kind::of(other), None);
         }
     }

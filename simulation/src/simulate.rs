@@ -103,6 +103,9 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     if let Err(error) = workload::start_applications(world).await {
         return Some(error);
     }
+    if let Err(error) = workload::start_scaled_runs(world).await {
+        return Some(error.to_string());
+    }
     let mut clients = Workload::start(world, logins.as_ref());
     world.inject_faults().await;
     world.heal();

@@ -218,3 +218,20 @@ tests:
             exp_annotations:
               summary: "Run web has only 2 running copies"
               description: "`longshore op runs` says why copies are missing."
+
+  - name: a run whose load is unknown, and one whose new copies warm up
+    interval: 1m
+    input_series:
+      - series: 'longshore_run_scale_blind{instance="alder", run="web"}'
+        values: '0x2 1x15'
+      - series: 'longshore_run_scale_blind{instance="alder", run="warming-up"}'
+        values: '0x2 1x4 0x10'
+    alert_rule_test:
+      - { eval_time: 7m, alertname: LongshoreScaleBlind, exp_alerts: [] }
+      - eval_time: 14m
+        alertname: LongshoreScaleBlind
+        exp_alerts:
+          - exp_labels: { severity: warning, run: web }
+            exp_annotations:
+              summary: "The load of run web is unknown, so it does not scale down"
+              description: "`longshore scale explain web` says what is missing."

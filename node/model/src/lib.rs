@@ -16,6 +16,7 @@ pub mod keys;
 pub mod operations;
 pub mod partition;
 pub mod policy;
+pub mod scaling;
 pub mod sessions;
 
 #[cfg(test)]

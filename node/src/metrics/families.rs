@@ -41,8 +41,10 @@ families! {
     OPERATION_OVERHEAD Histogram false "longshore_operation_overhead_seconds" "The part of that time in which the engine did not work";
     PARTS Gauge true "longshore_parts" "Unfinished sub-operations of the groups that this node leads, by kind of work";
     SESSIONS Gauge true "longshore_sessions" "Sessions with unfinished operations, in the groups that this node leads";
+    POOL_WORKERS Gauge false "longshore_pool_workers" "Sub-operations that this node may run at once, and that it runs, by kind of work";
     RUN_COPIES_WANTED Gauge true "longshore_run_copies_wanted" "Copies that a run should have; told by the leader of its group, so use max by (run)";
     RUN_COPIES_RUNNING Gauge true "longshore_run_copies_running" "Copies of a run that are up; told by the leader of its group, so use max by (run)";
+    RUN_SCALE_BLIND Gauge true "longshore_run_scale_blind" "1 if too much of the load of a run is unknown to scale it; told by the leader of its group";
     RUN_CPU Counter false "longshore_run_cpu_seconds" "Processor time of a run's containers on this node";
     RUN_MEMORY Gauge false "longshore_run_memory_bytes" "Memory of a run's containers on this node, without free file cache";
     CONTAINER_CPU Counter false "longshore_container_cpu_seconds" "Processor time of a container on this node";

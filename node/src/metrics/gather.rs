@@ -21,13 +21,13 @@ use super::families::{self as f, Family};
 use super::{runs, usage};
 use crate::core::Core;
 use crate::counters::{EngineCall, KeyOutcome, KeyVerb, Outcome, Reason};
+use crate::operations::{Pool, Pools};
 use crate::ports::{HostProbe, ProcessUsage};
 use crate::ring::Replicas;
+use crate::scaling::Scaler;
 use crate::traces::SpanOutcome;
 use crate::usage::Tally;
 
-/// Kinds of work that compete for different resources.
-const POOLS: [&str; 3] = ["short", "transfer", "build"];
 const ROLES: [&str; 3] = ["leader", "follower", "learner"];
 
 /// What the metrics are read from.
@@ -40,6 +40,8 @@ pub(crate) struct Sources {
     pub(crate) host: Arc<dyn HostProbe>,
     /// What containers use, and which of it is shown.
     pub(crate) usage: (Arc<Mutex<Tally>>, ContainerMetrics),
+    pub(crate) scaler: Arc<Scaler>,
+    pub(crate) pools: Arc<Pools>,
     /// Weak, because it uses the metrics too.
     pub(crate) health: Weak<dyn HealthSource>,
 }
@@ -99,7 +101,9 @@ impl Sources {
         let parts = [
             self.identity(),
             self.work(),
+            vec![self.pools()],
             runs::gather(&self.replicas).into(),
+            vec![runs::blindness(self.scaler.blindness())],
             usage,
             self.groups(),
             consensus,
@@ -133,16 +137,12 @@ impl Sources {
     fn work(&self) -> Vec<Series> {
         let metrics = &self.core.counters;
         let actions = ("action", &OperationKind::NAMES[..]);
-        let mut parts = [[0_u64; 2]; POOLS.len()];
+        let mut parts = [[0_u64; 2]; Pool::NAMES.len()];
         let mut sessions = BTreeSet::new();
         for (_, replica) in self.replicas.led() {
             replica.with_state(|machine| {
                 for operation in machine.operations().active() {
-                    let pool = match operation.kind {
-                        OperationKind::Pull { .. } | OperationKind::Push { .. } => 1,
-                        OperationKind::Build(_) => 2,
-                        _ => 0,
-                    };
+                    let pool = Pool::of(&operation.kind) as usize;
                     for sub in operation.subs.iter().filter(|sub| !sub.state.is_terminal()) {
                         parts[pool][usize::from(matches!(sub.state, SubState::Running(_)))] += 1;
                     }
@@ -170,9 +170,18 @@ impl Sources {
                 family: &f::OPERATION_OVERHEAD,
                 values: vec![(Vec::new(), Value::Distribution(metrics.overhead.read()))],
             },
-            Series { family: &f::PARTS, values: POOLS.iter().zip(&parts).flat_map(of_pool).collect() },
+            Series { family: &f::PARTS, values: Pool::NAMES.iter().zip(&parts).flat_map(of_pool).collect() },
             single(&f::SESSIONS, sessions.len() as f64),
         ]
+    }
+
+    fn pools(&self) -> Series {
+        let values = Pool::NAMES.into_iter().zip(self.pools.sizes()).flat_map(|(pool, (size, busy))| {
+            [("allowed", size), ("busy", busy)].map(|(state, count)| {
+                (vec![("pool", pool.to_owned()), ("state", state.to_owned())], Value::Number(count as f64))
+            })
+        });
+        Series { family: &f::POOL_WORKERS, values: values.collect() }
     }
 
     fn groups(&self) -> Vec<Series> {

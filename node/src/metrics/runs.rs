@@ -26,7 +26,7 @@ impl Copies {
         match kept.stopped {
             true => Self::default(),
             false => Self {
-                wanted: count(&|state| !matches!(state, CopyState::Completed)),
+                wanted: count(&|state| !matches!(state, CopyState::Completed | CopyState::Released)),
                 running: count(&|state| matches!(state, CopyState::Up { .. })),
             },
         }
@@ -44,12 +44,21 @@ pub(super) fn gather(replicas: &Replicas) -> [Series; 2] {
     for (_, replica) in replicas.led() {
         replica.with_state(|machine| {
             for kept in machine.operations().kept() {
-                let name = kept.spec.name.clone().unwrap_or_else(|| kept.run.to_string());
-                runs.entry(name).or_default().add(Copies::of(kept));
+                runs.entry(kept.name()).or_default().add(Copies::of(kept));
             }
         });
     }
     series(limited(runs))
+}
+
+/// `runs`: those with a policy, and whether their load is unknown.
+pub(super) fn blindness(runs: BTreeMap<String, bool>) -> Series {
+    let others = runs.values().skip(RUNS_MAX).max().map(|is_blind| (OTHER.to_owned(), *is_blind));
+    let one = |(name, is_blind): (String, bool)| (vec![("run", name)], Value::Number(is_blind.into()));
+    Series {
+        family: &f::RUN_SCALE_BLIND,
+        values: runs.into_iter().take(RUNS_MAX).chain(others).map(one).collect(),
+    }
 }
 
 fn limited(mut runs: BTreeMap<String, Copies>) -> BTreeMap<String, Copies> {

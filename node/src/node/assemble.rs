@@ -48,7 +48,7 @@ use crate::membership::{
 use crate::metrics::{MetricsClient, MetricsServer, Sources as MetricsSources};
 use crate::node_store::{NodeStore, StoredNode};
 use crate::observed_replica::{ObservedPeers, ObservedReplica};
-use crate::operations::{AttemptTools, Dispatcher, Executor, Offers, Rescheduler, ShutdownNotices};
+use crate::operations::{AttemptTools, Dispatcher, Executor, Offers, Pools, Rescheduler, ShutdownNotices};
 use crate::points::{PointPeers, Points, PointsOptions, Scheduler};
 use crate::policy::PolicyCache;
 use crate::ports::{ApiEndpoint, NodeOptions, Ports, Seed, StartedCommitter};
@@ -57,6 +57,7 @@ use crate::ring::{
     LeaderBalancer, PartitionRouter, ReplicaMover, Replicas, ReplicasOptions, RingPlanner, Sweeper,
     raise_levels, tell_policy_revision,
 };
+use crate::scaling::{ScalePeers, Scaler, ScalerParts};
 use crate::service::{LastHour, NodeGate, Service, ServiceDependencies};
 use crate::traces::{Exporter, Resource, Tracer};
 use crate::usage::UsageSampler;
@@ -95,7 +96,7 @@ pub(super) async fn assemble(
 
     let router = Router::with_formats(me, Arc::clone(&formats));
     let removed = router.removed();
-    let offers = Offers::new(me);
+    let offers = Offers::new(me, Arc::clone(&formats));
     let counters = Arc::new(Counters::default());
     let inventory = ports.engine.map(|engine| Inventory::new(engine, ports.inventory, Arc::clone(&counters)));
     let (expected, rpc_server) = (ExpectedContainers::new(), EngineRpcServer::new(inventory.clone()));
@@ -112,6 +113,7 @@ pub(super) async fn assemble(
     let tracer = Arc::new(Tracer::new(node.identity.fleet(), &options.traces));
     let cache_peers = Arc::new(CachePeers::default());
     let point_peers = Arc::new(PointPeers::default());
+    let scale_peers = Arc::new(ScalePeers::default());
     let message_handler = Arc::new(MessageHandler {
         router: Arc::clone(&router),
         offers: Arc::clone(&offers),
@@ -129,6 +131,7 @@ pub(super) async fn assemble(
         tracer: Arc::clone(&tracer),
         cache: Arc::clone(&cache_peers),
         points: Arc::clone(&point_peers),
+        scaling: Arc::clone(&scale_peers),
     });
     let admission = Admission::closed();
     let gatekeeper =
@@ -374,13 +377,28 @@ pub(super) async fn assemble(
         &tasks,
         Scheduler::new(Arc::clone(&points), Arc::clone(&replicas)).run(),
     );
+    let scaler = Scaler::new(ScalerParts {
+        core: Arc::clone(&core),
+        replicas: Arc::clone(&replicas),
+        transport: Arc::clone(&transport),
+        expected: Arc::clone(&expected),
+        history: Arc::clone(&history),
+        host: Arc::clone(&host),
+        disk: Arc::clone(&disk),
+    });
+    scale_peers.open(&scaler);
+    run_until_stopped("scaler", &tasks, Arc::clone(&scaler).run());
+    let pools = Pools::new(&options.work_limits);
+    if let Some(engine) = core.engine.clone() {
+        run_until_stopped("worker pools", &tasks, Arc::clone(&pools).follow(engine));
+    }
     let builds = BuildRunner::new(Arc::clone(&core), Arc::clone(&contexts), Arc::clone(&transport));
     let executor = Executor::new(
         Arc::clone(&core),
         partition_router,
         Arc::clone(&offers),
         AttemptTools { expected: Arc::clone(&expected), builds, leases },
-        options.work_limits.docker_operations,
+        Arc::clone(&pools),
         tasks.clone(),
     );
     Runtime::run_loop("executor", executor.run());
@@ -419,6 +437,7 @@ pub(super) async fn assemble(
         metrics: MetricsClient::new(me, Arc::clone(&metrics_server), Arc::clone(&transport)),
         last_hour,
         points,
+        scaler: Arc::clone(&scaler),
         cache: Arc::clone(&cache),
     };
     let service = Arc::new(Service::new(Arc::clone(&core), Arc::clone(&replicas), work, Arc::clone(&left)));
@@ -445,6 +464,8 @@ pub(super) async fn assemble(
         disk,
         host,
         usage: (usage, options.metrics.containers),
+        scaler,
+        pools,
         health: Arc::downgrade(&service) as _,
     });
     let gate = Arc::new(NodeGate::new(Arc::clone(&service)));

@@ -20,6 +20,7 @@ use crate::metrics::MetricsServer;
 use crate::operations::{Offers, ShutdownNotices};
 use crate::points::PointPeers;
 use crate::recovery::Surveyor;
+use crate::scaling::ScalePeers;
 use crate::traces::Tracer;
 use crate::wire::Kind;
 
@@ -41,12 +42,13 @@ pub(crate) struct MessageHandler {
     pub(crate) tracer: Arc<Tracer>,
     pub(crate) cache: Arc<CachePeers>,
     pub(crate) points: Arc<PointPeers>,
+    pub(crate) scaling: Arc<ScalePeers>,
 }
 
 impl Handler for MessageHandler {
     fn on_request(&self, from: NodeId, lane: Lane, body: Bytes, replier: Replier) {
         let taken = match Kind::of(&body) {
-            Some(Kind::Offers) => self.offers.receive(&body),
+            Some(Kind::Offers | Kind::PoolOffers) => self.offers.receive(&body),
             Some(Kind::Recall) => self.offers.receive_recall(&body),
             Some(Kind::Farewell) => {
                 self.shutdown_notices.receive(from);
@@ -71,6 +73,7 @@ impl Handler for MessageHandler {
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
             Some(Kind::Cache) => return self.cache.receive(&body, replier),
             Some(Kind::Points) => return self.points.receive(&body, replier),
+            Some(Kind::Scaling) => return self.scaling.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };

@@ -13,6 +13,7 @@ use super::attempt_trace::AttemptTrace;
 use super::containers::{RunAttempt, set_tag};
 use super::lease::{HeldLease, LEASE, on_progress};
 use super::pinning::pin;
+use super::pools::Worker;
 use crate::builds::BuildRunner;
 use crate::core::Core;
 use crate::counters::{Outcome, Reason};
@@ -119,7 +120,7 @@ pub(super) async fn carry_out(
     core: &Arc<Core>,
     router: &PartitionRouter,
     tools: &AttemptTools,
-    lease: Arc<HeldLease>,
+    (lease, worker): (Arc<HeldLease>, Worker),
     granted: GrantedWork,
     stop: CancellationToken,
 ) -> AttemptOutcome {
@@ -128,8 +129,10 @@ pub(super) async fn carry_out(
         (matches!(granted.work, Work::Run { .. }), granted.work.kind(), Instant::now());
     let trace = granted.trace.clone();
     let expected = &tools.expected;
-    let mut work =
-        Box::pin(perform(Arc::clone(core), router.clone(), tools.clone(), Arc::clone(&lease), granted));
+    // The worker stays busy until the result is recorded.
+    let worker = Arc::new(worker);
+    let held = (Arc::clone(&lease), Arc::clone(&worker));
+    let mut work = Box::pin(perform(Arc::clone(core), router.clone(), tools.clone(), held, granted));
     let outcome = tokio::select! {
         biased;
         () = stop.cancelled() => return AttemptOutcome { again: None, met: EngineContact::Nothing },
@@ -250,7 +253,7 @@ async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
     AttemptTools { expected, builds, leases }: AttemptTools,
-    lease: Arc<HeldLease>,
+    (lease, worker): (Arc<HeldLease>, Arc<Worker>),
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
     let engine = core.engine.as_ref().ok_or(EngineError::Disabled)?;
@@ -270,7 +273,8 @@ async fn perform(
         Work::Build(spec) => builds.build(engine, *spec, on_progress(&lease)).await?,
         Work::Run { name, container, kept } => {
             let (core, router, lease, expected, leases) = (&core, &router, &lease, &expected, &leases);
-            let attempt = RunAttempt { core, router, engine, lease, expected, leases, is_pinned };
+            let attempt =
+                RunAttempt { core, router, engine, lease, expected, leases, worker: &worker, is_pinned };
             return attempt.run(name, *container, kept).await;
         }
         Work::Stop { container, grace_s } => {

@@ -18,6 +18,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::{CopyId, OperationCommand, OperationReply, Origin, Verdict};
 
 use super::lease::{HeldLease, RETRY_PAUSE, on_progress};
+use super::pools::Worker;
 use crate::confinement;
 use crate::core::Core;
 use crate::credentials::allowed;
@@ -49,6 +50,7 @@ pub(super) struct RunAttempt<'a> {
     pub(super) lease: &'a Arc<HeldLease>,
     pub(super) expected: &'a ExpectedContainers,
     pub(super) leases: &'a Leases,
+    pub(super) worker: &'a Worker,
     /// Whether the image was pinned, so that its tag must follow.
     pub(super) is_pinned: bool,
 }
@@ -65,7 +67,10 @@ impl RunAttempt<'_> {
         let session = spec.labels.get(SESSION_LABEL).cloned().unwrap_or_default();
         spec = spec.without_marks();
         let pulls = spec.more.option("pull").unwrap_or("missing").to_owned();
-        if pulls == "always" || pulls != "never" && self.engine.inspect_image(&spec.image).await?.is_none() {
+        // While it waits for its turn, another copy may pull the image.
+        if self.needs_pull(&spec, &pulls).await?
+            && (!self.worker.become_transfer().await || self.needs_pull(&spec, &pulls).await?)
+        {
             self.pull(&spec).await?;
         }
         if kept.is_some() {
@@ -137,6 +142,11 @@ impl RunAttempt<'_> {
         }
         self.expected.is_up(&id);
         Ok(id)
+    }
+
+    /// `pulls`: the value of `--pull`.
+    async fn needs_pull(&self, spec: &ContainerSpec, pulls: &str) -> Result<bool, EngineError> {
+        Ok(pulls == "always" || pulls != "never" && self.engine.inspect_image(&spec.image).await?.is_none())
     }
 
     async fn pull(&self, spec: &ContainerSpec) -> Result<(), EngineError> {

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, ReplicaId, Runtime};
-use longshore_model::operations::{Operations, SubOperation, SubOperationId, SubState};
+use longshore_model::operations::{Operations, SubState};
 use longshore_model::partition::Command;
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::offers::{OFFERED_MAX, Offer, Offers};
+use super::pools::Pool;
 use crate::core::Core;
 use crate::ring::{PartitionReplica, Replicas};
 
@@ -72,7 +73,7 @@ impl Dispatcher {
         }
         let (offers, is_due, next) = replica.with_state(|machine| {
             let operations = machine.operations();
-            (offers_of(operations.open_subs(), now), is_due(operations, now), operations.next_forgotten())
+            (offers_of(operations, now), is_due(operations, now), operations.next_forgotten())
         });
         if offers.is_empty() && !is_due {
             let until = next.map_or(u64::MAX, |at| at.0 + DELETE_DELAY_MS);
@@ -123,19 +124,16 @@ fn is_due(operations: &Operations, now: LogTime) -> bool {
 
 /// The offers for each node. Running parts are offered too: a node that has restarted does not know
 /// them.
-fn offers_of<'a>(
-    subs: impl Iterator<Item = (SubOperationId, &'a SubOperation)>,
-    now: LogTime,
-) -> BTreeMap<NodeId, Vec<Offer>> {
+fn offers_of(operations: &Operations, now: LogTime) -> BTreeMap<NodeId, Vec<Offer>> {
     let mut offers: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
-    for (sub, record) in subs {
+    for (sub, record) in operations.open_subs() {
         let wait_ms = match &record.state {
             SubState::Assigned { not_before } => not_before.0.saturating_sub(now.0),
             _ => 0,
         };
         let offered = offers.entry(record.node).or_default();
         if offered.len() < OFFERED_MAX {
-            offered.push(Offer { sub, wait_ms });
+            offered.push(Offer { sub, wait_ms, pool: Pool::in_record(operations, sub) });
         }
     }
     offers

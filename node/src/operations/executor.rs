@@ -16,6 +16,7 @@ use super::attempt::{self, AttemptOutcome, AttemptTools, ClaimOutcome, EngineCon
 use super::breaker::{Breaker, Gate};
 use super::lease::HeldLease;
 use super::offers::Offers;
+use super::pools::{Pools, Worker};
 use crate::core::Core;
 use crate::ring::PartitionRouter;
 
@@ -32,8 +33,7 @@ pub(crate) struct Executor {
     router: PartitionRouter,
     offers: Arc<Offers>,
     tools: AttemptTools,
-    /// Limit of the attempts that run at the same time.
-    attempts_max: usize,
+    pools: Arc<Pools>,
     breaker: Mutex<Breaker<Instant>>,
     slots: Mutex<BTreeMap<SubOperationId, Slot>>,
     /// Notified when an attempt ended or got its lease.
@@ -57,7 +57,7 @@ impl Executor {
         router: PartitionRouter,
         offers: Arc<Offers>,
         tools: AttemptTools,
-        attempts_max: usize,
+        pools: Arc<Pools>,
         stop: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -65,7 +65,7 @@ impl Executor {
             router,
             offers,
             tools,
-            attempts_max,
+            pools,
             breaker: Mutex::new(Breaker::new()),
             slots: Mutex::default(),
             changed: Notify::new(),
@@ -86,6 +86,7 @@ impl Executor {
                 () = self.stop.cancelled() => return,
                 () = self.offers.changed() => {}
                 () = self.changed.notified() => {}
+                () = self.pools.changed() => {}
                 () = Runtime::sleep_until(wake) => {}
             }
             let has_doubts = self.doubt_recalled();
@@ -118,25 +119,26 @@ impl Executor {
         let busy: BTreeSet<SubOperationId> = self.slots.lock().keys().copied().collect();
         let due = self.offers.due(|sub| busy.contains(sub));
         let mut breaker = self.breaker.lock();
-        let free = match breaker.gate(Instant::now()) {
-            Gate::Open => self.attempts_max.saturating_sub(busy.len()),
+        let is_open = match breaker.gate(Instant::now()) {
+            Gate::Open => true,
             Gate::Trial if !due.now.is_empty() => {
                 breaker.begin_trial();
                 let this = Arc::clone(self);
                 Runtime::run_task("engine trial", async move { this.try_engine().await });
-                0
+                false
             }
-            Gate::Trial => 0,
+            Gate::Trial => false,
             Gate::Closed(until) => {
                 let until = until.filter(|_| !due.now.is_empty());
                 return until.or(due.next).unwrap_or_else(|| Instant::now() + IDLE_WAIT);
             }
         };
         drop(breaker);
-        for sub in due.now.into_iter().take(free) {
+        for (sub, pool) in due.now.into_iter().filter(|_| is_open) {
+            let Some(worker) = self.pools.take(pool) else { continue };
             self.slots.lock().insert(sub, Slot::Claiming);
             let this = Arc::clone(self);
-            Runtime::run_task("attempt", async move { this.attempt(sub).await });
+            Runtime::run_task("attempt", async move { this.attempt(sub, worker).await });
         }
         due.next.unwrap_or_else(|| Instant::now() + IDLE_WAIT)
     }
@@ -156,7 +158,7 @@ impl Executor {
         self.changed.notify_one();
     }
 
-    async fn attempt(self: Arc<Self>, sub: SubOperationId) {
+    async fn attempt(self: Arc<Self>, sub: SubOperationId, worker: Worker) {
         let again = match attempt::claim(&self.core, &self.router, sub).await {
             ClaimOutcome::Granted(lease, work) => {
                 self.slots.lock().insert(sub, Slot::Running(Arc::clone(&lease)));
@@ -165,7 +167,7 @@ impl Executor {
                 let Self { core, router, tools, .. } = &*self;
                 let stop = self.stop.clone();
                 let trace = work.trace.clone();
-                let attempt = attempt::carry_out(core, router, tools, lease, work, stop);
+                let attempt = attempt::carry_out(core, router, tools, (lease, worker), work, stop);
                 let AttemptOutcome { again, met } = match trace {
                     Some(trace) => trace.follow(core, attempt).await,
                     None => attempt.await,

@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use longshore_core::{Instant, NodeId, Runtime};
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::operations::SubOperationId;
+use longshore_raft::consensus::formats::Formats;
 use longshore_raft::transport::{Lane, TransportRef};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::pools::Pool;
 use crate::wire::{self, Kind, Message};
 
 /// Most offers to one node in one message. More follow when it has taken these.
@@ -39,6 +41,19 @@ pub(crate) struct Offer {
     pub(crate) sub: SubOperationId,
     /// It must not begin before this time has passed.
     pub(crate) wait_ms: u64,
+    pub(crate) pool: Pool,
+}
+
+/// Offers and their waits, as releases before 0.12.0 know them.
+#[derive(Debug, PartialEq, Eq, Encode, Decode)]
+struct PlainOffers(Vec<(SubOperationId, u64)>);
+
+impl Message for PlainOffers {
+    const KIND: Kind = Kind::Offers;
+
+    fn check(&self) -> Result<(), String> {
+        wire::at_most(self.0.len(), OFFERED_MAX, "offers")
+    }
 }
 
 /// A message of offers.
@@ -46,7 +61,7 @@ pub(crate) struct Offer {
 struct OfferMessage(Vec<Offer>);
 
 impl Message for OfferMessage {
-    const KIND: Kind = Kind::Offers;
+    const KIND: Kind = Kind::PoolOffers;
 
     fn check(&self) -> Result<(), String> {
         wire::at_most(self.0.len(), OFFERED_MAX, "offers")
@@ -70,6 +85,7 @@ struct ReceivedOffer {
     /// It must not begin earlier.
     due: Instant,
     heard: Instant,
+    pool: Pool,
     /// Order of arrival. A claim without a reply moves the offer to the end.
     number: u64,
     /// Number of claims in a row without a reply.
@@ -87,20 +103,21 @@ struct OfferQueue {
 /// The offers that this node has received, and the means to send offers. One per node.
 pub(crate) struct Offers {
     me: NodeId,
+    formats: Arc<Formats>,
     queue: Mutex<OfferQueue>,
     changed: Notify,
 }
 
 /// The work that may begin, oldest first, and when the next may.
 pub(crate) struct DueOffers {
-    pub(crate) now: Vec<SubOperationId>,
+    pub(crate) now: Vec<(SubOperationId, Pool)>,
     pub(crate) next: Option<Instant>,
 }
 
 impl Offers {
-    pub(crate) fn new(me: NodeId) -> Arc<Self> {
+    pub(crate) fn new(me: NodeId, formats: Arc<Formats>) -> Arc<Self> {
         let queue = Mutex::new(OfferQueue { kept: BTreeMap::new(), recalled: BTreeSet::new(), next: 0 });
-        Arc::new(Self { me, queue, changed: Notify::new() })
+        Arc::new(Self { me, formats, queue, changed: Notify::new() })
     }
 
     /// Offers work to a node, which may be this one. Returns at once. An offer that cannot be
@@ -108,7 +125,13 @@ impl Offers {
     pub(crate) fn send(&self, transport: &TransportRef, to: NodeId, offers: Vec<Offer>) {
         match to == self.me {
             true => self.add_offers(offers),
-            false => self.post(transport, to, wire::encode(&OfferMessage(offers))),
+            false if self.formats.agreed() >= FormatLevel::V0_12 => {
+                self.post(transport, to, wire::encode(&OfferMessage(offers)));
+            }
+            false => {
+                let plain = offers.iter().map(|offer| (offer.sub, offer.wait_ms)).collect();
+                self.post(transport, to, wire::encode(&PlainOffers(plain)));
+            }
         }
     }
 
@@ -134,7 +157,13 @@ impl Offers {
 
     /// Accepts a message of offers from another node.
     pub(crate) fn receive(&self, message: &[u8]) -> Result<(), String> {
-        wire::decode(message).map(|OfferMessage(offers)| self.add_offers(offers))
+        if Kind::of(message) == Some(Kind::PoolOffers) {
+            return wire::decode(message).map(|OfferMessage(offers)| self.add_offers(offers));
+        }
+        // During an upgrade, all such work shares one pool.
+        let offer = |(sub, wait_ms)| Offer { sub, wait_ms, pool: Pool::Transfer };
+        wire::decode(message)
+            .map(|PlainOffers(plain)| self.add_offers(plain.into_iter().map(offer).collect()))
     }
 
     /// Accepts a message that recalls work.
@@ -159,14 +188,14 @@ impl Offers {
         let now = Instant::now();
         let mut queue = self.queue.lock();
         queue.kept.retain(|_, kept| now < kept.heard + KEPT);
-        for Offer { sub, wait_ms } in offers {
+        for Offer { sub, wait_ms, pool } in offers {
             if let Some(known) = queue.kept.get_mut(&sub) {
                 // The log may have set a later start, which still holds.
                 known.heard = now;
             } else if queue.kept.len() < KEPT_MAX {
                 let (due, number) = (now + Duration::from_millis(wait_ms), queue.next);
                 queue.next += 1;
-                queue.kept.insert(sub, ReceivedOffer { due, heard: now, number, unanswered: 0 });
+                queue.kept.insert(sub, ReceivedOffer { due, heard: now, pool, number, unanswered: 0 });
             }
         }
         drop(queue);
@@ -184,8 +213,9 @@ impl Offers {
         let queue = self.queue.lock();
         let free = queue.kept.iter().filter(|(sub, kept)| now < kept.heard + KEPT && !is_busy(sub));
         let (ready, later): (Vec<_>, Vec<_>) = free.partition(|(_, kept)| kept.due <= now);
-        let mut ready: Vec<_> = ready.into_iter().map(|(sub, kept)| (kept.number, *sub)).collect();
-        ready.sort_unstable();
+        let mut ready: Vec<_> =
+            ready.into_iter().map(|(sub, kept)| (kept.number, (*sub, kept.pool))).collect();
+        ready.sort_unstable_by_key(|(number, _)| *number);
         DueOffers {
             now: ready.into_iter().map(|(_, sub)| sub).collect(),
             next: later.into_iter().map(|(_, kept)| kept.due).min(),
@@ -232,16 +262,20 @@ mod tests {
 
     fn offer(index: u64, wait_ms: u64) -> Offer {
         let operation = OperationId { index, position: 0, partition: PartitionId(1) };
-        Offer { sub: SubOperationId { operation, index: 0 }, wait_ms }
+        Offer { sub: SubOperationId { operation, index: 0 }, wait_ms, pool: Pool::Short }
+    }
+
+    fn no_offers() -> Arc<Offers> {
+        Offers::new(NodeId(1), Formats::new(FormatLevel::LATEST))
     }
 
     fn due(offers: &Offers) -> Vec<u64> {
-        offers.due(|_| false).now.iter().map(|sub| sub.operation.index).collect()
+        offers.due(|_| false).now.iter().map(|(sub, _)| sub.operation.index).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn due_offers_keep_the_order_of_arrival() {
-        let offers = Offers::new(NodeId(1));
+        let offers = no_offers();
         offers
             .receive(&wire::encode(&OfferMessage(vec![offer(5, 0), offer(3, 0), offer(4, 1_000)])))
             .unwrap();
@@ -261,7 +295,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unanswered_claims_go_behind_the_others() {
-        let offers = Offers::new(NodeId(1));
+        let offers = no_offers();
         offers.add_offers(vec![offer(1, 0), offer(2, 0)]);
         assert_eq!(due(&offers), [1, 2]);
         for pause_s in [1, 2, 4, 8, 16, 16] {
@@ -282,7 +316,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn offers_expire_and_are_limited() {
-        let offers = Offers::new(NodeId(1));
+        let offers = no_offers();
         offers.add_offers((0..5_000).map(|index| offer(index, 0)).collect());
         assert_eq!(due(&offers).len(), KEPT_MAX);
         advance(KEPT / 2).await;
@@ -295,7 +329,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn recalled_work_is_returned_once() {
-        let offers = Offers::new(NodeId(1));
+        let offers = no_offers();
         let sub = offer(1, 0).sub;
         offers.receive_recall(&wire::encode(&RecallMessage(vec![sub, sub]))).unwrap();
         offers.changed().await;
@@ -307,7 +341,7 @@ mod tests {
     fn messages_survive_encoding_within_limits() {
         wire::tests::survives(&OfferMessage(vec![offer(1, 7); OFFERED_MAX]));
         wire::tests::survives(&RecallMessage(vec![offer(1, 7).sub; OFFERED_MAX]));
-        let offers = Offers::new(NodeId(1));
+        let offers = no_offers();
         let many = wire::encode(&OfferMessage(vec![offer(1, 0); OFFERED_MAX + 1]));
         assert!(offers.receive(&many).unwrap_err().contains("65 offers"));
         let many = wire::encode(&RecallMessage(vec![offer(1, 0).sub; OFFERED_MAX + 1]));

@@ -9,6 +9,7 @@
 //! Must never: change an operation except through the group's log, or move work that names its node
 //! or has a volume there.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +22,17 @@ use longshore_model::authorization::authorize;
 use longshore_model::control::ControlState;
 use longshore_model::operations::placement::{Candidate, Ineligible, PlacementConstraints, eligible, lot};
 use longshore_model::operations::{
-    CopyId, CopyState, Kept, Move, OperationCommand, OperationId, OperationKind, OperationReply, Operations,
-    Origin, Part, Replaced, Requester, RunSpec, Strategy, SubOperationId, SubState, Submission, Upkeep,
+    CopyId, CopyState, Kept, Move, OperationId, OperationKind, Operations, Origin, Part, Replaced, Requester,
+    RunSpec, Strategy, SubState, Submission, Upkeep,
 };
-use longshore_model::partition::PartitionId;
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::candidates::{candidate, images_of, open_parts, unable};
-use super::offers::{Offer, Offers};
+use super::offers::Offers;
+use super::pools::Pool;
+use super::proposals::{PendingProposals, propose};
 use super::shutdown_notices::ShutdownNotices;
 use crate::core::Core;
 use crate::engines::ExpectedContainers;
@@ -101,15 +103,6 @@ struct RunPolicy {
     blocked: BTreeSet<OperationId>,
     /// `None`: this node cannot read it, and then blocks all runs.
     policy: Option<Arc<ActivePolicy>>,
-}
-
-/// Proposals for one group.
-#[derive(Default)]
-struct PendingProposals {
-    moves: BTreeMap<PartitionId, Vec<Move>>,
-    /// Parts that nobody can do.
-    given_up: BTreeMap<PartitionId, Vec<SubOperationId>>,
-    repairs: Vec<(Submission, Replaced)>,
 }
 
 impl Rescheduler {
@@ -341,24 +334,33 @@ impl Rescheduler {
             *open.entry(to).or_default() += 1;
             moves += 1;
             let of = todo.moves.entry(key.operation.partition).or_default();
-            of.push(Move { sub: key, from: sub.node, to, why });
+            of.push((Move { sub: key, from: sub.node, to, why }, Pool::of(&operation.kind)));
         }
         for kept in operations.kept().filter(|kept| !policy.blocked.contains(&kept.run)) {
+            // Later copies must know where this pass puts the earlier ones.
+            let mut kept = Cow::Borrowed(kept);
             for copy in 0..kept.copies.len() {
                 if todo.repairs.len() >= REPAIRS_MAX
-                    || !needs_replacement(operations, kept, copy, outages, now)
+                    || !needs_replacement(operations, &kept, copy, outages, now)
                 {
                     continue;
                 }
-                let target = if operations.copy_stays(kept, copy) {
-                    Some(self.stay_target(kept, copy))
+                let target = if operations.copy_stays(&kept, copy) {
+                    Some(self.stay_target(&kept, copy))
                 } else {
                     let has_failed = operations.has_failed(kept.copies[copy].part) || kept.ails_again(copy);
-                    self.move_target(kept, copy as u32, has_failed, state, outages, open)
+                    self.move_target(&kept, copy as u32, has_failed, state, outages, open)
                 };
-                let Some(target) = target else { continue };
-                *open.entry(target.node).or_default() += 1;
-                todo.repairs.push(self.repair(kept, copy as u32, target, state, policy));
+                let node = match &target {
+                    Some(target) => target.node,
+                    None if kept.copies[copy].is_placed() => continue,
+                    // Hundreds may follow, for which there is no node either.
+                    None => break,
+                };
+                *open.entry(node).or_default() += 1;
+                todo.repairs.extend(target.map(|it| self.repair(&kept, copy as u32, it, state, policy)));
+                let planned = &mut kept.to_mut().copies[copy];
+                (planned.node, planned.state) = (node, CopyState::Starting);
             }
         }
         todo
@@ -455,7 +457,10 @@ impl Rescheduler {
             _ if kept.ails_again(copy as usize) => "its health check failed again".to_owned(),
             _ => format!("{} is unavailable", name(state, old.node)),
         };
-        let why = format!("replaces copy {} ({cause}): {}", copy + 1, target.why);
+        let why = match old.is_placed() {
+            true => format!("replaces copy {} ({cause}): {}", copy + 1, target.why),
+            false => format!("adds copy {}: {}", copy + 1, target.why),
+        };
         let of = CopyId { run: kept.run, copy };
         let spec = RunSpec {
             container: kept.spec.container.clone(),
@@ -480,7 +485,7 @@ impl Rescheduler {
                 false => self.core.me.into(),
             },
             unix_ms: Runtime::unix_time_ms(),
-            retry_of: Some(old.part.operation),
+            retry_of: old.is_placed().then_some(old.part.operation),
             asked: *blake3::hash(format!("replace {} copy {copy}", kept.run).as_bytes()).as_bytes(),
             key: None,
         };
@@ -525,53 +530,6 @@ fn has_work(operations: &Operations, outages: &BTreeMap<NodeId, NodeOutage>, now
 
 fn name(state: &ControlState, node: NodeId) -> String {
     state.membership.get(node).map_or_else(|| node.to_string(), |n| n.profile.name.clone())
-}
-
-async fn propose(
-    router: &PartitionRouter,
-    offers: &Offers,
-    transport: &TransportRef,
-    todo: PendingProposals,
-) {
-    for (partition, parts) in todo.given_up {
-        let command = OperationCommand::GiveUp { parts, unix_ms: Runtime::unix_time_ms() };
-        if let Err(error) = router.operate(partition, command).await {
-            tracing::debug!(%partition, %error, "cannot end the parts of dead nodes; retrying");
-        }
-    }
-    for (partition, moves) in todo.moves {
-        let to: Vec<(NodeId, SubOperationId)> = moves.iter().map(|moved| (moved.to, moved.sub)).collect();
-        match router.operate(partition, OperationCommand::Relocate { moves }).await {
-            Ok(OperationReply::Relocated(count)) => {
-                tracing::info!(%partition, count, "moved work from unavailable nodes")
-            }
-            Ok(other) => tracing::error!(?other, "unexpected reply to a move"),
-            Err(error) => tracing::debug!(%partition, %error, "cannot move work; retrying"),
-        }
-        // The log decides which parts have moved, when the nodes claim them.
-        for (node, sub) in to {
-            offers.send(transport, node, vec![Offer { sub, wait_ms: 0 }]);
-        }
-    }
-    for (submission, replaced) in todo.repairs {
-        let (partition, node) = (replaced.copy.run.partition, submission.parts[0].node);
-        let command = OperationCommand::Repair { submission: Box::new(submission), replaced };
-        match router.operate(partition, command).await {
-            Ok(OperationReply::Repaired(Some(Ok(operation)))) => {
-                tracing::info!(
-                    run = %replaced.copy.run, copy = replaced.copy.copy, %operation, %node,
-                    "replacing a copy"
-                );
-                offers.send(
-                    transport,
-                    node,
-                    vec![Offer { sub: SubOperationId { operation, index: 0 }, wait_ms: 0 }],
-                );
-            }
-            Ok(other) => tracing::debug!(?other, "the group did not replace a copy"),
-            Err(error) => tracing::debug!(%error, "cannot replace a copy; retrying"),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use longshore_model::operations::{ClaimReply, CopyNews, OperationId, SessionId};
 
+use longshore_model::operations::SubOperationId;
+
 use super::*;
 
 const NODE: NodeId = NodeId(1);

@@ -177,7 +177,7 @@ fn staying_on(kept: &Kept, operations: &[Operation], node: NodeId) -> impl Itera
     let copies = kept.copies.iter().enumerate().filter(|(_, copy)| {
         let goes = match copy.state {
             CopyState::Starting => may_go(copy.part),
-            CopyState::Completed => true,
+            CopyState::Completed | CopyState::Released => true,
             CopyState::Up { .. } | CopyState::Down { .. } => false,
         };
         copy.node == node && !volumes.is_empty() && !goes

@@ -46,6 +46,8 @@ mod ring;
 mod ring_plan;
 mod ring_watch;
 mod runs;
+mod scaling;
+mod scaling_views;
 mod secure_api;
 mod session_failover;
 mod session_jobs;
@@ -84,12 +86,14 @@ use crate::operations::{Offers, RecentPlacements};
 use crate::points::Points;
 use crate::recovery::Surveyor;
 use crate::ring::{PartitionRouter, Replicas};
+use crate::scaling::Scaler;
 use caller::Caller;
 use control_contact::ControlContact;
 pub(crate) use gate::NodeGate;
 pub(crate) use last_hour::LastHour;
 use overview::Overviews;
 use policy_checks::{OpenSessions, WARNING_REPORTS_MAX};
+use scaling::ReportedRuns;
 use traces::EndedOperations;
 use views::name_of;
 
@@ -113,6 +117,7 @@ pub(crate) struct ServiceDependencies {
     pub(crate) last_hour: Arc<LastHour>,
     pub(crate) cache: Arc<CacheRunner>,
     pub(crate) points: Arc<Points>,
+    pub(crate) scaler: Arc<Scaler>,
 }
 
 /// Implements the API for one client. Cheap to clone.
@@ -130,6 +135,7 @@ pub(crate) struct Service {
     recent_placements: Arc<RecentPlacements>,
     overviews: Arc<Overviews>,
     open_sessions: Arc<OpenSessions>,
+    reported_runs: Arc<ReportedRuns>,
     ended: Arc<EndedOperations>,
     /// Limits the tasks that record warnings of the policy.
     warning_reports: Arc<Semaphore>,
@@ -161,6 +167,7 @@ impl Service {
             recent_placements: RecentPlacements::new(),
             overviews: Arc::default(),
             open_sessions: Arc::default(),
+            reported_runs: Arc::default(),
             ended: Arc::default(),
             warning_reports: Arc::new(Semaphore::new(WARNING_REPORTS_MAX)),
             snapshots: Arc::new(Semaphore::new(1)),
@@ -205,8 +212,8 @@ impl Service {
             Command::UpdateNode { node, .. } | Command::Remove { node, .. } => {
                 change(&self.core.group.with_state(|state| name_of(state, *node)))
             }
-            Command::Namespace(command) => change(&format!("namespace {}", command.name())),
-            Command::Cache(command) => change(&format!("namespace {}", command.namespace()?)),
+            Command::Namespace(command) => change(&format!("namespace/{}", command.name())),
+            Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
             Command::Ring(_) => change("ring"),
             _ => return None,
         };

@@ -24,7 +24,7 @@ use super::views::operation_view;
 use super::{Service, group_error, operation_watch};
 use crate::history::{merged, reaches_beyond};
 use crate::membership::formats::until_agreed;
-use crate::operations::{OFFERED_MAX, Offer, PendingPlacement};
+use crate::operations::{OFFERED_MAX, Offer, PendingPlacement, Pool};
 use crate::ring::PartitionRouterError;
 
 /// Time limit of an operation if the request has none.
@@ -276,13 +276,13 @@ impl Service {
         }
         until_agreed(&self.core, submission.kind.level()).await.map_err(group_error)?;
         let nodes: Vec<NodeId> = submission.parts.iter().map(|part| part.node).collect();
-        let placed = Instant::now();
+        let (placed, pool) = (Instant::now(), Pool::of(&submission.kind));
         match self.submit(submission).await? {
             OperationReply::Submitted(Ok(id)) => {
                 if let Some(ticket) = ticket {
                     ticket.logged(id);
                 }
-                self.offer(id, &nodes);
+                self.offer(id, &nodes, pool);
                 // The operation is committed. No later error may deny that.
                 let operation = self.found(id).await.map_err(|error| {
                     let message = format!(
@@ -343,12 +343,12 @@ impl Service {
     /// Offers the parts to their nodes, so that they begin at once. Otherwise the group's leader
     /// would do it a moment later. (If the key belongs to an older operation, the nodes find
     /// nothing to do.)
-    fn offer(&self, operation: OperationId, nodes: &[NodeId]) {
+    fn offer(&self, operation: OperationId, nodes: &[NodeId], pool: Pool) {
         let mut offers: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
         for (index, node) in (0..).zip(nodes) {
             let offered = offers.entry(*node).or_default();
             if offered.len() < OFFERED_MAX {
-                offered.push(Offer { sub: SubOperationId { operation, index }, wait_ms: 0 });
+                offered.push(Offer { sub: SubOperationId { operation, index }, wait_ms: 0, pool });
             }
         }
         for (node, offers) in offers {

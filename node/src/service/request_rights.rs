@@ -69,12 +69,15 @@ impl<'a> Existing<'a> {
     }
 
     pub(super) fn run(kept: &'a Kept, state: &ControlState) -> Self {
+        let copies = kept.wanted().map(|(_, copy)| copy);
+        // Without any node, nothing would be checked.
+        let has_node = kept.wanted().any(|(_, copy)| copy.is_placed());
         Self {
             kind: "run",
-            name: kept.spec.name.clone().unwrap_or_else(|| kept.run.to_string()),
+            name: kept.name(),
             session: Some(kept.session.as_str()),
             owner: state.access.owner(kept.spec.container.owner().unwrap_or_default()).to_owned(),
-            nodes: kept.copies.iter().map(|copy| copy.node).collect(),
+            nodes: copies.filter(|copy| copy.is_placed() || !has_node).map(|copy| copy.node).collect(),
         }
     }
 

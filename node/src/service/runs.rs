@@ -1,6 +1,6 @@
 //! Runs that the fleet keeps up: their state, and changes by users.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use longshore_client::api::service::RunService;
@@ -10,6 +10,7 @@ use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::access::{Permission, Rights};
 use longshore_model::control::ControlState;
+use longshore_model::operations::placement::{Candidate, eligible};
 use longshore_model::operations::{
     CopyState, Kept, OperationCommand, OperationKind, OperationReply, PolicyResult, RunSpec, UpkeepChange,
     UpkeepError,
@@ -21,6 +22,7 @@ use super::policy_checks::{POLICY_RETRIES, policy_keeps_changing};
 use super::request_rights::Existing;
 use super::views::name_of;
 use super::volumes::HeldUp;
+use crate::operations::{candidate, unable};
 
 #[async_trait]
 impl RunService for Service {
@@ -37,16 +39,10 @@ impl RunService for Service {
             return confirmed.change_run(run, change).await;
         }
         let kept = self.kept_named(&run).await?;
-        let need = match change {
-            RunChange::Start => Permission::Run,
-            RunChange::Stop | RunChange::Remove => Permission::Stop,
-        };
-        let existing = self.core.group.with_state(|state| Existing::run(&kept, state));
-        self.permit_existing(need, &existing).await?;
-        let container = &kept.spec.container;
-        if change == RunChange::Start && self.caller.rights != Rights::All && !container.is_confined() {
-            // Nobody checks what the new copies can reach.
-            self.permit_host(&existing, "its options were not limited").await?;
+        if change == RunChange::Start {
+            self.permit_start(&kept).await?;
+        } else {
+            self.permit_run(Permission::Stop, &kept).await?;
         }
         let upkeep = match change {
             RunChange::Stop => UpkeepChange::Stop,
@@ -71,7 +67,8 @@ impl RunService for Service {
                 ));
             }
         }
-        let nodes: BTreeSet<NodeId> = kept.copies.iter().map(|copy| copy.node).collect();
+        let nodes: BTreeSet<NodeId> =
+            kept.copies.iter().filter(|it| it.is_placed()).map(|it| it.node).collect();
         for node in nodes {
             self.work.expected.tell(&self.work.transport, self.core.me, node, Vec::new());
         }
@@ -96,17 +93,47 @@ fn port_taken(state: &ControlState, kept: &Kept, copy: usize) -> Option<String> 
 }
 
 impl Service {
+    pub(super) async fn permit_run(&self, need: Permission, kept: &Kept) -> Result<(), ApiError> {
+        let existing = self.core.group.with_state(|state| Existing::run(kept, state));
+        self.permit_existing(need, &existing).await
+    }
+
+    /// Checks that the client may cause new containers of a run.
+    pub(super) async fn permit_start(&self, kept: &Kept) -> Result<(), ApiError> {
+        let existing = self.core.group.with_state(|state| Existing::run(kept, state));
+        self.permit_existing(Permission::Run, &existing).await?;
+        if self.caller.rights != Rights::All && !kept.spec.container.is_confined() {
+            // The new copies are not confined, so they can reach the whole host.
+            self.permit_host(&existing, "its options were not limited").await?;
+        }
+        Ok(())
+    }
+
+    /// Asks the present policy about a run, as if it were new.
+    pub(super) async fn authorize_again(&self, kept: &Kept) -> Result<PolicyResult, ApiError> {
+        self.linearize().await?;
+        let container = kept.spec.container.unpinned();
+        let kind = OperationKind::Run(Box::new(RunSpec { container, ..kept.spec.clone() }));
+        self.authorize(&kind, &kept.session).await
+    }
+
+    /// Why no node can take a further copy, if that is so.
+    fn no_room(&self, state: &ControlState, kept: &Kept) -> Option<String> {
+        let allowed = |node: &&NodeRecord| kept.places.on.is_empty() || kept.places.on.contains(&node.id);
+        let candidate = |node: &NodeRecord| Candidate {
+            unable: unable(self.core.peer_state(node.id), node, false),
+            ..candidate(&self.core, node, &BTreeMap::new(), &[])
+        };
+        let candidates: Vec<Candidate> = state.membership.members().filter(allowed).map(candidate).collect();
+        eligible(&candidates, &kept.places.requirements).err().map(|error| error.to_string())
+    }
+
     /// Proposes a change of a run. Starting it needs the permission of the policy, like a new run.
     async fn change_upkeep(&self, kept: &Kept, change: UpkeepChange) -> Result<OperationReply, ApiError> {
         let mut retries = POLICY_RETRIES;
         loop {
             let policy = match change {
-                UpkeepChange::Start => {
-                    self.linearize().await?;
-                    let container = kept.spec.container.unpinned();
-                    let kind = OperationKind::Run(Box::new(RunSpec { container, ..kept.spec.clone() }));
-                    self.authorize(&kind, &kept.session).await?
-                }
+                UpkeepChange::Start => self.authorize_again(kept).await?,
                 UpkeepChange::Stop | UpkeepChange::Release => {
                     PolicyResult { may_lack_event: true, ..PolicyResult::default() }
                 }
@@ -132,14 +159,15 @@ impl Service {
     }
 
     /// Finds a run by the id of its operation, or by its name if only one run has it.
-    async fn kept_named(&self, name: &str) -> Result<Kept, ApiError> {
+    pub(super) async fn kept_named(&self, name: &str) -> Result<Kept, ApiError> {
         let kept = self.kept().await?;
         let is_it = |kept: &&Kept| kept.run.to_string() == name || kept.spec.name.as_deref() == Some(name);
         let found: Vec<&Kept> = kept.iter().filter(is_it).collect();
         match found[..] {
             [] => {
                 let message = format!("there is no run {name:?} that the fleet keeps up");
-                Err(ApiError::new(ErrorCode::NotFound, message).hint("`longshore op runs` lists them"))
+                Err(ApiError::new(ErrorCode::NotFound, message)
+                    .hint("`longshore op runs` lists them; they need --restart-on-failure"))
             }
             [kept] => Ok(kept.clone()),
             _ => {
@@ -162,11 +190,13 @@ impl Service {
         }
     }
 
-    fn run_view(&self, kept: &Kept) -> RunView {
+    pub(super) fn run_view(&self, kept: &Kept) -> RunView {
         let spec = &kept.spec;
         let blocked = self.core.blocks(&spec.container.image);
         self.core.group.with_state(|state| {
-            let copies = kept.copies.iter().enumerate().map(|(index, copy)| {
+            let is_waiting = kept.wanted().any(|(_, copy)| !copy.is_placed());
+            let no_room = is_waiting.then(|| self.no_room(state, kept)).flatten();
+            let copies = kept.wanted().map(|(index, copy)| {
                 let (shown, container_id, why) = match &copy.state {
                     CopyState::Starting => (CopyStateView::Starting, None, None),
                     CopyState::Up { container, .. } => match self.unknown_reason(state, copy.node) {
@@ -174,10 +204,11 @@ impl Service {
                         Some(why) => (CopyStateView::Unheard, Some(container.clone()), Some(why)),
                     },
                     CopyState::Down { why, .. } => {
-                        let why = port_taken(state, kept, index).unwrap_or_else(|| why.clone());
+                        let no_room = no_room.clone().filter(|_| !copy.is_placed());
+                        let why = port_taken(state, kept, index).or(no_room).unwrap_or_else(|| why.clone());
                         (CopyStateView::Down, None, Some(why))
                     }
-                    CopyState::Completed => (CopyStateView::Completed, None, None),
+                    CopyState::Completed | CopyState::Released => (CopyStateView::Completed, None, None),
                 };
                 let why = match (&blocked, shown) {
                     (Some(blocked), CopyStateView::Down) if !kept.stopped => Some(blocked.clone()),
@@ -192,11 +223,11 @@ impl Service {
                 };
                 CopyView {
                     copy: index as u32 + 1,
-                    node: name_of(state, copy.node),
+                    node: if copy.is_placed() { name_of(state, copy.node) } else { String::new() },
                     state: shown,
                     container: spec.container_name(kept.run, index as u32),
                     container_id,
-                    operation: copy.part.operation.to_string(),
+                    operation: if copy.is_placed() { copy.part.operation } else { kept.run }.to_string(),
                     why,
                     waits_for,
                 }

@@ -23,6 +23,8 @@ fn first_bytes_are_as_recorded() {
         ("traces", Kind::Traces),
         ("cache", Kind::Cache),
         ("points", Kind::Points),
+        ("scaling", Kind::Scaling),
+        ("pool-offers", Kind::PoolOffers),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

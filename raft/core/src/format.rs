@@ -13,8 +13,10 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 11] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"];
+const RELEASES: [&str; 12] = [
+    "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
+    "0.12.0",
+];
 
 impl FormatLevel {
     /// The formats of release 0.1.0.
@@ -39,6 +41,8 @@ impl FormatLevel {
     pub const V0_10: Self = Self(10);
     /// Adds node leases, and automatic failover.
     pub const V0_11: Self = Self(11);
+    /// Adds the scaling of runs, and the pools in offers of work.
+    pub const V0_12: Self = Self(12);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -141,7 +145,8 @@ mod tests {
             ("0.5.0", FormatLevel::V0_5),
             ("0.6.0", FormatLevel::V0_6),
             ("0.10.0", FormatLevel::V0_10),
-            ("0.11.0", FormatLevel::LATEST),
+            ("0.11.0", FormatLevel::V0_11),
+            ("0.12.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

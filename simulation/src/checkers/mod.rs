@@ -26,6 +26,7 @@
 //! | [`versions`] | versions of keys only increase |
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
 //! | [`points`] | applications start on what they wrote; points survive the loss of a holder |
+//! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
@@ -49,6 +50,7 @@ pub mod points;
 pub mod policy;
 pub mod raft;
 pub mod ring;
+pub mod scaling;
 pub mod tasks;
 pub mod terms;
 #[cfg(test)]
@@ -86,12 +88,13 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         Box::new(versions::Versions::new()),
         Box::new(linearizability::Linearizability::new()),
     ];
-    if plan.load.points.is_some() {
+    if plan.load.has_own_runs() {
         // These know only the operations of clients, and that volumes never move.
         let others = [containers::NAME, operations::NAME];
         all.retain(|checker| !others.contains(&checker.name()));
-        all.push(Box::new(points::Points::default()));
     }
+    all.extend(plan.load.points.map(|_| Box::new(points::Points::default()) as _));
+    all.extend(plan.load.demands.first().map(|_| Box::new(scaling::Scaling::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

@@ -75,6 +75,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         users: None,
         cache: None,
         points: None,
+        demands: Vec::new(),
         calms: Vec::new(),
     };
     Plan {

@@ -261,6 +261,11 @@ impl HostEngine {
         self.report_condition();
     }
 
+    /// Their names and ids, also while the engine is down.
+    pub fn running_containers(&self) -> Vec<(String, String)> {
+        self.shared.fake.running()
+    }
+
     /// Sets the behaviour of future pulls.
     pub fn set_pulls(&self, pulls: PullBehaviour) {
         event!("engine h{} fault {pulls:?}", self.shared.host);

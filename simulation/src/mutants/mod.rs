@@ -87,6 +87,9 @@ pub enum BugClass {
     WrongLimit,
     /// Decides by a policy that was replaced.
     OutdatedPolicy,
+    /// Adds or removes copies against the load (hashicorp/nomad-autoscaler #610, kedacore/keda
+    /// #5666).
+    WronglyScaled,
 }
 
 /// A planted bug.

@@ -7,6 +7,7 @@
 
 pub mod cache;
 pub mod points;
+pub mod scaling;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -378,6 +379,7 @@ pub enum Seen {
     /// A client of Redis has got a reply, or has given up.
     Cache(cache::CacheCall),
     Points(points::PointEvent),
+    Scaling(scaling::ScaleEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

@@ -119,6 +119,11 @@ impl Plan {
             check_latency(&users.changes).map_err(|what| format!("load: users: changes: {what}"))?;
         }
         let mut last_ms = 0;
+        if !load.demands.is_sorted_by_key(|demand| demand.at_ms)
+            || load.demands.iter().any(|it| it.load > 1 << 20)
+        {
+            return Err("load: demands must be sorted by time, and at most 1048576".to_owned());
+        }
         if let Some(points) = &load.points {
             check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
         }

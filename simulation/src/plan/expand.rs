@@ -10,7 +10,8 @@ use super::fair::{check_fairness, tolerated_failures};
 use super::hold::Hold;
 use super::profile::Profile;
 use super::{
-    HostId, Plan, ScheduledFault, TransportKind, cache, hosts, points, recovery, shape, storm, upgrade,
+    HostId, Plan, ScheduledFault, TransportKind, cache, hosts, points, recovery, scaling, shape, storm,
+    upgrade,
 };
 
 /// Default duration of the fault phase.
@@ -44,6 +45,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         .unwrap_or(match profile {
             Profile::Cache => cache::FAULT_MS,
             Profile::Points => points::FAULT_MS,
+            Profile::Scaling => scaling::FAULT_MS,
             _ => FAULT_MS,
         })
         .max(FAULT_MIN_MS);
@@ -97,6 +99,8 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
             try_to_add(&mut plan, episode, None);
         }
         points::draw(&mut plan);
+    } else if profile == Profile::Scaling {
+        scaling::draw(&mut plan);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);
     }

@@ -40,10 +40,20 @@ pub struct Load {
     /// Applications with recovery points, and their operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub points: Option<PointLoad>,
+    /// The load on runs that are scaled, sorted by time. Empty: there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub demands: Vec<Demand>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calms: Vec<Calm>,
+}
+
+impl Load {
+    /// Whether there are runs that the usual clients have not submitted.
+    pub fn has_own_runs(&self) -> bool {
+        self.points.is_some() || !self.demands.is_empty()
+    }
 }
 
 /// Calls for ring keys. Frequencies are relative to those of [`Load`].
@@ -102,6 +112,27 @@ pub struct PointLoad {
     /// Some orders to guards take seconds.
     #[serde(default)]
     pub has_busy_guards: bool,
+}
+
+/// The load of a run from a time on, which is relative to the formation of the fleet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Demand {
+    pub at_ms: u64,
+    /// In thousandths of a processor.
+    pub load: u64,
+    pub reporting: Reporting,
+}
+
+/// What the fleet learns of a load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reporting {
+    True,
+    /// Reports name the highest load that the API accepts.
+    Absurd,
+    /// There are no reports, and hosts do not show what half of the containers use.
+    Silent,
 }
 
 /// A period without new calls. Times are relative to the formation of the fleet.

@@ -19,6 +19,7 @@ pub mod profile;
 mod recovery;
 #[cfg(test)]
 mod regressions;
+mod scaling;
 pub mod scenario;
 mod script;
 mod shape;
@@ -33,7 +34,7 @@ use crate::observation::{Key, STEADY, VOLATILE};
 pub(crate) use self::check::CLIENTS_MAX;
 pub use self::check::HOSTS_MAX;
 use self::hold::Hold;
-pub use self::load::{CacheLoad, Calm, Load, PointLoad, RingLoad, UserLoad};
+pub use self::load::{CacheLoad, Calm, Demand, Load, PointLoad, Reporting, RingLoad, UserLoad};
 pub use crate::observation::HostId;
 pub use crate::random::Latency;
 

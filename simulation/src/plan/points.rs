@@ -33,7 +33,7 @@ pub(super) fn episodes(plan: &Plan) -> Vec<Episode> {
 }
 
 /// Rarely, the only trouble is a guard that forgets its containers while its engine is away. If its
-/// node failed too, nobody could know about them.
+/// node failed too, two copies could run; the manual names that limit.
 fn let_a_guard_forget(plan: &mut Plan) {
     let dice = &mut Dice::new(plan.seed, "a guard forgets");
     if !dice.percent(4) {

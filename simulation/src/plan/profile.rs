@@ -44,10 +44,12 @@ pub enum Profile {
     Cache,
     /// Recovery points, restores, moves and failovers, while hosts fail, fill up or rot
     Points,
+    /// Runs that follow a load which doubles, spikes, lies or falls silent, while hosts fail
+    Scaling,
 }
 
 impl Profile {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -64,6 +66,7 @@ impl Profile {
         Self::Access,
         Self::Cache,
         Self::Points,
+        Self::Scaling,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -84,6 +87,7 @@ impl Profile {
             Self::Access => "access",
             Self::Cache => "cache",
             Self::Points => "points",
+            Self::Scaling => "scaling",
         }
     }
 
@@ -98,6 +102,7 @@ impl Profile {
                 | Self::Recovery
                 | Self::Cache
                 | Self::Points
+                | Self::Scaling
         )
     }
 
@@ -210,6 +215,16 @@ impl Profile {
                 (Kind::Drain, 1_000),
                 (Kind::FullDisk, 1_000),
                 (Kind::EngineDown, 1_000),
+            ],
+            // With three to five hosts, a leader is killed about every two minutes.
+            Self::Scaling => &[
+                (Kind::Kill, 3_000),
+                (Kind::PowerLoss, 1_000),
+                (Kind::Isolate, 1_000),
+                (Kind::Pause, 700),
+                (Kind::Restart, 500),
+                (Kind::Drain, 500),
+                (Kind::EngineDown, 500),
             ],
             Self::Access => &[
                 (Kind::Isolate, 4_000),

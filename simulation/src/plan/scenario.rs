@@ -241,6 +241,7 @@ impl Scenario {
                 users: None,
                 cache: None,
                 points: None,
+                demands: Vec::new(),
                 calms: Vec::new(),
             },
             faults: Vec::new(),

@@ -404,7 +404,7 @@ impl SimClient {
             self.call("last read", what, |node| calls::read(node, key)).await;
         }
         // The operations of applications and of their restores have no serial.
-        if self.world.plan.load.points.is_some() {
+        if self.world.plan.load.has_own_runs() {
             return;
         }
         self.host = host;

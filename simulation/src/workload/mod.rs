@@ -12,6 +12,7 @@ mod mutes;
 mod points;
 mod resp;
 mod runs;
+mod scaling;
 mod users;
 mod uses;
 
@@ -26,6 +27,7 @@ use self::cache::CacheClient;
 pub use self::cache::create_namespaces;
 use self::client::{Keys, SimClient};
 pub use self::points::start_applications;
+pub use self::scaling::start_scaled_runs;
 pub use self::users::{Logins, introduce_users};
 use crate::plan::CLIENTS_MAX;
 use crate::random;
@@ -91,6 +93,10 @@ impl Workload {
             workload.add(world, 0, "o1".to_owned(), |_, stop| {
                 points::Operator::run(Arc::clone(world), load, stop)
             });
+        }
+        if !world.plan.load.demands.is_empty() {
+            workload
+                .add(world, 0, "o2".to_owned(), |_, stop| scaling::Operator::run(Arc::clone(world), stop));
         }
         workload
     }

@@ -5,11 +5,14 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use longshore_node::ports::{ContainerUsage, HostProbe, HostSample};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
+
+use super::traffic::Traffic;
 
 /// Memory and disk size of every simulated host. A random part of each is free.
 const MEMORY_BYTES: u64 = 8 << 30;
@@ -17,12 +20,12 @@ const DISK_BYTES: u64 = 64 << 30;
 
 /// Load of a host as measured by one process of its node.
 #[derive(Debug)]
-pub(super) struct SimHost(Mutex<SmallRng>);
+pub(super) struct SimHost(Mutex<SmallRng>, Arc<Traffic>);
 
 impl SimHost {
     /// `random` is a stream of its own.
-    pub(super) fn new(random: SmallRng) -> Self {
-        Self(Mutex::new(random))
+    pub(super) fn new(random: SmallRng, traffic: Arc<Traffic>) -> Self {
+        Self(Mutex::new(random), traffic)
     }
 }
 
@@ -38,8 +41,8 @@ impl HostProbe for SimHost {
         })
     }
 
-    fn container(&self, _: &str) -> Option<ContainerUsage> {
-        Some(ContainerUsage { cpu_ns: 1, memory_bytes: 16 << 20 })
+    fn container(&self, id: &str) -> Option<ContainerUsage> {
+        self.1.usage(id)
     }
 }
 
@@ -52,9 +55,9 @@ mod tests {
 
     #[test]
     fn probe_conforms_and_depends_only_on_the_seed() {
-        probe_conforms(&SimHost::new(random::stream(1, "load")), std::path::Path::new("/"));
+        probe_conforms(&SimHost::new(random::stream(1, "load"), Arc::default()), std::path::Path::new("/"));
         let samples = |seed| {
-            let host = SimHost::new(random::stream(seed, "load"));
+            let host = SimHost::new(random::stream(seed, "load"), Arc::default());
             (0..20).map(|_| host.sample(&[]).unwrap().cpu_busy).collect::<Vec<u16>>()
         };
         assert_eq!(samples(7), samples(7));

@@ -14,6 +14,7 @@ mod load;
 mod points;
 mod process;
 mod recovery;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -26,6 +27,7 @@ use rand::rngs::SmallRng;
 
 use self::host::Host;
 pub(crate) use self::process::QUIET;
+use self::traffic::Traffic;
 use crate::disk::{self, HostDisk};
 use crate::engine::{HostEngine, ImageRegistry};
 use crate::event;
@@ -59,6 +61,7 @@ pub struct World {
     pub(crate) fabric: Arc<Fabric>,
     pub(crate) registry: Arc<ImageRegistry>,
     pub(crate) recorder: Arc<Recorder>,
+    pub(crate) traffic: Arc<Traffic>,
     hosts: Mutex<BTreeMap<HostId, Host>>,
     /// The founder's join token.
     invitation: Mutex<Option<String>>,
@@ -122,6 +125,7 @@ impl World {
             registry,
             recorder,
             hosts,
+            traffic: Arc::default(),
             invitation: Mutex::default(),
             formed_ns: Mutex::default(),
             random: Mutex::new(random::stream(plan.seed, "faults")),

@@ -58,6 +58,7 @@ mod ring;
 mod ring_bad_input;
 mod ring_cli;
 mod ring_kill;
+mod scaling;
 mod sim;
 mod snapshot;
 mod terminal;

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use longshore_client::api::types::{
     AccessTokenView, CopyStateView, EvictionPolicy, FleetHealth, KeyPageView, NamespaceView, OperationState,
-    OperationView, RegistryView, RoleView, RunView, SessionView, UserView,
+    OperationView, RegistryView, RoleView, RunView, ScaleGoal, ScaleView, SessionView, UserView,
 };
 use longshore_tests::binary::workspace;
 use longshore_tests::fleet::Sandbox;
@@ -42,8 +42,9 @@ fn assert_usable(archive: &Path) {
 
     let mut peer = PeerSpec::new(NAME, sandbox.net().host(1), &folder).start(&Start::Run);
     let (has_users, policy) = (folder.join("access-token").exists(), folder.join("policy.toml"));
-    let has_mutes = folder.join("traceparent").exists();
-    assert_complete(&peer.http());
+    let (has_mutes, is_scaled) = (folder.join("traceparent").exists(), folder.join("scaled").exists());
+    assert_complete(&peer.http(), is_scaled);
+    assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
@@ -52,7 +53,8 @@ fn assert_usable(archive: &Path) {
     // The folder must also be usable after this release has written to it.
     peer.kill9();
     peer.restart();
-    assert_complete(&peer.http());
+    assert_complete(&peer.http(), is_scaled);
+    assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
     assert_monitoring(&peer.http(), has_mutes);
@@ -161,7 +163,16 @@ fn assert_users(http: &Http, has_users: bool) {
     assert_eq!(watcher.permissions, ["read", "audit"]);
 }
 
-fn assert_complete(http: &Http) {
+/// Releases before 0.12.0 do not scale runs.
+fn assert_scaling(http: &Http, is_scaled: bool) {
+    let view: ScaleView = http.get("/v1/runs/web/scaling").expect("the node answers");
+    let changes: Vec<(u16, u16)> = view.decisions.iter().map(|it| (it.from, it.to)).collect();
+    let found = (view.policy.map(|policy| (policy.max, policy.goal)), view.paused, changes);
+    let scaled = (Some((7, ScaleGoal::Load(12.5))), true, vec![(1, 2), (2, 1)]);
+    assert_eq!(found, if is_scaled { scaled } else { Default::default() });
+}
+
+fn assert_complete(http: &Http, is_scaled: bool) {
     let key = |namespace: &str, key: &str| {
         let found = http.get_key(namespace, key).expect("the node answers");
         found.map(|(value, version)| (value.to_vec(), version))
@@ -195,7 +206,7 @@ fn assert_complete(http: &Http) {
     };
     assert_eq!(ended("pull", OperationState::Succeeded), 1, "{operations:?}");
     assert_eq!(ended("pull", OperationState::Failed), 1, "{operations:?}");
-    assert_eq!(ended("run", OperationState::Succeeded), 2, "{operations:?}");
+    assert_eq!(ended("run", OperationState::Succeeded), 2 + usize::from(is_scaled), "{operations:?}");
     assert_eq!(ended("build", OperationState::Succeeded), 1, "{operations:?}");
     assert!(operations.iter().all(|operation| operation.session == "nightly"), "{operations:?}");
 }

@@ -17,6 +17,7 @@ mod policy;
 mod raw;
 mod recovery;
 mod ring;
+mod scaling;
 mod sessions;
 mod snapshot;
 mod transfers;

@@ -20,6 +20,7 @@ mod recovery;
 mod ring;
 mod ring_plan;
 mod runs;
+mod scaling;
 mod sessions;
 mod snapshot;
 mod status;

@@ -18,6 +18,7 @@ mod policy;
 mod recovery;
 mod registries;
 mod ring;
+mod scaling;
 mod sessions;
 mod snapshot;
 mod ui;
@@ -58,6 +59,7 @@ pub(super) use policy::*;
 pub(super) use recovery::*;
 pub(super) use registries::*;
 pub(super) use ring::*;
+pub(super) use scaling::*;
 pub(super) use sessions::*;
 pub(super) use snapshot::*;
 pub(super) use ui::*;
@@ -100,6 +102,12 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
     ("/v1/usage", &["get"], || get(list_usage)),
     ("/v1/runs", &["get"], || get(list_runs)),
     ("/v1/runs/{run}", &["get", "post"], || get(inspect_run).post(change_run)),
+    ("/v1/runs/{run}/copies", &["put"], || put(resize_run)),
+    ("/v1/runs/{run}/load", &["put"], || put(report_load)),
+    ("/v1/runs/{run}/scaling", &["get", "patch", "delete"], || {
+        get(inspect_scaling).patch(edit_scaling).delete(remove_scaling)
+    }),
+    ("/v1/scaling", &["get"], || get(list_scaling)),
     ("/v1/registries", &["get"], || get(list_registries)),
     ("/v1/registries/{registry}", &["put", "delete"], || put(log_in).delete(log_out)),
     ("/v1/access/users", &["get", "post"], || get(list_users).post(add_user)),

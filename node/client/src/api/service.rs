@@ -57,6 +57,7 @@ pub trait FleetService:
     + OutputService
     + RegistryService
     + RunService
+    + ScaleService
     + BuildContextService
     + RingService
     + RingPlanService
@@ -87,6 +88,7 @@ impl<T> FleetService for T where
         + OutputService
         + RegistryService
         + RunService
+        + ScaleService
         + BuildContextService
         + RingService
         + RingPlanService
@@ -276,6 +278,20 @@ pub trait RunService: Send + Sync + 'static {
     async fn inspect_run(&self, run: String) -> Result<RunView, ApiError>;
     /// Returns the run after the change; before it, if the change is its removal.
     async fn change_run(&self, run: String, change: RunChange) -> Result<RunView, ApiError>;
+}
+
+/// The number of copies of runs, which are given by name or id.
+#[async_trait]
+pub trait ScaleService: Send + Sync + 'static {
+    /// The runs with a policy.
+    async fn list_scaling(&self) -> Result<Vec<ScaleView>, ApiError>;
+    async fn inspect_scaling(&self, run: String, query: ScaleQuery) -> Result<ScaleView, ApiError>;
+    async fn edit_scaling(&self, run: String, edit: ScaleEdit) -> Result<ScaleView, ApiError>;
+    async fn remove_scaling(&self, run: String) -> Result<ScaleView, ApiError>;
+    /// Returns before copies have started or stopped.
+    async fn resize_run(&self, run: String, copies: u16) -> Result<RunView, ApiError>;
+    /// Works without a quorum if this node has got a report for the run in the last minutes.
+    async fn report_load(&self, run: String, load: f64) -> Result<(), ApiError>;
 }
 
 /// Build contexts that clients sent to this node; other nodes have their own. Local, not

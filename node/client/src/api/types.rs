@@ -19,6 +19,7 @@ mod policy;
 mod recovery;
 mod registries;
 mod ring;
+mod scaling;
 mod sessions;
 mod snapshot;
 
@@ -37,6 +38,7 @@ pub use policy::*;
 pub use recovery::*;
 pub use registries::*;
 pub use ring::*;
+pub use scaling::*;
 pub use sessions::*;
 pub use snapshot::*;
 

@@ -26,6 +26,7 @@ use super::policy::PolicyCommand;
 use super::recover::RecoverCommand;
 use super::registry::{LoginArgs, LogoutArgs};
 use super::ring::RingCommand;
+use super::scale::ScaleCommand;
 use super::server::{SettingArgs, StartArgs};
 use super::sim::SimArgs;
 use super::snapshot::SnapshotCommand;
@@ -135,6 +136,9 @@ Examples:
     /// Manage images and containers on the fleet's Docker Engines
     #[command(subcommand)]
     Op(OpCommand),
+    /// Let the copies of runs follow their load
+    #[command(subcommand)]
+    Scale(ScaleCommand),
     /// Protect the volumes of containers, and move them to other nodes
     #[command(subcommand)]
     Session(SessionCommand),

@@ -200,7 +200,7 @@ pub(super) fn render_runs(runs: &[RunView], colour: bool) -> String {
                 run.name.as_deref().unwrap_or(&run.id).into(),
                 run.image.as_str().into(),
                 copy.container.as_str().into(),
-                copy.node.as_str().into(),
+                if copy.node.is_empty() { NONE } else { &copy.node }.into(),
                 state,
                 copy.operation.as_str().into(),
                 copy.why.as_deref().unwrap_or(NONE).into(),

@@ -52,6 +52,7 @@ mod recover;
 mod registry;
 mod ring;
 mod ring_map;
+mod scale;
 mod server;
 mod service;
 mod session;
@@ -164,6 +165,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Volume(command) => {
             Session::with(&global, terminal, async |s| points::volumes(s, command).await)
         }
+        Command::Scale(command) => scale::scale(&global, command, terminal),
         Command::Guard(args) => guard::guard(&global, &args, terminal, server),
         Command::Leave(args) => Session::with(&global, terminal, async |s| leave::leave(s, args).await),
     }

@@ -15,6 +15,7 @@ use super::engines::{self, EngineListArgs, PsArgs};
 use super::error::{CliError, Exit};
 use super::follow;
 use super::progress;
+use super::scale::{self, ResizeArgs};
 use super::session::Session;
 use super::stats::{self, StatsArgs};
 use super::streams::{self, ExecArgs, LogsArgs};
@@ -86,6 +87,13 @@ Examples:
 Examples:
   longshore op start web")]
     Start(ContainersArgs),
+    /// Change the number of copies of a run with --restart-on-failure
+    #[command(after_help = "\
+Examples:
+  longshore op scale web 5
+
+Exit code 5: a new copy does not start. The fleet keeps trying.")]
+    Scale(ResizeArgs),
     /// Remove containers, or runs with --restart-on-failure
     #[command(
         alias = "remove",
@@ -260,6 +268,7 @@ pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<
         OpCommand::Run(args) => containers::run(session, *args).await,
         OpCommand::Stop(args) => containers::stop(session, args).await,
         OpCommand::Start(args) => containers::start(session, args).await,
+        OpCommand::Scale(args) => scale::resize(session, args).await,
         OpCommand::Rm(args) => containers::remove(session, args).await,
         OpCommand::Cp(args) => copy::copy(session, args).await,
         OpCommand::Exec(args) => streams::exec(session, args).await,

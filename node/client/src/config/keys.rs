@@ -23,7 +23,7 @@ use super::node::{PeerAddress, Secret};
 use super::setting::{
     self, Commands, Key, Section, Setting, list, optional, path, required, settings, table,
 };
-use super::units::{count, duration, format_duration, one_of, parse_groups, size};
+use super::units::{count, duration, format_duration, one_of, parse_groups, pool_size, size};
 use super::{defaults, names};
 
 settings! {
@@ -302,10 +302,21 @@ settings! {
 
     /// Limits on what this node does for operations.
     pub struct WorkLimits {
-        /// Maximum number of sub-operations that this node's engine runs at once; others wait.
-        // dockerd itself downloads three layers at a time.
-        docker_operations: usize = required("limits.docker_operations", count(1, 256))
-            .default("4")
+        /// Maximum number of pulls and pushes that this node runs at once; others wait. With auto,
+        /// it is between 2 and 32, depending on how quickly the engine answers.
+        transfers: Option<usize> = required("limits.transfers", pool_size).default("auto").kept(),
+
+        /// The same for builds. With auto, it exceeds 2 only if the host has more processors.
+        builds: Option<usize> = required("limits.builds", pool_size).default("auto").kept(),
+
+        /// The same for all other sub-operations, such as the start or stop of a container.
+        short_operations: Option<usize> = required("limits.short_operations", pool_size)
+            .default("auto")
+            .kept(),
+
+        /// Maximum number of sub-operations of all three kinds together. It replaces auto.
+        docker_operations: Option<usize> = optional("limits.docker_operations", count(1, 256))
+            .example("4")
             .kept(),
 
         /// Largest build context that can be sent to this node.

@@ -125,6 +125,14 @@ pub(super) fn count<N: FromStr + PartialOrd + Display + 'static>(
     }
 }
 
+/// The size of a pool of workers. `None`: auto.
+pub(super) fn pool_size(text: &str) -> Result<Option<usize>, String> {
+    match text.trim().eq_ignore_ascii_case("auto") {
+        true => Ok(None),
+        false => count(1, 256)(text).map(Some).map_err(|error| format!("{error}, or auto")),
+    }
+}
+
 /// A parser for one of `numbers`. `make` must accept all of them.
 pub(super) fn one_of<T, const N: usize>(
     numbers: [u32; N],

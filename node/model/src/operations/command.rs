@@ -7,9 +7,11 @@ use super::id::{OperationId, SubOperationId};
 use super::origin::Origin;
 use super::record::{Failure, Progress};
 use super::requester::Requester;
+use super::resize::ScaleChange;
 use super::table::{CancelError, ClaimReply, Submission, SubmitError};
 use super::upkeep::{CopyNews, Move, Replaced, UpkeepChange, UpkeepError};
 use crate::image::ImageReference;
+use crate::scaling::ScaleError;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum OperationCommand {
@@ -44,6 +46,8 @@ pub enum OperationCommand {
     Pin { sub: SubOperationId, token: u32, digest: String },
     /// Ends parts whose nodes have been dead for a while. The leader proposes it.
     GiveUp { parts: Vec<SubOperationId>, unix_ms: u64 },
+    /// Changes the number of copies of a kept run, or its policy for that.
+    Scale { run: OperationId, change: ScaleChange, unix_ms: u64 },
 }
 
 impl OperationCommand {
@@ -53,6 +57,7 @@ impl OperationCommand {
             Self::Submit(submission) | Self::Repair { submission, .. } => {
                 submission.kind.level().max(submission.submitted_by.level())
             }
+            Self::Scale { .. } => FormatLevel::V0_12,
             Self::Cancel { by, .. } => by.level(),
             Self::ChangeRun { .. } | Self::Pin { .. } | Self::GiveUp { .. } => FormatLevel::V0_5,
             Self::CopyNews { news: CopyNews::Unhealthy | CopyNews::Healthy, .. } => FormatLevel::V0_3,
@@ -71,6 +76,7 @@ impl OperationCommand {
             | Self::Finish { unix_ms, .. }
             | Self::Upkeep { unix_ms, .. }
             | Self::ChangeRun { unix_ms, .. }
+            | Self::Scale { unix_ms, .. }
             | Self::GiveUp { unix_ms, .. } => *unix_ms,
             Self::Report { .. } | Self::Relocate { .. } | Self::CopyNews { .. } | Self::Pin { .. } => 0,
         }
@@ -103,4 +109,6 @@ pub enum OperationReply {
     Upkept(Result<(), UpkeepError>),
     /// The image with the digest that all nodes use. `None`: the attempt no longer counts.
     Pinned(Option<ImageReference>),
+    /// The nodes that have containers to remove.
+    Scaled(Result<Vec<NodeId>, ScaleError>),
 }

@@ -12,6 +12,7 @@ use super::id::{OperationId, SessionId, SubOperationId};
 use super::kind::RunSpec;
 use super::placement::PlacementConstraints;
 use super::record::TEXT_BYTES_MAX;
+use crate::scaling::{DECISIONS_MAX, Scaling};
 
 /// Most kept runs of one group, and most copies of all of them.
 pub const KEPT_MAX: usize = 256;
@@ -29,6 +30,9 @@ pub const REPAIR_PAUSE_MAX_MS: u64 = 60_000;
 /// After this uptime, the pauses of a copy start again from the shortest.
 pub(super) const STABLE_MS: u64 = 60_000;
 
+/// The node of a copy that has never been placed. No member has this id.
+const NO_NODE: NodeId = NodeId(0);
+
 /// Pause before a copy is replaced after `failures` consecutive failures: 1, 2, 4 s and so on.
 pub fn repair_pause_ms(failures: u32) -> u64 {
     (1_000 << failures.saturating_sub(1).min(6)).min(REPAIR_PAUSE_MAX_MS)
@@ -44,6 +48,8 @@ pub enum CopyState {
     Down { why: String, not_before: LogTime },
     /// The container has exited with code 0.
     Completed,
+    /// The run was scaled down, and this number is free. Since release 0.12.0.
+    Released,
 }
 
 /// Failures of a copy's health check.
@@ -78,19 +84,37 @@ pub struct PreviousContainer {
 }
 
 /// A kept run.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
     pub run: OperationId,
     pub session: SessionId,
+    /// With the number of copies that the run began with.
     pub spec: RunSpec,
     pub places: PlacementConstraints,
     pub timeout_ms: u64,
     /// A user has stopped the run.
     pub stopped: bool,
+    /// By their numbers. The last one is not released.
     pub copies: Vec<KeptCopy>,
+    pub scaling: Option<Box<Scaling>>,
 }
 
 impl Kept {
+    /// The copies that are not released, with their numbers from 0.
+    pub fn wanted(&self) -> impl Iterator<Item = (usize, &KeptCopy)> {
+        self.copies.iter().enumerate().filter(|(_, copy)| copy.state != CopyState::Released)
+    }
+
+    /// Their number.
+    pub fn count(&self) -> u16 {
+        self.wanted().count() as u16
+    }
+
+    /// The name that users know the run by.
+    pub fn name(&self) -> String {
+        self.spec.name.clone().unwrap_or_else(|| self.run.to_string())
+    }
+
     /// Whether a copy must be replaced now. Does not check whether a node is available for it.
     pub fn is_due(&self, copy: usize, now: LogTime) -> bool {
         !self.stopped
@@ -99,7 +123,8 @@ impl Kept {
 
     /// Approximate size in a message.
     pub fn bytes_about(&self) -> usize {
-        1_024 + self.spec.container.text_bytes() + self.copies.len() * (TEXT_BYTES_MAX + 128)
+        let scaling = self.scaling.as_ref().map_or(0, |_| DECISIONS_MAX * 64);
+        1_024 + scaling + self.spec.container.text_bytes() + self.copies.len() * (TEXT_BYTES_MAX + 128)
     }
 
     /// A host port that every copy publishes. If there is one, a host can run only one copy.
@@ -129,6 +154,17 @@ impl Kept {
 }
 
 impl KeptCopy {
+    /// A further copy, which is due at once.
+    pub(super) fn unplaced(part: SubOperationId, now: LogTime) -> Self {
+        let state = CopyState::Down { why: "it waits for a node".to_owned(), not_before: now };
+        Self { part, node: NO_NODE, state, failures: 0, previous: None, health_failures: None }
+    }
+
+    /// Whether it has ever had a node. If not, `node` and `part` refer to nothing.
+    pub fn is_placed(&self) -> bool {
+        self.node != NO_NODE
+    }
+
     /// Whether the run cannot rely on this copy: it is starting, or has not been healthy since its
     /// last restart.
     pub(super) fn is_recovering(&self, now: LogTime) -> bool {
@@ -189,3 +225,30 @@ impl<Context> Decode<Context> for KeptCopy {
 }
 
 bincode::impl_borrow_decode!(KeptCopy);
+
+/// Before release 0.12.0, the byte of `stopped` was 0 or 1. This bit in it means that `scaling`
+/// follows the copies.
+const HAS_SCALING: u8 = 2;
+
+impl Encode for Kept {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { run, session, spec, places, timeout_ms, stopped, copies, scaling } = self;
+        let flags = u8::from(*stopped) | if scaling.is_some() { HAS_SCALING } else { 0 };
+        (run, session, spec, places, timeout_ms, flags, copies).encode(encoder)?;
+        scaling.iter().try_for_each(|scaling| scaling.encode(encoder))
+    }
+}
+
+impl<Context> Decode<Context> for Kept {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (run, session, spec, places, timeout_ms) = Decode::decode(decoder)?;
+        let (flags, copies): (u8, _) = Decode::decode(decoder)?;
+        if flags > (1 | HAS_SCALING) {
+            return Err(DecodeError::OtherString(format!("invalid byte {flags} for `stopped`")));
+        }
+        let scaling = if flags & HAS_SCALING != 0 { Some(Decode::decode(decoder)?) } else { None };
+        Ok(Self { run, session, spec, places, timeout_ms, stopped: flags & 1 != 0, copies, scaling })
+    }
+}
+
+bincode::impl_borrow_decode!(Kept);

@@ -92,11 +92,12 @@ impl RunSpec {
         }
     }
 
-    /// The container name of a copy, counted from 0, of the run `of`.
+    /// The container name of a copy, counted from 0, of the run `of`. An only copy has no number,
+    /// also after the run has grown.
     pub fn container_name(&self, of: OperationId, copy: u32) -> String {
         let base = self.name.clone().unwrap_or_else(|| format!("longshore-{of}"));
-        match self.copies {
-            1 => base,
+        match (self.copies, copy) {
+            (1, 0) => base,
             _ => format!("{base}.{}", copy + 1),
         }
     }

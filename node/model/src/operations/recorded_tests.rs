@@ -12,6 +12,7 @@ use crate::container::ContainerSpec;
 use crate::image::ImageReference;
 use crate::policy::{Limit, LimitReached, Rate};
 use crate::recorded::{Records, each};
+use crate::scaling::*;
 use longshore_core::ring::PartitionId;
 
 fn id(index: u64) -> OperationId {
@@ -188,6 +189,7 @@ fn copies() -> Vec<(&'static str, CopyState)> {
         ("copy.up", CopyState::Up { token: 346, container, since: LogTime(347) }),
         ("copy.down", CopyState::Down { why, not_before: LogTime(348) }),
         ("copy.completed", CopyState::Completed),
+        ("copy.released", CopyState::Released),
     ]
 }
 
@@ -209,7 +211,47 @@ fn kept() -> Kept {
         timeout_ms: 356,
         stopped: true,
         copies: vec![copy],
+        scaling: None,
     }
+}
+
+/// Since release 0.12.0.
+fn check_scaling(records: &mut Records) {
+    let policy = ScalePolicy { min: 410, ..ScalePolicy::new(411, Goal::Cpu(412)) };
+    let decision = Decision {
+        now: 413,
+        last_hour: 414,
+        forecast: Some(415),
+        load: 416,
+        capacity: 417,
+        ..Decision::by_hand(418, 419, LogTime(420), 421)
+    };
+    let (last_up, last_down, decisions) = (Some(LogTime(422)), Some(LogTime(423)), [decision].into());
+    let scaling =
+        Scaling { policy: Some(policy), is_paused: true, revision: 424, last_up, last_down, decisions };
+    records.check_stored(vec![("kept.scaled", Kept { scaling: Some(Box::new(scaling)), ..kept() })]);
+    records.check_stored(each![
+        ("scale.resize", ScaleChange::Resize { to: 425, release: vec![426] }),
+        ("scale.decide", ScaleChange::Decide { revision: 427, decision, release: vec![428] }),
+        ("scale.set-policy", ScaleChange::SetPolicy { policy: Some(policy), is_paused: true }),
+    ]);
+    let causes = [Cause::Hand, Cause::Bounds, Cause::Now, Cause::LastHour, Cause::Forecast];
+    let (goals, modes) = ([Goal::Memory(429), Goal::Reported(430)], [ForecastMode::Off, ForecastMode::On]);
+    records.check_stored(vec![("scale.variants", (causes, goals, modes))]);
+    records.check_stored(each![
+        ("scale-error.unknown", ScaleError::Unknown),
+        ("scale-error.copies", ScaleError::Copies),
+        ("scale-error.bounds", ScaleError::Bounds { min: 431, max: 432 }),
+        ("scale-error.goal", ScaleError::Goal),
+        ("scale-error.wait", ScaleError::Wait),
+        ("scale-error.no-cpus", ScaleError::NoCpus),
+        ("scale-error.no-memory", ScaleError::NoMemory),
+        ("scale-error.volumes", ScaleError::Volumes),
+        ("scale-error.has-policy", ScaleError::HasPolicy),
+        ("scale-error.no-policy", ScaleError::NoPolicy),
+        ("scale-error.full", ScaleError::Full),
+        ("scale-error.outdated", ScaleError::Outdated),
+    ]);
 }
 
 fn commands() -> Vec<(&'static str, OperationCommand)> {
@@ -220,6 +262,14 @@ fn commands() -> Vec<(&'static str, OperationCommand)> {
     let replaced = Replaced { copy: copy(), part: part(363) };
     each![
         ("command.submit", OperationCommand::Submit(Box::new(submission()))),
+        (
+            "command.scale",
+            OperationCommand::Scale {
+                run: id(433),
+                change: ScaleChange::Resize { to: 2, release: Vec::new() },
+                unix_ms
+            }
+        ),
         ("command.claim", OperationCommand::Claim { sub, node, incarnation: 364, unix_ms }),
         ("command.report", OperationCommand::Report { reports: vec![(sub, 365, progress())] }),
         ("command.cancel", OperationCommand::Cancel { operation: id(366), by: node.into(), unix_ms }),
@@ -278,6 +328,7 @@ fn replies() -> Vec<(&'static str, OperationReply)> {
     let claim = ClaimReply::NotYet { wait_ms: 371 };
     each![
         ("reply.submitted", OperationReply::Submitted(Ok(id(372)))),
+        ("reply.scaled", OperationReply::Scaled(Ok(vec![NodeId(434)]))),
         ("reply.claimed", OperationReply::Claimed(claim)),
         ("reply.cancelled", OperationReply::Cancelled(Err(CancelError::Ended))),
         ("reply.reported", OperationReply::Reported { lost: vec![part(373)] }),
@@ -403,6 +454,7 @@ fn operation_formats_match_the_records() {
     };
     records.check_stored(vec![("load", load)]);
     check_small_enums(&mut records);
+    check_scaling(&mut records);
     // The text form, as in commands and container labels.
     let written = vec![("id-text", id(392))];
     let read = |bytes: &[u8]| std::str::from_utf8(bytes).expect("ids are UTF-8").parse::<OperationId>();

@@ -96,8 +96,8 @@ impl Operations {
             };
             let RunPlan { spec, places, timeout_ms, stopped } = plan.clone();
             let places = PlacementConstraints { on: vec![node], ..places };
-            let kept =
-                Kept { run, session: session.clone(), spec, places, timeout_ms, stopped, copies: vec![copy] };
+            let (session, copies) = (session.clone(), vec![copy]);
+            let kept = Kept { run, session, spec, places, timeout_ms, stopped, copies, scaling: None };
             self.kept.insert(run, kept);
         }
         Ok(())

@@ -130,6 +130,7 @@ impl Operations {
                 .into_iter()
                 .map(|copy| copy.expect("a kept run has a part for each copy"))
                 .collect(),
+            scaling: None,
         };
         self.kept.insert(id, kept);
     }
@@ -219,7 +220,7 @@ impl Operations {
                 let to_restart = kept.copies.iter_mut().filter(|copy| match copy.state {
                     CopyState::Completed => true,
                     CopyState::Up { .. } => kept.stopped,
-                    CopyState::Starting | CopyState::Down { .. } => false,
+                    CopyState::Starting | CopyState::Down { .. } | CopyState::Released => false,
                 });
                 for copy in to_restart {
                     copy.previous = None;
@@ -231,7 +232,16 @@ impl Operations {
             UpkeepChange::Stop => kept.stopped = true,
             UpkeepChange::Release => {}
         }
-        let parts: Vec<SubOperationId> = kept.copies.iter().map(|copy| copy.part).collect();
+        let parts = kept.copies.iter().map(|copy| copy.part).collect();
+        self.cancel_parts(parts, now, unix_ms);
+        if change == UpkeepChange::Release {
+            self.kept.remove(&run);
+        }
+        Ok(())
+    }
+
+    /// Cancels those that have not ended.
+    pub(super) fn cancel_parts(&mut self, parts: Vec<SubOperationId>, now: LogTime, unix_ms: u64) {
         for part in parts {
             if let Some(sub) = self.sub_mut(part).filter(|sub| !sub.state.is_terminal()) {
                 sub.state = SubState::Cancelled;
@@ -239,10 +249,6 @@ impl Operations {
                 self.end_if_done(part.operation, now, unix_ms);
             }
         }
-        if change == UpkeepChange::Release {
-            self.kept.remove(&run);
-        }
-        Ok(())
     }
 
     /// Adds an operation that replaces a copy. `None` if the copy has another part by now, or its
@@ -359,6 +365,9 @@ impl Operations {
             };
         };
         let kept = self.kept.get(&run);
+        longshore_core::mutant!("keep-released-copies" => if kept.is_some_and(|it| copy >= it.count().into()) {
+            return Verdict::Leave;
+        });
         let Some((kept, copy)) = kept.and_then(|kept| Some((kept, kept.copies.get(copy as usize)?))) else {
             return Verdict::Remove;
         };
@@ -403,7 +412,11 @@ impl Operations {
     /// Adds a kept run from a snapshot. Fails if it breaks an invariant.
     pub(super) fn load_kept(&mut self, kept: Kept) -> Result<(), String> {
         let run = kept.run;
-        if kept.session.partition() != run.partition || kept.copies.len() != kept.spec.copies as usize {
+        let has_its_copies = match kept.scaling {
+            Some(_) => kept.count() > 0,
+            None => kept.copies.len() == kept.spec.copies as usize,
+        };
+        if kept.session.partition() != run.partition || !has_its_copies {
             return Err(format!(
                 "run {run} is in the wrong partition for its session, or has the wrong number of copies"
             ));

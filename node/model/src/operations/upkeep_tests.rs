@@ -12,6 +12,9 @@ use crate::blocks::{BlockReader, BlockWriter};
 use crate::container::ContainerSpec;
 use longshore_core::ring::PartitionRange;
 
+#[path = "resize_tests.rs"]
+mod resize;
+
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);

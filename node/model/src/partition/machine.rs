@@ -273,6 +273,9 @@ impl PartitionState {
             OperationCommand::GiveUp { parts, unix_ms } => {
                 OperationReply::Relocated(self.operations.give_up(&parts, now, unix_ms))
             }
+            OperationCommand::Scale { run, change, unix_ms } => {
+                OperationReply::Scaled(self.operations.scale(run, &change, id, (now, unix_ms)))
+            }
             OperationCommand::Pin { sub, token, digest } => {
                 OperationReply::Pinned(self.operations.pin(sub, token, &digest))
             }

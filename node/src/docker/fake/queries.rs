@@ -43,6 +43,13 @@ impl FakeEngine {
         all
     }
 
+    /// The names and ids of the containers that run.
+    pub fn running(&self) -> Vec<(String, String)> {
+        let state = self.state.lock();
+        let up = state.containers.by_name.iter().filter(|(_, container)| container.state.is_up());
+        up.map(|(name, container)| (name.clone(), container.id.clone())).collect()
+    }
+
     /// Number of read calls so far, including failed ones.
     pub fn asked(&self) -> QueryCounts {
         self.state.lock().query_counts

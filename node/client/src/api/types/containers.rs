@@ -203,7 +203,7 @@ pub enum CopyStateView {
 pub struct CopyView {
     /// Number of the copy, from 1.
     pub copy: u32,
-    /// Name of the node.
+    /// Name of the node. Empty for a further copy that has none yet.
     pub node: String,
     pub state: CopyStateView,
     /// Name of the copy's container.

@@ -70,6 +70,13 @@ groups:
         annotations:
           summary: "Run {{ $labels.run }} has only {{ $value }} running copies"
           description: "`longshore op runs` says why copies are missing."
+      - alert: LongshoreScaleBlind
+        expr: min by (run) (longshore_run_scale_blind) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The load of run {{ $labels.run }} is unknown, so it does not scale down"
+          description: "`longshore scale explain {{ $labels.run }}` says what is missing."
       - alert: LongshoreSeriesDropped
         expr: sum by (instance) (increase(longshore_dropped_series_total[5m])) > 0
         for: 10m

@@ -19,6 +19,7 @@ mod pull;
 mod recover;
 mod reference;
 mod ring;
+mod scale;
 mod sim;
 mod snapshot;
 mod suggest;

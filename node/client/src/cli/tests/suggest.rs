@@ -30,7 +30,7 @@ fn unknown_commands_get_suggestions() {
         (&["pull", "nginx"], "did you mean `longshore op pull`?"),
         (
             &["ls"],
-            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore session ls`?",
+            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore scale ls`?",
         ),
         (&["transfr", "g1"], "did you mean `longshore group transfer`?"),
         (

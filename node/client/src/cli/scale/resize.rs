@@ -1,0 +1,77 @@
+//! `longshore op scale`: sets the number of a run's copies, and waits for the new ones.
+
+use std::time::Duration;
+
+use clap::Args;
+use longshore_core::{Instant, Runtime};
+
+use super::explain::copies;
+use super::parse_copies;
+use crate::api::types::*;
+use crate::cli::args::FormatArgs;
+use crate::cli::engines::render_runs;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output::one_line;
+use crate::cli::session::Session;
+
+const POLL: Duration = Duration::from_millis(250);
+/// For how long copies may be down while none is starting.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ResizeArgs {
+    /// Name or id of a run with --restart-on-failure
+    run: String,
+    /// Number of copies
+    #[arg(value_parser = parse_copies)]
+    copies: u16,
+    /// Do not wait for new copies
+    #[arg(long, short)]
+    detach: bool,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+fn count(run: &RunView, state: CopyStateView) -> usize {
+    run.copies.iter().filter(|copy| copy.state == state).count()
+}
+
+/// Returns the run once no copy is down or starting, or the rest makes no progress.
+async fn until_up(session: &mut Session<'_>, mut run: RunView) -> Result<RunView, CliError> {
+    let (mut shown, mut progressed) = (None, Instant::now());
+    loop {
+        let (up, starting) = (count(&run, CopyStateView::Up), count(&run, CopyStateView::Starting));
+        if starting > 0 {
+            progressed = Instant::now();
+        } else if count(&run, CopyStateView::Down) == 0 || progressed.elapsed() > PATIENCE {
+            return Ok(run);
+        }
+        if shown.replace(up) != Some(up) {
+            session.terminal.report(&format!("{up} of {} up\n", copies(run.copies.len() as u16)));
+        }
+        tokio::select! {
+            biased;
+            () = &mut session.interrupt => {
+                return Err(CliError::new(Exit::Interrupted, "interrupted; the fleet goes on starting the copies"));
+            }
+            () = Runtime::sleep(POLL) => run = session.client.inspect_run(&run.id).await?,
+        }
+    }
+}
+
+pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) -> Result<(), CliError> {
+    let mut run = session.client.resize_run(&args.run, args.copies).await?;
+    let waits = !args.detach && !run.stopped;
+    if waits {
+        run = until_up(session, run).await?;
+    }
+    session.show(args.format.format, &run, |run, colour| render_runs(std::slice::from_ref(run), colour))?;
+    match run.copies.iter().find(|copy| waits && copy.state == CopyStateView::Down) {
+        None => Ok(()),
+        Some(CopyView { container, why, .. }) => {
+            let message =
+                format!("{container} does not start: {}", one_line(why.as_deref().unwrap_or_default()));
+            Err(CliError::new(Exit::Partial, message).hint("the fleet keeps trying; see `longshore op runs`"))
+        }
+    }
+}
