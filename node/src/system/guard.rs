@@ -181,3 +181,31 @@ impl Pause for GuardedPause {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn group_that_cannot_be_thawed_is_tried_again_and_delays_no_other() {
+        let top = tempfile::tempdir().unwrap();
+        let [stuck, other] = ["stuck", "other"].map(|name| top.path().join(name));
+        // A folder in place of the file makes the write fail.
+        fs::create_dir_all(stuck.join("freezer.state")).unwrap();
+        fs::write(stuck.join("freezer.self_freezing"), "1").unwrap();
+        fs::create_dir(&other).unwrap();
+        fs::write(other.join("freezer.state"), "FROZEN").unwrap();
+        let groups = [&stuck, &other].map(|folder| serde_json::json!({ "folder": folder, "is_v1": true }));
+        fs::write(top.path().join(FROZEN), serde_json::to_vec(&groups).unwrap()).unwrap();
+        let state = |group: &Path| fs::read_to_string(group.join("freezer.state")).unwrap();
+
+        thaw_noted(top.path());
+        assert!(state(&other) == "THAWED" && top.path().join(FROZEN).exists());
+        fs::remove_dir(stuck.join("freezer.state")).unwrap();
+        fs::write(stuck.join("freezer.state"), "FROZEN").unwrap();
+        thaw_noted(top.path());
+        assert!(state(&stuck) == "THAWED" && !top.path().join(FROZEN).exists());
+    }
+}
