@@ -250,8 +250,7 @@ impl Service {
         for name in names {
             let fitting: Vec<&LocatedContainer> =
                 asked.items.iter().filter(|(_, c)| is_match(name, c, &fleet)).collect();
-            let exact: Vec<&LocatedContainer> =
-                fitting.iter().copied().filter(|(_, c)| c.name == *name || c.id == *name).collect();
+            let exact = exact_matches(name, &fitting, &fleet, !for_change);
             let by_name_alone = !exact.is_empty();
             let mut fitting = if by_name_alone { exact } else { fitting };
             // Nodes may share an engine: take the one that created the container, or else the
@@ -335,6 +334,21 @@ fn is_match(name: &str, container: &Container, fleet: &str) -> bool {
         rest.strip_prefix('.').is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
     });
     is_copy || of.to_string() == name
+}
+
+/// The containers with this very name or id. In a run that has grown from one copy, the first has
+/// the name of the run. `with_siblings`: then it stands for all.
+fn exact_matches<'a>(
+    name: &str,
+    fitting: &[&'a LocatedContainer],
+    fleet: &str,
+    with_siblings: bool,
+) -> Vec<&'a LocatedContainer> {
+    let is_exact = |container: &Container| container.name == name || container.id == name;
+    let run_of = |container: &Container| Some(copy_of(container, fleet)?.run).filter(|_| with_siblings);
+    let runs: Vec<_> = fitting.iter().filter(|(_, c)| is_exact(c)).filter_map(|(_, c)| run_of(c)).collect();
+    let is_sibling = |container: &Container| run_of(container).is_some_and(|run| runs.contains(&run));
+    fitting.iter().copied().filter(|(_, c)| is_exact(c) || is_sibling(c)).collect()
 }
 
 /// The container, as an operation refers to it.

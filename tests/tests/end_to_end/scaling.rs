@@ -13,7 +13,7 @@ use longshore_tests::tools::{Tool, have};
 use longshore_tests::wait::{Stopwatch, pause};
 
 /// It uses all that it may while the file with its name exists.
-const SCRIPT: &str = "while true; do test -e /flags/$0 || sleep 0.5; done";
+const SCRIPT: &str = "echo started; while true; do test -e /flags/$0 || sleep 0.5; done";
 
 fn start(fleet: &Protected, name: &str, options: &str) {
     let words = format!(
@@ -38,6 +38,10 @@ fn check_by_hand(fleet: &Protected) {
     let run: RunView = fleet.json("op scale web 6");
     assert_eq!((&run.copies[0].container[..], &run.copies[5].container[..]), ("web", "web.6"));
     assert_eq!(spread(fleet, "web"), [2, 2, 2]);
+    eventually("the logs of all copies", TIMEOUT, || {
+        fleet.cli("op logs web").ok().matches("started").count() == 6
+    });
+    assert_eq!(fleet.exec("web", "echo $A"), "1", "the first copy has the name of its run");
     fleet.cli("op scale web 3").ok();
     eventually("a copy of each engine to be removed", TIMEOUT, || spread(fleet, "web") == [1, 1, 1]);
     start(fleet, "db", "-v data:/data");
