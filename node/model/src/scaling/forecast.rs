@@ -17,8 +17,11 @@ const PATTERNS: [&[u32]; 2] = [&[1, 2, 3, 4, 5, 6, 7], &[7, 14, 21, 28]];
 const NEAR_S: u32 = 900;
 /// The present level is the mean of this time.
 const LEVEL_S: u32 = 1_800;
-/// How much of a deviation from the usual load lasts, as an exponent; and the limits of the factor.
-const PERSISTENCE: f64 = 0.7;
+/// The methods, of which the one that has erred least is used: a pattern, and how much of a
+/// deviation from it lasts, as an exponent. Without a pattern, the present level lasts.
+const METHODS: [Option<(usize, f64)>; 5] =
+    [Some((0, 0.7)), Some((1, 0.7)), Some((0, 0.3)), Some((1, 0.3)), None];
+/// The most by which a deviation changes the usual load.
 const FACTOR_MAX: f64 = 1.5;
 /// Accuracy is measured for means of this length, which begin so long after the forecast.
 const JUDGED_S: u32 = 900;
@@ -47,9 +50,10 @@ struct Moment {
     at_s: u32,
     load: f64,
     usual: [Option<f64>; 2],
-    factor: [f64; 2],
+    /// Of the last half hour: the mean load, and its ratio to the usual one of each pattern.
     level: f64,
-    pattern: usize,
+    ratios: [f64; 2],
+    method: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -67,8 +71,8 @@ pub(super) struct Forecaster {
     recent: VecDeque<Moment>,
     /// Of the last day.
     outcomes: VecDeque<Outcome>,
-    /// Of each pattern, fading within a week.
-    errors: [f64; 2],
+    /// Of each method, fading within a week.
+    errors: [f64; METHODS.len()],
     /// Of all forecasts.
     error_sum: f64,
     load_sum: f64,
@@ -76,6 +80,15 @@ pub(super) struct Forecaster {
 
 fn accuracy(errors: f64, loads: f64) -> Option<f64> {
     (loads > 0.0).then(|| (1.0 - errors / loads).max(0.0))
+}
+
+impl Moment {
+    /// For a time with these usual loads. The daily pattern stands in for a missing weekly one.
+    fn forecast(&self, method: usize, usual: [Option<f64>; 2]) -> Option<f64> {
+        let Some((pattern, persistence)) = METHODS[method] else { return usual[0].map(|_| self.level) };
+        let pattern = if usual[pattern].is_some() { pattern } else { 0 };
+        Some(usual[pattern]? * self.ratios[pattern].powf(persistence).clamp(1.0 / FACTOR_MAX, FACTOR_MAX))
+    }
 }
 
 impl Forecaster {
@@ -109,18 +122,18 @@ impl Forecaster {
         let elapsed_s = self.recent.back().map_or(0, |last| at_s - last.at_s);
         self.errors = self.errors.map(|sum| sum * (-f64::from(elapsed_s) / f64::from(7 * DAY_S)).exp());
         self.recent.retain(|moment| at_s - moment.at_s <= STALE_S);
-        let moment = Moment { at_s, load, usual, factor: [1.0; 2], level: load, pattern: 0 };
+        let moment = Moment { at_s, load, usual, level: load, ratios: [1.0; 2], method: 0 };
         self.recent.push_back(moment);
         self.judge(at_s);
         let level = mean(self.within(LEVEL_S, at_s).map(|moment| moment.load)).unwrap_or(load);
-        let factor = [0, 1].map(|pattern| {
+        let ratios = [0, 1].map(|pattern| {
             let usual = mean(self.within(LEVEL_S, at_s).filter_map(|moment| moment.usual[pattern]));
-            let ratio = usual.filter(|usual| *usual > 0.0).map_or(1.0, |usual| level.max(0.0) / usual);
-            ratio.powf(PERSISTENCE).clamp(1.0 / FACTOR_MAX, FACTOR_MAX)
+            usual.filter(|usual| *usual > 0.0).map_or(1.0, |usual| level.max(0.0) / usual)
         });
+        let method =
+            (0..METHODS.len()).min_by(|a, b| self.errors[*a].total_cmp(&self.errors[*b])).unwrap_or(0);
         self.recent.pop_back();
-        let pattern = usize::from(self.errors[1] < self.errors[0]);
-        self.recent.push_back(Moment { factor, level, pattern, ..moment });
+        self.recent.push_back(Moment { level, ratios, method, ..moment });
         if !is_anomaly {
             self.past.push_back((at_s, load as f32));
         }
@@ -134,14 +147,12 @@ impl Forecaster {
         let first_s = self.within(JUDGED_S, at_s).next()?.at_s;
         let then = *self.recent.iter().rfind(|moment| first_s.saturating_sub(moment.at_s) >= AHEAD_S)?;
         let load = mean(self.within(JUDGED_S, at_s).map(|moment| moment.load))?;
-        let forecasts = [0, 1].map(|pattern| {
-            let usual = mean(self.within(JUDGED_S, at_s).filter_map(|moment| moment.usual[pattern]));
-            usual.map(|usual| usual * then.factor[pattern])
-        });
-        if let [Some(daily), Some(weekly)] = forecasts {
-            self.errors = [self.errors[0] + (daily - load).abs(), self.errors[1] + (weekly - load).abs()];
+        let usual =
+            [0, 1].map(|pattern| mean(self.within(JUDGED_S, at_s).filter_map(|it| it.usual[pattern])));
+        let forecast = then.forecast(then.method, usual)?;
+        for (method, errors) in self.errors.iter_mut().enumerate() {
+            *errors += (then.forecast(method, usual)? - load).abs();
         }
-        let forecast = forecasts[then.pattern].or(forecasts[0])?;
         self.outcomes.push_back(Outcome { at_s, load, forecast, constant: then.level });
         self.error_sum += (forecast - load).abs();
         self.load_sum += load.abs();
@@ -161,11 +172,9 @@ impl Forecaster {
         let mut ratios: Vec<f32> = ratios.map(|outcome| (outcome.load / outcome.forecast) as f32).collect();
         let margin = quantile(&mut ratios, 0.9).map_or(1.0, |ratio| ratio.clamp(1.0, MARGIN_MAX));
         let upper = self.recent.back().filter(|last| at_s.abs_diff(last.at_s) <= STALE_S).and_then(|last| {
-            let forecast = |pattern: usize, at_s| Some(self.usual_by(pattern, at_s)? * last.factor[pattern]);
             let times = (at_s..=at_s.saturating_add(lead_s)).step_by(STEP_S as usize);
-            times
-                .filter_map(|at_s| forecast(last.pattern, at_s).or_else(|| forecast(0, at_s)))
-                .reduce(f64::max)
+            let usual = times.map(|at_s| [0, 1].map(|pattern| self.usual_by(pattern, at_s)));
+            usual.filter_map(|usual| last.forecast(last.method, usual)).reduce(f64::max)
         });
         let data_s = self.past.back().zip(self.past.front()).map_or(0, |(last, first)| last.0 - first.0);
         Outlook {
