@@ -213,7 +213,7 @@ impl PartitionState {
             PartitionCommand::Session(command) => {
                 let id = OperationId { index: at.index, position: at.position, partition: request.partition };
                 let unix_ms = command.unix_ms;
-                let replied = self.sessions.apply(id, at.time, &mut self.operations, *command);
+                let replied = self.sessions.apply(id, at, &mut self.operations, *command);
                 self.record_ended(at.time, unix_ms);
                 Reply::Session(replied)
             }

@@ -31,7 +31,12 @@ impl Stored {
         if session.retained.len() + volumes.len() > RETAINED_MAX {
             return Err(invalid("the session has 512 retained volumes, its limit: wait until some expire"));
         }
-        let suffix = format!(".g{}-{}", session.switches + 2, context.id.index);
+        // Sessions of other groups, and other commands of this entry, have the same index.
+        let (generation, id) = (session.switches + 2, context.id);
+        let suffix = match context.level >= longshore_core::FormatLevel::V0_12 {
+            true => format!(".g{generation}-{}-{}-{}", id.partition.0, id.index, id.position),
+            false => format!(".g{generation}-{}", id.index),
+        };
         job.staged = volumes.into_iter().map(|name| (name.clone(), name + &suffix)).collect();
         session.retained.iter_mut().for_each(|earlier| earlier.until = earlier.until.or(Some(context.now)));
         let retained = |volume: &String| Retained { node: job.target, volume: volume.clone(), until: None };

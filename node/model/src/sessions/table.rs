@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use longshore_core::machine::LogTime;
+use longshore_core::FormatLevel;
+use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::ring::PartitionRange;
 
 use super::command::*;
@@ -32,6 +33,7 @@ pub(super) struct Context<'a> {
     /// The command's place in the log.
     pub(super) id: JobId,
     pub(super) now: LogTime,
+    pub(super) level: FormatLevel,
     pub(super) unix_ms: u64,
     pub(super) operations: &'a mut Operations,
 }
@@ -79,7 +81,7 @@ impl Sessions {
     pub fn apply(
         &mut self,
         id: JobId,
-        now: LogTime,
+        ApplyContext { time: now, level, .. }: ApplyContext,
         operations: &mut Operations,
         command: SessionCommand,
     ) -> Replied {
@@ -97,7 +99,7 @@ impl Sessions {
             None => Stored::new(name.clone()),
         };
         let others = || self.0.values().map(|other| bytes_of(&other.values)).sum::<usize>();
-        let context = &mut Context { id, now, unix_ms, operations };
+        let context = &mut Context { id, now, level, unix_ms, operations };
         let replied = match change {
             SessionChange::Update(update) => stored.update(update, others(), now),
             SessionChange::Remove { .. } if stored.session.job.is_some() => Err(SessionError::Busy),

@@ -344,3 +344,21 @@ proptest! {
         prop_assert_eq!(PartitionState::restore(&log.state.snapshot(FormatLevel::LATEST)).unwrap(), log.state);
     }
 }
+
+#[test]
+fn new_volumes_of_different_sessions_have_different_names() {
+    let staged = |name: &str, position, level| {
+        let mut log = Log { name: name.parse().unwrap(), ..Log::new() };
+        (log.at.position, log.at.level) = (position, level);
+        log.set("key");
+        log.begin(Task::Restore, HOME).unwrap();
+        log.until(Some(Step::Fill));
+        log.change(SessionChange::Claim { node: HOME }).unwrap();
+        log.report(Report::Stage(vec!["data".into()])).unwrap();
+        log.info().session.job.unwrap().staged["data"].clone()
+    };
+    let [own, of_another_group, of_the_same_entry] =
+        [("shop", 0), ("blog", 0), ("shop", 1)].map(|(name, at)| staged(name, at, FormatLevel::V0_12));
+    assert!(own != of_another_group && own != of_the_same_entry, "{own}");
+    assert_eq!(staged("shop", 0, FormatLevel::V0_11).matches('-').count(), 1, "as older replicas name it");
+}
