@@ -45,17 +45,17 @@ fn check_by_hand(fleet: &Protected) {
     fleet.cli("op scale web 3").ok();
     eventually("a copy of each engine to be removed", TIMEOUT, || spread(fleet, "web") == [1, 1, 1]);
     start(fleet, "db", "-v data:/data");
-    for (words, code, parts) in [
-        ("op scale db 2", 1, &["named volumes"][..]),
-        ("op scale nothing 2", 1, &["no run"]),
-        ("scale set web --max 5", 2, &["needs a measure", "--cpu 70%"]),
-        ("scale set web --load 5", 2, &["needs a maximum"]),
-        ("scale set web --min 5 --max 4 --load 5", 2, &["4, is below the minimum, 5"]),
-        ("scale set web --max 4 --cpu 70%", 2, &["--cpus"]),
-        ("scale report web 5", 1, &["no policy"]),
-        ("scale pause web", 1, &["no policy"]),
+    for (words, code, error, hint) in [
+        ("op scale db 2", 1, "named volumes", "a run of its own"),
+        ("op scale nothing 2", 1, "no run", "op runs"),
+        ("scale set web --max 5", 2, "needs a measure", "--cpu 70%"),
+        ("scale set web --load 5", 2, "needs a maximum", "--max"),
+        ("scale set web --min 5 --max 4 --load 5", 2, "4, is below the minimum, 5", "--min"),
+        ("scale set web --max 4 --cpu 70%", 2, "no limit of processors", "--cpus"),
+        ("scale report web 5", 1, "no policy", "--load"),
+        ("scale pause web", 1, "no policy", "scale set web"),
     ] {
-        fleet.cli(words).fails(code, parts, &[]);
+        fleet.cli(words).fails(code, &[error], &[hint]);
     }
 }
 
@@ -94,7 +94,7 @@ fn copies_follow_commands_and_loads() {
     check_by_hand(&fleet);
     fleet.cli("scale set web --max 9 --load 100").ok();
     fleet.cli("scale report web 480").ok();
-    fleet.cli("op scale web 4").fails(1, &["longshore scale pause web"], &[]);
+    fleet.cli("op scale web 4").fails(1, &["has a policy"], &["longshore scale pause web"]);
 
     let rounds = u64::from(number("LONGSHORE_SCALE_ROUNDS", 1));
     let mut times: Vec<Duration> = (0..rounds).map(|round| one_round(&fleet, round)).collect();

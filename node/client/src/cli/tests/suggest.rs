@@ -35,7 +35,7 @@ fn unknown_commands_get_suggestions() {
         (&["transfr", "g1"], "did you mean `longshore group transfer`?"),
         (
             &["remove"],
-            "did you mean `longshore node rm` or `longshore op rm` or `longshore session rm` or `longshore point rm`?",
+            "did you mean `longshore node rm` or `longshore op rm` or `longshore scale rm` or `longshore session rm`?",
         ),
     ] {
         let error = parse(words(args)).unwrap_err();
