@@ -17,7 +17,7 @@ use crate::ring::PartitionRouter;
 #[derive(Default)]
 pub(super) struct PendingProposals {
     pub(super) moves: BTreeMap<PartitionId, Vec<(Move, Pool)>>,
-    /// Parts that nobody can do.
+    /// Parts whose nodes are dead.
     pub(super) given_up: BTreeMap<PartitionId, Vec<SubOperationId>>,
     pub(super) repairs: Vec<(Submission, Replaced)>,
 }

@@ -6,9 +6,9 @@ use super::calls::{ANOMALIES_MAX, Extent, Memory, Seen, Status};
 
 /// Longer than a change of the leader takes, with the round in which the new one cannot measure.
 const GAP_MAX_MS: u64 = 90_000;
-/// A user's report counts for so long.
+/// A user's report expires after this time.
 const REPORT_AGE_MAX_MS: u64 = 60_000;
-/// A load that is not 0, and has been exactly the same for so long, is from a stuck reporter.
+/// A reporter is stuck if it repeats a load other than 0 for this time.
 const STUCK_AFTER_MS: u64 = 600_000;
 /// Members that differ by no more have only missed a message, or are between two.
 const MEANS_SLACK: u32 = 1;

@@ -23,7 +23,7 @@ const METHODS: [Option<(usize, f64)>; 5] =
     [Some((0, 0.7)), Some((1, 0.7)), Some((0, 0.3)), Some((1, 0.3)), None];
 /// The most by which a deviation changes the usual load.
 const FACTOR_MAX: f64 = 1.5;
-/// Accuracy is measured for means of this length, which begin so long after the forecast.
+/// Accuracy is measured for means of `JUDGED_S` that begin `AHEAD_S` after the forecast.
 const JUDGED_S: u32 = 900;
 const AHEAD_S: u32 = 1_800;
 /// An older level tells nothing.

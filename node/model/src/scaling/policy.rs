@@ -9,7 +9,7 @@ use longshore_core::machine::LogTime;
 pub const COPIES_MAX: u16 = 1_024;
 /// Decisions that a run remembers.
 pub const DECISIONS_MAX: usize = 32;
-/// Longest warm-up and cooldown. A leader keeps every sample for so long.
+/// Longest warm-up and cooldown. It limits the samples that a leader keeps.
 pub const WAIT_MAX_MS: u64 = 2 * 3_600_000;
 /// Largest load. With thousandths, it fits into 64 bits.
 pub const LOAD_MAX: f64 = 1e15;

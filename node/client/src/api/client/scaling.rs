@@ -15,7 +15,7 @@ impl Client {
         self.get("/v1/scaling").await
     }
 
-    /// `span_ms`: also the load of so long.
+    /// With `span_ms`, the reply includes the load of that period.
     pub async fn inspect_scaling(&self, run: &str, span_ms: Option<u64>) -> Result<ScaleView, ClientError> {
         let query = span_ms.map_or_else(String::new, |ms| format!("?span_ms={ms}"));
         self.get(&path(run, &format!("scaling{query}"))).await
