@@ -39,6 +39,7 @@ mod recovery;
 mod ring;
 mod scaling;
 mod service;
+mod validation;
 
 #[cfg(test)]
 #[path = "../../tests/src/recorded.rs"]

@@ -54,10 +54,12 @@ pub(crate) enum Kind {
     Scaling = 0xE2,
     /// Like `Offers`, with the pool of each.
     PoolOffers = 0xE3,
+    /// A request of `doctor` or `validate`.
+    Validation = 0xE4,
 }
 
 impl Kind {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -77,6 +79,7 @@ impl Kind {
         Self::Points,
         Self::Scaling,
         Self::PoolOffers,
+        Self::Validation,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -202,7 +205,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE4]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE5]] {
             assert_eq!(Kind::of(other), None);
         }
     }

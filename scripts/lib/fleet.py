@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import subprocess
 import sys
@@ -9,7 +10,14 @@ import tempfile
 import time
 from pathlib import Path
 
-ADDRESSES = ["127.0.71.1", "127.0.71.2", "127.0.71.3"]
+SUBNET = 71
+
+
+def addresses(subnet):
+    return [f"127.0.{subnet}.{number}" for number in (1, 2, 3)]
+
+
+ADDRESSES = addresses(SUBNET)
 
 
 def until(what, condition):
@@ -23,14 +31,15 @@ def until(what, condition):
 
 
 class Fleet:
-    def __init__(self, longshore, folder, engines):
+    def __init__(self, longshore, folder, engines, subnet, variables):
+        self.addresses, self.variables = addresses(subnet), {**os.environ, **(variables or {})}
         self.engines = [f"unix://{socket}" for socket in engines] or ["none"] * 3
         self.longshore, self.folder, self.processes = longshore, folder, []
 
     def start(self, name, *command):
         """Starts a process that ends with the fleet."""
         log = open(self.folder / f"{name}.log", "w")
-        self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        self.processes.append(subprocess.Popen(command, stdout=log, stderr=log, env=self.variables))
 
     def ask(self, *words):
         """What a command prints on the first node."""
@@ -41,14 +50,14 @@ class Fleet:
         return json.loads(self.ask(*words, "--format", "json") or "null")
 
     def start_node(self, number, *words):
-        options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{ADDRESSES[number - 1]}:7400"]
+        options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{self.addresses[number - 1]}:7400"]
         self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", self.engines[number - 1])
 
     def form(self):
         self.start_node(1, "init")
         token = until("the first node", lambda: re.search(r"LSJ1\S*", self.ask("token", "create", "--uses", "0")))
         for number in (2, 3):
-            self.start_node(number, "join", "--token", token.group(), f"{ADDRESSES[0]}:7400")
+            self.start_node(number, "join", "--token", token.group(), f"{self.addresses[0]}:7400")
         until("three nodes", lambda: len(self.show("node", "ls")["nodes"]) == 3)
         until("the ring to settle", lambda: self.show("ring", "show")["settled"])
         # Leaders are spread some seconds later.
@@ -56,10 +65,10 @@ class Fleet:
 
 
 @contextlib.contextmanager
-def running_fleet(longshore, engines=()):
-    """`engines`: the socket of a Docker Engine for each node."""
+def running_fleet(longshore, engines=(), subnet=SUBNET, variables=None):
+    """`engines`: the socket of a Docker Engine for each node. `variables`: for the processes that it starts."""
     with tempfile.TemporaryDirectory(prefix="longshore-bench-") as folder:
-        fleet = Fleet(longshore, Path(folder), engines)
+        fleet = Fleet(longshore, Path(folder), engines, subnet, variables)
         try:
             fleet.form()
             yield fleet

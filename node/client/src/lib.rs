@@ -9,3 +9,4 @@ pub mod cli;
 pub mod config;
 pub mod overview;
 pub mod run_options;
+pub mod validation;

@@ -58,7 +58,10 @@ pub fn authorize(policy: &CompiledPolicy, kind: &OperationKind) -> Authorization
             all.add(decide_source(policy, source), Some((source, ImageAction::Tag)));
             (ImageAction::Tag, targets.iter().collect())
         }
-        OperationKind::Stop { .. } | OperationKind::Start { .. } | OperationKind::Remove { .. } => {
+        OperationKind::Stop { .. }
+        | OperationKind::Start { .. }
+        | OperationKind::Remove { .. }
+        | OperationKind::Probe => {
             return all;
         }
     };

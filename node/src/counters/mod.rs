@@ -5,9 +5,10 @@
 mod call_log;
 mod labels;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::measure::{Counter, Histogram};
+use longshore_core::measure::{Counter, FineHistogram, Histogram};
 use longshore_model::operations::OperationKind;
 
 use crate::docker::EngineError;
@@ -27,6 +28,12 @@ pub(crate) struct Counters {
     pub(crate) engine_calls: [Histogram; EngineCall::NAMES.len()],
     pub(crate) keys: [[Counter; KeyOutcome::NAMES.len()]; KeyVerb::NAMES.len()],
     pub(crate) key_durations: [Histogram; KeyVerb::NAMES.len()],
+    /// The engine's part of each attempt at a probe.
+    pub(crate) probes: Histogram,
+    /// Requests for keys and the overhead of operations, without those of validations.
+    pub(crate) other_work: FineHistogram,
+    /// Each open request of the API holds a clone.
+    pub(crate) open_requests: Arc<()>,
 }
 
 impl Default for Counters {
@@ -39,6 +46,9 @@ impl Default for Counters {
             engine_calls: Default::default(),
             keys: Default::default(),
             key_durations: Default::default(),
+            probes: Histogram::default(),
+            other_work: FineHistogram::default(),
+            open_requests: Arc::default(),
         }
     }
 }
@@ -49,7 +59,10 @@ impl Counters {
     pub(crate) fn ended(&self, kind: &str, outcome: Outcome, took: Duration, engine: Duration) {
         self.operations[action(kind)][outcome as usize].add(1);
         self.durations[action(kind)].observe(took);
-        self.overhead.observe(took.saturating_sub(engine));
+        if kind != OperationKind::Probe.name() {
+            self.overhead.observe(took.saturating_sub(engine));
+            self.other_work.observe(took.saturating_sub(engine));
+        }
     }
 
     /// An attempt at a sub-operation failed. Another one may follow.
@@ -65,5 +78,6 @@ impl Counters {
     pub(crate) fn keys_requested(&self, verb: KeyVerb, outcome: KeyOutcome, took: Duration) {
         self.keys[verb as usize][outcome as usize].add(1);
         self.key_durations[verb as usize].observe(took);
+        self.other_work.observe(took);
     }
 }

@@ -227,6 +227,10 @@ pub trait ContainerEngine: Send + Sync + 'static {
     /// Returns the engine's version, host and features. Callers must not cache the result for long:
     /// another engine may take over the socket at any time.
     fn info(&self) -> BoxFuture<'_, Result<EngineInfo, EngineError>>;
+    /// Asks for the version of the engine's API: the cheapest request that it answers.
+    fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(async move { self.info().await.map(drop) })
+    }
     /// Returns a handle to the same engine that pulls and pushes with these credentials.
     fn authorized(&self, credentials: Credentials) -> Arc<dyn ContainerEngine>;
     /// Returns a handle to the same engine that pulls images for this platform

@@ -79,7 +79,9 @@ impl RecordedOperations {
     pub(super) fn take_new(&mut self, operations: &Operations, since_unix_ms: u64) -> (Vec<Operation>, bool) {
         let (mut taken, mut size, mut all) = (Vec::new(), 0, true);
         let mut held = BTreeSet::new();
-        for operation in operations.all().filter(|operation| operation.ended.is_some()) {
+        for operation in
+            operations.all().filter(|operation| operation.ended.is_some() && !operation.is_probe())
+        {
             if self.ids.contains(&operation.id) {
                 held.insert(operation.id);
             } else if operation.submitted_unix_ms >= since_unix_ms {

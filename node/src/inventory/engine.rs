@@ -93,6 +93,10 @@ impl ContainerEngine for TrackedEngine {
         self.observed(EngineCall::Info, FIND_SUSPECT_AFTER, self.engine.info())
     }
 
+    fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        self.observed(EngineCall::Info, FIND_SUSPECT_AFTER, self.engine.ping())
+    }
+
     fn authorized(&self, credentials: Credentials) -> Arc<dyn ContainerEngine> {
         Arc::new(Self::new(self.engine.authorized(credentials), Arc::clone(&self.inventory)))
     }

@@ -41,6 +41,7 @@ families! {
     OPERATION_OVERHEAD Histogram false "longshore_operation_overhead_seconds" "The part of that time in which the engine did not work";
     PARTS Gauge true "longshore_parts" "Unfinished sub-operations of the groups that this node leads, by kind of work";
     SESSIONS Gauge true "longshore_sessions" "Sessions with unfinished operations, in the groups that this node leads";
+    UTILISATION Gauge false "longshore_utilisation_ratio" "0.4 x open API requests + 0.3 x busy workers + 0.2 x processors + 0.1 x memory, each as a share; no decision uses it";
     POOL_WORKERS Gauge false "longshore_pool_workers" "Sub-operations that this node may run at once, and that it runs, by kind of work";
     RUN_COPIES_WANTED Gauge true "longshore_run_copies_wanted" "Copies that a run should have; told by the leader of its group, so use max by (run)";
     RUN_COPIES_RUNNING Gauge true "longshore_run_copies_running" "Copies of a run that are up; told by the leader of its group, so use max by (run)";

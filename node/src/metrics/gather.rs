@@ -42,6 +42,8 @@ pub(crate) struct Sources {
     pub(crate) usage: (Arc<Mutex<Tally>>, ContainerMetrics),
     pub(crate) scaler: Arc<Scaler>,
     pub(crate) pools: Arc<Pools>,
+    /// The limit of open requests of the API.
+    pub(crate) requests_max: usize,
     /// Weak, because it uses the metrics too.
     pub(crate) health: Weak<dyn HealthSource>,
 }
@@ -101,7 +103,7 @@ impl Sources {
         let parts = [
             self.identity(),
             self.work(),
-            vec![self.pools()],
+            vec![self.utilisation(), self.pools()],
             runs::gather(&self.replicas).into(),
             vec![runs::blindness(self.scaler.blindness())],
             usage,
@@ -173,6 +175,20 @@ impl Sources {
             Series { family: &f::PARTS, values: Pool::NAMES.iter().zip(&parts).flat_map(of_pool).collect() },
             single(&f::SESSIONS, sessions.len() as f64),
         ]
+    }
+
+    fn utilisation(&self) -> Series {
+        let share = |used: u64, all: u64| (used as f64 / all.max(1) as f64).min(1.0);
+        let requests = Arc::strong_count(&self.core.counters.open_requests) - 1;
+        let (workers, busy) =
+            self.pools.sizes().iter().fold((0, 0), |sum, pool| (sum.0 + pool.0, sum.1 + pool.1));
+        let host = self.core.loads.of(self.core.me).map_or(0.0, |seen| {
+            let used_bytes = seen.load.memory_bytes.saturating_sub(seen.load.memory_free_bytes);
+            0.2 * share(seen.load.cpu_busy.into(), 1_000) + 0.1 * share(used_bytes, seen.load.memory_bytes)
+        });
+        let node =
+            0.4 * share(requests as u64, self.requests_max as u64) + 0.3 * share(busy as u64, workers as u64);
+        single(&f::UTILISATION, node + host)
     }
 
     fn pools(&self) -> Series {

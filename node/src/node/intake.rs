@@ -22,6 +22,7 @@ use crate::points::PointPeers;
 use crate::recovery::Surveyor;
 use crate::scaling::ScalePeers;
 use crate::traces::Tracer;
+use crate::validation::ValidationPeers;
 use crate::wire::Kind;
 
 /// See the module's docs. One per node.
@@ -43,6 +44,7 @@ pub(crate) struct MessageHandler {
     pub(crate) cache: Arc<CachePeers>,
     pub(crate) points: Arc<PointPeers>,
     pub(crate) scaling: Arc<ScalePeers>,
+    pub(crate) validation: Arc<ValidationPeers>,
 }
 
 impl Handler for MessageHandler {
@@ -74,6 +76,7 @@ impl Handler for MessageHandler {
             Some(Kind::Cache) => return self.cache.receive(&body, replier),
             Some(Kind::Points) => return self.points.receive(&body, replier),
             Some(Kind::Scaling) => return self.scaling.receive(&body, replier),
+            Some(Kind::Validation) => return self.validation.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };

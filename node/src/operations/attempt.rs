@@ -59,6 +59,12 @@ pub(super) struct GrantedWork {
     pub(super) trace: Option<Arc<AttemptTrace>>,
 }
 
+impl GrantedWork {
+    pub(super) fn is_probe(&self) -> bool {
+        matches!(self.work, Work::Probe)
+    }
+}
+
 /// The result of an attempt.
 pub(super) struct AttemptOutcome {
     /// When the next one may begin, if the log wants one.
@@ -92,7 +98,9 @@ pub(super) async fn claim(core: &Core, router: &PartitionRouter, key: SubOperati
         return ClaimOutcome::Unanswered;
     };
     let granted = |token, work: Box<Work>, is_pinned, client: Option<&TraceParent>| {
-        let trace = AttemptTrace::begin(core, (key, token, asked), &work, client).map(Arc::new);
+        let is_traced = !matches!(*work, Work::Probe);
+        let trace = is_traced.then(|| AttemptTrace::begin(core, (key, token, asked), &work, client));
+        let trace = trace.flatten().map(Arc::new);
         let lease = Arc::new(HeldLease::new(key, token, asked));
         ClaimOutcome::Granted(lease, GrantedWork { work: *work, is_pinned, trace })
     };
@@ -168,6 +176,8 @@ pub(super) async fn carry_out(
         Ok(_) | Err(_) => EngineContact::Engine,
     };
     let outcome = match outcome {
+        // A validation has thousands.
+        Ok(result) if kind == Work::Probe.kind() => Ok(result),
         Ok(result) => {
             tracing::info!(%operation, %subject, %result, "attempt succeeded");
             Ok(result)
@@ -290,8 +300,20 @@ async fn perform(
             engine.remove(&container.id, force).await?;
             return Ok("removed".to_owned());
         }
+        Work::Probe => return probe(&core, engine.as_ref()).await,
     };
     Ok(image.digest.unwrap_or(image.id))
+}
+
+async fn probe(core: &Core, engine: &dyn ContainerEngine) -> Result<String, EngineError> {
+    let asked = Instant::now();
+    engine.ping().await?;
+    core.counters.probes.observe(asked.elapsed());
+    longshore_core::mutant!("work-twice" => if Runtime::random_u64().is_multiple_of(64) {
+        engine.ping().await?;
+        core.counters.probes.observe(asked.elapsed());
+    });
+    Ok("answered".to_owned())
 }
 
 /// Returns when another attempt may begin. Calls `on_ended` if the log wants none.

@@ -166,7 +166,7 @@ impl Executor {
                 self.changed.notify_one();
                 let Self { core, router, tools, .. } = &*self;
                 let stop = self.stop.clone();
-                let trace = work.trace.clone();
+                let (trace, is_probe) = (work.trace.clone(), work.is_probe());
                 let attempt = attempt::carry_out(core, router, tools, (lease, worker), work, stop);
                 let AttemptOutcome { again, met } = match trace {
                     Some(trace) => trace.follow(core, attempt).await,
@@ -180,7 +180,9 @@ impl Executor {
                 }
                 drop(breaker);
                 // It may have left a container, which the container reconciler looks for.
-                self.tools.expected.look();
+                if !is_probe {
+                    self.tools.expected.look();
+                }
                 again
             }
             ClaimOutcome::Later(wait) => Some(wait),

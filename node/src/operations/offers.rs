@@ -202,6 +202,11 @@ impl Offers {
         self.changed.notify_one();
     }
 
+    /// Number of offers that this node remembers.
+    pub(crate) fn count(&self) -> usize {
+        self.queue.lock().kept.len()
+    }
+
     /// Resolves when the offers have changed. Only one task may wait for this.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;

@@ -1,5 +1,5 @@
-//! Limits the attempts that run at once, separately for three kinds of work, so that pulls never
-//! delay a stop.
+//! Limits the attempts that run at once, separately for each kind of work, so that pulls or probes
+//! never delay a stop.
 //!
 //! A pool without a fixed size follows the engine: it grows by one while work waits and the engine
 //! answers as usual, and halves when the engine is slow.
@@ -18,9 +18,10 @@ use tokio::sync::Notify;
 
 use crate::docker::ContainerEngine;
 
+const POOLS: usize = 4;
 const SIZES: RangeInclusive<usize> = 2..=32;
 /// dockerd itself downloads three layers at a time.
-const FIRST_SIZES: [usize; 3] = [4, 4, 2];
+const FIRST_SIZES: [usize; POOLS] = [4, 4, 2, 4];
 /// Between two questions to the engine, and the time limit of one. None is asked without work.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Answers that count for the usual time: those of the last hour of work.
@@ -34,17 +35,19 @@ pub(crate) enum Pool {
     Short,
     Transfer,
     Build,
+    Probe,
 }
 
 impl Pool {
     /// In the order of the variants.
-    pub(crate) const NAMES: [&str; 3] = ["short", "transfer", "build"];
+    pub(crate) const NAMES: [&str; POOLS] = ["short", "transfer", "build", "probe"];
 
     /// A run moves to `Transfer` if it needs a pull.
     pub(crate) fn of(kind: &OperationKind) -> Self {
         match kind {
             OperationKind::Pull { .. } | OperationKind::Push { .. } => Self::Transfer,
             OperationKind::Build(_) => Self::Build,
+            OperationKind::Probe => Self::Probe,
             _ => Self::Short,
         }
     }
@@ -65,7 +68,7 @@ struct Workers {
 
 #[derive(Debug)]
 struct State {
-    pools: [Workers; 3],
+    pools: [Workers; POOLS],
     total_max: usize,
     /// Runs that wait for a transfer. They hold leases, so they go before new work.
     moving: usize,
@@ -130,6 +133,8 @@ impl Pools {
     }
 
     fn of(fixed: [Option<usize>; 3], total_max: Option<usize>) -> Arc<Self> {
+        // Probes show what short operations would get.
+        let fixed = [fixed[0], fixed[1], fixed[2], fixed[0]];
         // Who has set a limit for all may use it for any kind of work, from the start.
         let pools = std::array::from_fn(|at| Workers {
             size: fixed[at].or(total_max).unwrap_or(FIRST_SIZES[at]),
@@ -142,7 +147,7 @@ impl Pools {
     }
 
     /// The size of each pool, and its busy workers.
-    pub(crate) fn sizes(&self) -> [(usize, usize); 3] {
+    pub(crate) fn sizes(&self) -> [(usize, usize); POOLS] {
         self.state.lock().pools.map(|workers| (workers.size, workers.busy))
     }
 
@@ -244,7 +249,7 @@ mod tests {
         assert!(pools.take(Pool::Transfer).is_none(), "the run goes first");
         assert_eq!(moving.now_or_never(), Some(true));
         drop((pulls, run));
-        assert_eq!(pools.sizes().map(|(_, busy)| busy), [0; 3]);
+        assert_eq!(pools.sizes().map(|(_, busy)| busy), [0; POOLS]);
     }
 
     #[test]

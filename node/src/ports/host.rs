@@ -23,6 +23,8 @@ pub struct ProcessUsage {
     /// Processor time since it started, in seconds.
     pub cpu_s: f64,
     pub resident_bytes: u64,
+    /// Resident memory that no file backs: close to the heap.
+    pub anonymous_bytes: u64,
     pub virtual_bytes: u64,
     /// Open file descriptors, and how many there can be.
     pub files: u64,
@@ -38,6 +40,17 @@ pub struct ContainerUsage {
     pub memory_bytes: u64,
 }
 
+/// What kind of host it is, and who else can reach the node's files.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostFacts {
+    /// The kernel's release.
+    pub kernel: String,
+    /// Processors that this process may use.
+    pub processors: u32,
+    /// The data folder, if other users can change it, or open the socket or files in it.
+    pub exposed_folder: Option<PathBuf>,
+}
+
 /// Measures the host. A call blocks as long as a disk hangs.
 pub trait HostProbe: Send + Sync {
     /// `engine_roots`: the folders in which the engine says it keeps its images. If any of them
@@ -48,6 +61,12 @@ pub trait HostProbe: Send + Sync {
     fn process(&self) -> Option<ProcessUsage> {
         None
     }
+    /// Empty if the host does not tell.
+    fn facts(&self) -> HostFacts {
+        HostFacts::default()
+    }
+    /// Ends this process as a crash would. Returns only if that is not possible.
+    fn kill_process(&self) {}
     /// `id`: the engine's id of a running container. `None` if this host does not show its files:
     /// then only the engine knows.
     fn container(&self, id: &str) -> Option<ContainerUsage>;

@@ -167,6 +167,10 @@ impl NodeGate {
 
 #[async_trait]
 impl Gate for NodeGate {
+    fn open_request(&self) -> Option<Arc<()>> {
+        Some(Arc::clone(&self.root.core.counters.open_requests))
+    }
+
     async fn admit(&self, who: Identity, need: Permission) -> Result<Arc<dyn FleetService>, ApiError> {
         self.admit_any(who, Permissions::of(&[need])).await
     }

@@ -9,8 +9,8 @@ use longshore_core::{GroupId, Runtime};
 
 use super::keys::router_error;
 use super::ring::no_ring;
-use super::views::name_of;
-use super::{LISTING_TIMEOUT, Service};
+use super::views::{leader_name, name_of};
+use super::{LISTING_TIMEOUT, Service, group_error};
 use crate::ring::PartitionReplica;
 
 #[async_trait]
@@ -44,6 +44,9 @@ impl GroupService for Service {
         request: TransferRequest,
     ) -> Result<TransferView, ApiError> {
         self.linearize().await?;
+        if group == GroupId::CONTROL.to_string() {
+            return self.transfer_control(&request.to).await;
+        }
         let (group, placement) = self.placement(&group)?;
         let node = self.resolve(&request.to)?;
         let (name, replica) = self.core.group.with_state(|state| {
@@ -67,6 +70,22 @@ impl GroupService for Service {
 }
 
 impl Service {
+    async fn transfer_control(&self, to: &str) -> Result<TransferView, ApiError> {
+        let (node, status) = (self.resolve(to)?, self.core.group.status());
+        let (from, to) =
+            self.core.group.with_state(|state| (leader_name(state, &status), name_of(state, node)));
+        let voter = status.voters.iter().find(|voter| voter.node == node && self.core.is_alive(node));
+        let voter = voter.ok_or_else(|| {
+            ApiError::new(
+                ErrorCode::Conflict,
+                format!("{to} is no voter of the control group, or cannot be reached"),
+            )
+            .hint("`longshore node ls` shows the roles")
+        })?;
+        self.core.group.transfer_leader_from_afar(voter.replica).await.map_err(group_error)?;
+        Ok(TransferView { group: GroupId::CONTROL.to_string(), from, to })
+    }
+
     async fn group(&self, group: GroupId, placement: PlacementView, keys: bool) -> GroupView {
         // A group without a quorum does not answer, so do not wait for it.
         let keys = match keys && placement.stuck_without.is_empty() {

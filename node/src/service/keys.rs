@@ -19,8 +19,9 @@ const PAGE_DEFAULT: u32 = 100;
 impl KeyService for Service {
     async fn get_key(&self, namespace: String, key: Vec<u8>) -> Result<Option<KeyValue>, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
-        let found = self
-            .measured(KeyVerb::Get, async { self.router.get(namespace, key).await.map_err(router_error) });
+        let verb = counted(&namespace, KeyVerb::Get);
+        let found =
+            self.measured(verb, async { self.router.get(namespace, key).await.map_err(router_error) });
         let found = found.await?;
         Ok(found.map(|found| KeyValue { value: found.value.0, version: found.version, ttl_ms: found.ttl_ms }))
     }
@@ -70,7 +71,8 @@ impl KeyService for Service {
         let KeyScanQuery { prefix, after, limit, values } = query;
         let limit = limit.unwrap_or(PAGE_DEFAULT);
         let scan = Scan { namespace, partition: None, prefix, after, limit, with_values: values };
-        let page = self.measured(KeyVerb::Scan, async { self.router.scan(scan).await.map_err(router_error) });
+        let page =
+            self.measured(Some(KeyVerb::Scan), async { self.router.scan(scan).await.map_err(router_error) });
         let page = page.await?;
         let entries = page.entries.iter().map(|entry| KeyEntryView {
             key: BytesView::new(&entry.key),
@@ -85,6 +87,7 @@ impl KeyService for Service {
 impl Service {
     async fn change_key(&self, command: KeyCommand) -> Result<KeyReply, ApiError> {
         let verb = if matches!(command, KeyCommand::Delete { .. }) { KeyVerb::Del } else { KeyVerb::Set };
+        let verb = counted(command.namespace(), verb);
         let changed = async {
             self.router.change(command).await.map_err(|error| self.with_full_disks(router_error(error)))
         };
@@ -94,10 +97,10 @@ impl Service {
     /// Counts a request with its outcome and its time.
     async fn measured<T>(
         &self,
-        verb: KeyVerb,
+        verb: Option<KeyVerb>,
         request: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
-        let begun = Instant::now();
+        let (Some(verb), begun) = (verb, Instant::now()) else { return request.await };
         let result = request.await;
         let outcome = match &result {
             Ok(_) => KeyOutcome::Done,
@@ -110,6 +113,11 @@ impl Service {
         self.core.counters.keys_requested(verb, outcome, Instant::now() - begun);
         result
     }
+}
+
+/// The requests of a validation are not counted, or it would give way to itself.
+fn counted(namespace: &str, verb: KeyVerb) -> Option<KeyVerb> {
+    (namespace != VALIDATION_NAMESPACE).then_some(verb)
 }
 
 fn condition_of(condition: KeyCondition) -> Condition {

@@ -9,6 +9,7 @@ mod access_views;
 mod audit;
 mod audit_views;
 mod caller;
+mod checkup;
 mod choosing;
 mod contexts;
 mod control_contact;
@@ -24,6 +25,7 @@ mod health;
 mod key_access;
 mod keys;
 mod last_hour;
+mod loading;
 mod metrics;
 mod mutes;
 mod namespaces;
@@ -58,7 +60,9 @@ mod status;
 mod tokens;
 mod traces;
 mod user_authority;
+mod validation;
 mod views;
+mod vitals;
 mod volumes;
 mod waiting_work;
 
@@ -70,6 +74,7 @@ use longshore_core::machine::GroupError;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::audit::{AccessEdit, EventDetails, EventKind, Subject};
 use longshore_model::control::{Command, Refusal, RefusalKind, Reply};
+use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::TransportRef;
 use longshore_storage::MinFreeSpace;
 use parking_lot::Mutex;
@@ -84,10 +89,12 @@ use crate::history::HistoryClient;
 use crate::metrics::MetricsClient;
 use crate::operations::{Offers, RecentPlacements};
 use crate::points::Points;
+use crate::ports::HostProbe;
 use crate::recovery::Surveyor;
 use crate::ring::{PartitionRouter, Replicas};
 use crate::scaling::Scaler;
 use caller::Caller;
+pub(crate) use checkup::Exposure;
 use control_contact::ControlContact;
 pub(crate) use gate::NodeGate;
 pub(crate) use last_hour::LastHour;
@@ -118,6 +125,9 @@ pub(crate) struct ServiceDependencies {
     pub(crate) cache: Arc<CacheRunner>,
     pub(crate) points: Arc<Points>,
     pub(crate) scaler: Arc<Scaler>,
+    pub(crate) host: Arc<dyn HostProbe>,
+    pub(crate) consensus: Arc<Router>,
+    pub(crate) exposure: Exposure,
 }
 
 /// Implements the API for one client. Cheap to clone.
@@ -141,6 +151,8 @@ pub(crate) struct Service {
     warning_reports: Arc<Semaphore>,
     /// Allows one snapshot at a time, since each holds a group's state in memory.
     snapshots: Arc<Semaphore>,
+    /// Limits the loads of validations that this node sends at once.
+    loads: Arc<Semaphore>,
     /// Notified when this node has left, so that the process ends.
     left: Arc<Notify>,
 }
@@ -171,6 +183,7 @@ impl Service {
             ended: Arc::default(),
             warning_reports: Arc::new(Semaphore::new(WARNING_REPORTS_MAX)),
             snapshots: Arc::new(Semaphore::new(1)),
+            loads: Arc::new(Semaphore::new(loading::LOADS_MAX)),
             left,
         }
     }

@@ -265,7 +265,7 @@ impl Service {
     async fn commit(
         &self,
         received: Instant,
-        submission: Submission,
+        mut submission: Submission,
         unplaced: Option<ApiError>,
         ticket: Option<PendingPlacement>,
     ) -> Result<OperationView, ApiError> {
@@ -275,6 +275,11 @@ impl Service {
             return Err(error);
         }
         until_agreed(&self.core, submission.kind.level()).await.map_err(group_error)?;
+        let is_probe = submission.kind == OperationKind::Probe;
+        if is_probe {
+            // Without a client, it has no audit events.
+            submission.submitted_by = self.core.me.into();
+        }
         let nodes: Vec<NodeId> = submission.parts.iter().map(|part| part.node).collect();
         let (placed, pool) = (Instant::now(), Pool::of(&submission.kind));
         match self.submit(submission).await? {
@@ -294,7 +299,9 @@ impl Service {
                 })?;
                 // With an idempotency key, an earlier request may have begun its trace.
                 let trace = operation.submitted_by.trace.as_deref();
-                self.trace_submission(id, trace, Submitted { received, placed });
+                if !is_probe {
+                    self.trace_submission(id, trace, Submitted { received, placed });
+                }
                 Ok(self.core.group.with_state(|state| operation_view(state, &operation)))
             }
             OperationReply::Submitted(Err(SubmitError::Empty)) => {
@@ -406,7 +413,7 @@ impl Service {
     }
 
     /// Members that this node considers alive.
-    fn alive_members(&self) -> Vec<NodeId> {
+    pub(super) fn alive_members(&self) -> Vec<NodeId> {
         let is_alive = |node: &NodeId| self.core.is_alive(*node);
         self.core
             .group

@@ -106,6 +106,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_component_has_a_check() {
+        let checked: BTreeSet<Component> = Code::ALL.iter().map(|code| code.component()).collect();
+        assert_eq!(checked, Component::ALL.into());
+    }
+
+    #[test]
     fn codes_are_unique_and_can_be_typed() {
         let names: BTreeSet<&str> = Code::ALL.iter().map(|code| code.name()).collect();
         assert_eq!(names.len(), Code::ALL.len());

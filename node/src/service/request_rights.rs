@@ -30,6 +30,7 @@ pub(super) fn needed_for(action: &Action) -> Permission {
         Action::Build(_) => Permission::Build,
         Action::Run(_) | Action::Start { .. } => Permission::Run,
         Action::Stop { .. } | Action::Rm { .. } => Permission::Stop,
+        Action::Probe {} => Permission::Admin,
     }
 }
 
@@ -42,6 +43,7 @@ pub(super) fn needed_again(kind: &OperationKind) -> Permission {
         OperationKind::Build(_) => Permission::Build,
         OperationKind::Run(_) | OperationKind::Start { .. } => Permission::Run,
         OperationKind::Stop { .. } | OperationKind::Remove { .. } => Permission::Stop,
+        OperationKind::Probe => Permission::Admin,
     }
 }
 

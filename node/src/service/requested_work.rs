@@ -16,7 +16,7 @@ use super::request_rights::needed_for;
 
 /// The requested work, by how its parts are determined.
 pub(super) enum RequestedWork {
-    /// Work on images. Its nodes are chosen.
+    /// Work on images, or a probe. Its nodes are chosen.
     Images(OperationKind),
     /// New containers, one for each part.
     Run(Box<RunSpec>),
@@ -67,6 +67,7 @@ impl Service {
             Action::Pull { images } => {
                 RequestedWork::Images(OperationKind::Pull { images: parse_images(&images)? })
             }
+            Action::Probe {} => RequestedWork::Images(OperationKind::Probe),
             Action::Push { images } => {
                 RequestedWork::Images(OperationKind::Push { images: parse_tags(&images)? })
             }

@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use longshore_client::config::{FILE_NAME, SOCKET_NAME};
 use parking_lot::Mutex;
 
 use super::{cgroups, process};
-use crate::ports::{ContainerUsage, HostProbe, HostSample, ProcessUsage};
+use crate::ports::{ContainerUsage, HostFacts, HostProbe, HostSample, ProcessUsage};
 
 /// Bytes read from `/proc/stat`. Only the first line, with the sum of all CPUs, is needed, and the
 /// file is long on large hosts.
@@ -43,6 +45,18 @@ impl HostProbe for ProcHost {
         process::usage()
     }
 
+    fn facts(&self) -> HostFacts {
+        HostFacts {
+            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
+            processors: std::thread::available_parallelism().map_or(0, |count| count.get() as u32),
+            exposed_folder: is_exposed(&self.data_dir).unwrap_or(false).then(|| self.data_dir.clone()),
+        }
+    }
+
+    fn kill_process(&self) {
+        let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
+    }
+
     fn container(&self, id: &str) -> Option<ContainerUsage> {
         cgroups::usage(Path::new(cgroups::ROOT), id)
     }
@@ -70,6 +84,22 @@ impl HostProbe for ProcHost {
             disk_free_bytes,
         })
     }
+}
+
+/// Whether other users can change the folder, or open anything in it that is not meant for them.
+fn is_exposed(folder: &Path) -> io::Result<bool> {
+    let mode = std::fs::metadata(folder)?.mode();
+    let is_open = |entry: std::fs::DirEntry| {
+        let Ok(about) = entry.metadata() else { return false };
+        let forbidden = match entry.file_name() {
+            name if name == FILE_NAME => 0o022,
+            name if name == SOCKET_NAME || about.is_file() || about.is_dir() => 0o077,
+            // Links have no mode of their own, and the other sockets check who connects.
+            _ => 0,
+        };
+        about.mode() & forbidden != 0
+    };
+    Ok(mode & 0o022 != 0 || mode & 0o011 != 0 && std::fs::read_dir(folder)?.flatten().any(is_open))
 }
 
 /// Total and free bytes of the disk that holds this path.
@@ -132,6 +162,27 @@ mod tests {
         assert_eq!(both.disk_free_bytes, 0, "the fullest disk is reported");
         let gone = ProcHost::new(&folder.path().join("gone"));
         assert!(gone.sample(&[]).is_err());
+    }
+
+    #[test]
+    fn folder_is_exposed_if_others_can_change_it_or_reach_a_file() {
+        use std::os::unix::fs::PermissionsExt;
+        for (folder_mode, name, mode, expected) in [
+            (0o700, "node", 0o644, false),
+            (0o755, "node", 0o600, false),
+            (0o755, FILE_NAME, 0o644, false),
+            (0o755, FILE_NAME, 0o666, true),
+            (0o710, "node", 0o640, true),
+            (0o770, "node", 0o600, true),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let chmod =
+                |path: &Path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+            std::fs::write(folder.path().join(name), "").unwrap();
+            chmod(&folder.path().join(name), mode);
+            chmod(folder.path(), folder_mode);
+            assert_eq!(is_exposed(folder.path()).unwrap(), expected, "{folder_mode:o} {name} {mode:o}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(super) fn usage() -> Option<ProcessUsage> {
     Some(ProcessUsage {
         cpu_s: cpu_s(&read("stat")?)?,
         resident_bytes: kilobytes(&status, "VmRSS:")?,
+        anonymous_bytes: kilobytes(&status, "RssAnon:")?,
         virtual_bytes: kilobytes(&status, "VmSize:")?,
         files: fs::read_dir("/proc/self/fd").ok()?.count() as u64,
         files_max: files_max(&limits)?,
@@ -54,6 +55,11 @@ mod tests {
         assert_eq!(kilobytes("Name:\ta\nVmRSS:\t     100 kB\n", "VmRSS:"), Some(102_400));
         assert_eq!(files_max("Limit  Soft\nMax open files   1024   4096   files\n"), Some(1_024));
         let own = usage().expect("the tests run on Linux");
-        assert!(own.resident_bytes > 0 && own.files > 0 && own.files <= own.files_max, "{own:?}");
+        assert!(
+            (1..own.resident_bytes).contains(&own.anonymous_bytes)
+                && own.files > 0
+                && own.files <= own.files_max,
+            "{own:?}"
+        );
     }
 }

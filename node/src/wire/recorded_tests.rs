@@ -25,6 +25,7 @@ fn first_bytes_are_as_recorded() {
         ("points", Kind::Points),
         ("scaling", Kind::Scaling),
         ("pool-offers", Kind::PoolOffers),
+        ("validation", Kind::Validation),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 12] = [
+const RELEASES: [&str; 13] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0",
+    "0.12.0", "0.13.0",
 ];
 
 impl FormatLevel {
@@ -43,6 +43,8 @@ impl FormatLevel {
     pub const V0_11: Self = Self(11);
     /// Adds the scaling of runs, and the pools in offers of work.
     pub const V0_12: Self = Self(12);
+    /// Adds probes, and messages about validations.
+    pub const V0_13: Self = Self(13);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -146,7 +148,8 @@ mod tests {
             ("0.6.0", FormatLevel::V0_6),
             ("0.10.0", FormatLevel::V0_10),
             ("0.11.0", FormatLevel::V0_11),
-            ("0.12.0", FormatLevel::LATEST),
+            ("0.12.0", FormatLevel::V0_12),
+            ("0.13.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

@@ -79,6 +79,36 @@ impl Histogram {
     }
 }
 
+/// Times in fine buckets, from which a reader can tell whether a percentile has doubled.
+#[derive(Debug)]
+pub struct FineHistogram([AtomicU64; Self::BUCKETS]);
+
+impl Default for FineHistogram {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl FineHistogram {
+    /// Four for each doubling, from 1 ms to about a minute.
+    const BUCKETS: usize = 64;
+
+    pub fn observe(&self, took: Duration) {
+        let quarters = (took.as_micros() / 250).clamp(4, u128::from(u32::MAX)) as u32;
+        let doublings = quarters.ilog2() - 2;
+        let bucket = (4 * doublings + (quarters >> doublings) - 4) as usize;
+        self.0[bucket.min(Self::BUCKETS - 1)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The upper bound in microseconds and the count of each bucket that is not empty.
+    pub fn read(&self) -> impl Iterator<Item = (u64, u64)> {
+        let buckets = self.0.iter().zip(0_u64..);
+        let read =
+            buckets.map(|(count, at)| (((at % 4 + 5) * 250) << (at / 4), count.load(Ordering::Relaxed)));
+        read.filter(|(_, count)| *count > 0)
+    }
+}
+
 impl Distribution {
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|(_, count)| count).sum()
@@ -88,6 +118,18 @@ impl Distribution {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fine_bounds_are_at_most_a_quarter_above_the_time() {
+        for us in [1_000, 1_249, 1_250, 1_999, 2_000, 37_000, 999_999, 60_000_000] {
+            let fine = FineHistogram::default();
+            fine.observe(Duration::from_micros(us));
+            let [(bound, 1)] = fine.read().collect::<Vec<_>>()[..] else {
+                panic!("{us} is not in one bucket")
+            };
+            assert!(us < bound && bound <= us + us / 4, "{us} {bound}");
+        }
+    }
 
     #[test]
     fn times_are_in_the_first_bucket_whose_bound_they_do_not_exceed() {

@@ -167,6 +167,10 @@ pub(super) fn not_before(certificate: &[u8]) -> Result<i64, PkiError> {
     Ok(parse(certificate)?.validity().not_before.timestamp())
 }
 
+pub(super) fn not_after(certificate: &[u8]) -> Result<i64, PkiError> {
+    Ok(parse(certificate)?.validity().not_after.timestamp())
+}
+
 pub(super) fn is_ed25519(info: &SubjectPublicKeyInfo<'_>) -> bool {
     info.algorithm.algorithm == OID_SIG_ED25519 && info.subject_public_key.data.len() == 32
 }

@@ -333,6 +333,11 @@ impl Identity {
         ValidFrom::of(&self.certificate)
     }
 
+    /// The end of the validity of this node's certificate, in seconds since 1970.
+    pub fn valid_until_s(&self) -> Result<u64, PkiError> {
+        name::not_after(&self.certificate).map(|unix_s| unix_s.max(0) as u64)
+    }
+
     pub fn key(&self) -> &NodeKey {
         &self.key
     }

@@ -27,6 +27,7 @@
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
 //! | [`points`] | applications start on what they wrote; points survive the loss of a holder |
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
+//! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
@@ -57,6 +58,7 @@ pub mod terms;
 mod testing;
 #[cfg(test)]
 mod tests;
+pub mod validation;
 pub mod versions;
 
 use std::collections::BTreeSet;
@@ -95,6 +97,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     }
     all.extend(plan.load.points.map(|_| Box::new(points::Points::default()) as _));
     all.extend(plan.load.demands.first().map(|_| Box::new(scaling::Scaling::default()) as _));
+    all.extend(plan.load.validates.then(|| Box::new(validation::Validations::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

@@ -76,6 +76,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         cache: None,
         points: None,
         demands: Vec::new(),
+        validates: false,
         calms: Vec::new(),
     };
     Plan {

@@ -90,6 +90,8 @@ pub enum BugClass {
     /// Adds or removes copies against the load (hashicorp/nomad-autoscaler #610, kedacore/keda
     /// #5666).
     WronglyScaled,
+    /// Loses or repeats work under load, or tests a fleet that another test disturbs.
+    WronglyValidated,
 }
 
 /// A planted bug.

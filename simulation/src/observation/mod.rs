@@ -8,6 +8,7 @@
 pub mod cache;
 pub mod points;
 pub mod scaling;
+pub mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -380,6 +381,7 @@ pub enum Seen {
     Cache(cache::CacheCall),
     Points(points::PointEvent),
     Scaling(scaling::ScaleEvent),
+    Validation(validation::ValidationEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

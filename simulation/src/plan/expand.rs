@@ -11,7 +11,7 @@ use super::hold::Hold;
 use super::profile::Profile;
 use super::{
     HostId, Plan, ScheduledFault, TransportKind, cache, hosts, points, recovery, scaling, shape, storm,
-    upgrade,
+    upgrade, validation,
 };
 
 /// Default duration of the fault phase.
@@ -101,6 +101,8 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         points::draw(&mut plan);
     } else if profile == Profile::Scaling {
         scaling::draw(&mut plan);
+    } else if profile == Profile::Validation {
+        validation::draw(&mut plan);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);
     }

@@ -43,6 +43,9 @@ pub struct Load {
     /// The load on runs that are scaled, sorted by time. Empty: there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub demands: Vec<Demand>,
+    /// Whether two clients validate the fleet, again and again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub validates: bool,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,9 +53,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// Whether there are runs that the usual clients have not submitted.
+    /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
-        self.points.is_some() || !self.demands.is_empty()
+        self.points.is_some() || !self.demands.is_empty() || self.validates
     }
 }
 

@@ -25,6 +25,7 @@ mod script;
 mod shape;
 mod storm;
 mod upgrade;
+mod validation;
 
 use longshore_core::ring::GroupCount;
 use serde::{Deserialize, Serialize};

@@ -46,10 +46,12 @@ pub enum Profile {
     Points,
     /// Runs that follow a load which doubles, spikes, lies or falls silent, while hosts fail
     Scaling,
+    /// Two clients validate the fleet and are killed, while hosts, disks and engines fail
+    Validation,
 }
 
 impl Profile {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -67,6 +69,7 @@ impl Profile {
         Self::Cache,
         Self::Points,
         Self::Scaling,
+        Self::Validation,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -88,6 +91,7 @@ impl Profile {
             Self::Cache => "cache",
             Self::Points => "points",
             Self::Scaling => "scaling",
+            Self::Validation => "validation",
         }
     }
 
@@ -103,6 +107,7 @@ impl Profile {
                 | Self::Cache
                 | Self::Points
                 | Self::Scaling
+                | Self::Validation
         )
     }
 
@@ -225,6 +230,14 @@ impl Profile {
                 (Kind::Restart, 500),
                 (Kind::Drain, 500),
                 (Kind::EngineDown, 500),
+            ],
+            Self::Validation => &[
+                (Kind::Kill, 1_500),
+                (Kind::Isolate, 1_500),
+                (Kind::Split, 700),
+                (Kind::Pause, 700),
+                (Kind::SlowDisk, 700),
+                (Kind::EngineDown, 1_000),
             ],
             Self::Access => &[
                 (Kind::Isolate, 4_000),

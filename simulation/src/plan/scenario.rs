@@ -242,6 +242,7 @@ impl Scenario {
                 cache: None,
                 points: None,
                 demands: Vec::new(),
+                validates: false,
                 calms: Vec::new(),
             },
             faults: Vec::new(),

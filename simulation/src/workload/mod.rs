@@ -15,6 +15,7 @@ mod runs;
 mod scaling;
 mod users;
 mod uses;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,6 +98,11 @@ impl Workload {
         if !world.plan.load.demands.is_empty() {
             workload
                 .add(world, 0, "o2".to_owned(), |_, stop| scaling::Operator::run(Arc::clone(world), stop));
+        }
+        for number in (1..=2).filter(|_| world.plan.load.validates) {
+            workload.add(world, 0, format!("v{number}"), |_, stop| {
+                validation::run(Arc::clone(world), number, stop)
+            });
         }
         workload
     }

@@ -20,29 +20,39 @@ const DISK_BYTES: u64 = 64 << 30;
 
 /// Load of a host as measured by one process of its node.
 #[derive(Debug)]
-pub(super) struct SimHost(Mutex<SmallRng>, Arc<Traffic>);
+pub(super) struct SimHost {
+    random: Mutex<SmallRng>,
+    traffic: Arc<Traffic>,
+    /// At least half of its memory and disk is free.
+    has_room: bool,
+}
 
 impl SimHost {
     /// `random` is a stream of its own.
     pub(super) fn new(random: SmallRng, traffic: Arc<Traffic>) -> Self {
-        Self(Mutex::new(random), traffic)
+        Self { random: Mutex::new(random), traffic, has_room: false }
+    }
+
+    pub(super) fn with_room(self, has_room: bool) -> Self {
+        Self { has_room, ..self }
     }
 }
 
 impl HostProbe for SimHost {
     fn sample(&self, _: &[PathBuf]) -> io::Result<HostSample> {
-        let mut random = self.0.lock();
+        let mut random = self.random.lock();
+        let free = |all: u64| (if self.has_room { all / 2 } else { 0 })..=all;
         Ok(HostSample {
             cpu_busy: random.random_range(0..=1_000),
             memory_bytes: MEMORY_BYTES,
-            memory_free_bytes: random.random_range(0..=MEMORY_BYTES),
+            memory_free_bytes: random.random_range(free(MEMORY_BYTES)),
             disk_bytes: DISK_BYTES,
-            disk_free_bytes: random.random_range(0..=DISK_BYTES),
+            disk_free_bytes: random.random_range(free(DISK_BYTES)),
         })
     }
 
     fn container(&self, id: &str) -> Option<ContainerUsage> {
-        self.1.usage(id)
+        self.traffic.usage(id)
     }
 }
 

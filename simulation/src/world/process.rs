@@ -136,10 +136,13 @@ impl World {
             inventory: disk::tables_of_a_process(),
             network: network_port(self.plan.transport, &self.fabric, id),
             engine: host.engine.as_ref().map(|engine| engine.for_process(id, host.incarnation)),
-            host: Arc::new(SimHost::new(
-                random::stream(self.plan.seed, &format!("load of {name}")),
-                Arc::clone(&self.traffic),
-            )),
+            host: Arc::new(
+                SimHost::new(
+                    random::stream(self.plan.seed, &format!("load of {name}")),
+                    Arc::clone(&self.traffic),
+                )
+                .with_room(self.plan.load.validates),
+            ),
             doors: vec![ApiEndpoint { listener: Box::new(listener), access: Access::Full }],
             secure_api: None,
             cache: cache.into_iter().collect(),

@@ -65,4 +65,5 @@ mod terminal;
 mod top;
 mod traces;
 mod upgrade;
+mod validation;
 mod volumes;

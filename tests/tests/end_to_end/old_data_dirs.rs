@@ -50,6 +50,7 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_baseline(&peer, &folder.join("validation.json"));
     // The folder must also be usable after this release has written to it.
     peer.kill9();
     peer.restart();
@@ -60,6 +61,7 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_baseline(&peer, &folder.join("validation.json"));
 
     // The join token still works, and so does the certificate authority that signs the new node's
     // certificate.
@@ -161,6 +163,17 @@ fn assert_users(http: &Http, has_users: bool) {
     let roles: Vec<RoleView> = http.get("/v1/access/roles").expect("the node answers");
     let watcher = roles.iter().find(|role| role.name == "watcher").expect("the role exists");
     assert_eq!(watcher.permissions, ["read", "audit"]);
+}
+
+/// Releases before 0.13.0 have no baselines, and write no reports.
+fn assert_baseline(peer: &Peer, report: &Path) {
+    if report.exists() {
+        let compared = peer.cli(["validate", "compare"]).arg(report).run();
+        assert!(
+            compared.stderr.contains("has 1 of the 7") && compared.stdout.contains("usually"),
+            "{compared}"
+        );
+    }
 }
 
 /// Releases before 0.12.0 do not scale runs.

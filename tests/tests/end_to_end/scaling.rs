@@ -1,4 +1,4 @@
-//! Copies on real engines: by hand, after their use of processors, and after a reported load.
+//! Copies on real engines: by hand, after their use of processors or memory, and after a reported load.
 //!
 //! `scripts/bench scale` sets `LONGSHORE_SCALE_ROUNDS`.
 
@@ -6,10 +6,12 @@ use std::fs;
 use std::time::Duration;
 
 use longshore_client::api::types::{HoldReason, RunView, ScaleCause, ScaleView};
+use longshore_tests::cli::Cli;
 use longshore_tests::eventually;
 use longshore_tests::measuring::{self, number};
 use longshore_tests::protected::{Protected, TIMEOUT};
 use longshore_tests::tools::{Tool, have};
+use longshore_tests::users::tls_host;
 use longshore_tests::wait::{Stopwatch, pause};
 
 /// It uses all that it may while the file with its name exists.
@@ -59,6 +61,28 @@ fn check_by_hand(fleet: &Protected) {
     }
 }
 
+/// More copies need the permission `run`, fewer `stop`, and a policy both.
+fn check_permissions(fleet: &Protected) {
+    let peers = &fleet.testbed.fleet;
+    fleet.cli("access role set stopper --permission read --permission stop").ok();
+    let (token, host) = (peers.add_user_with_token("sam", "stopper"), tls_host(&peers.peers[0]));
+    let as_sam = |words: &str| {
+        Cli::new(["--host", &host].into_iter().chain(words.split(' '))).env("LONGSHORE_TOKEN", &token).run()
+    };
+    for words in ["op scale web 4", "scale set web --max 4 --load 5", "scale report web 5"] {
+        as_sam(words).fails(3, &["permission run"], &[]);
+    }
+    as_sam("op scale web 2").ok();
+    fleet.cli("op scale web 3").ok();
+}
+
+/// Starts a run whose copy uses more than its goal of memory.
+fn start_with_memory_goal(fleet: &Protected) {
+    start(fleet, "hoarder", "--memory 16m");
+    fleet.exec("hoarder", "busybox dd if=/dev/zero of=/dev/shm/hoard bs=1M count=8");
+    fleet.cli("scale set hoarder --max 2 --memory 35% --warmup 1s").ok();
+}
+
 /// Returns the time from the change of the load to the decision.
 fn one_round(fleet: &Protected, round: u64) -> Duration {
     let (name, flags) = (format!("burner-{round}"), fleet.testbed.hosts.dir().join("flags"));
@@ -92,6 +116,8 @@ fn copies_follow_commands_and_loads() {
     let _machine = measuring::lock_machine();
     let fleet = Protected::start("scaling");
     check_by_hand(&fleet);
+    check_permissions(&fleet);
+    start_with_memory_goal(&fleet);
     fleet.cli("scale set web --max 9 --load 100").ok();
     fleet.cli("scale report web 480").ok();
     fleet.cli("op scale web 4").fails(1, &["has a policy"], &["longshore scale pause web"]);
@@ -102,6 +128,7 @@ fn copies_follow_commands_and_loads() {
     let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
     println!("{rounds} rounds: decided {median:.1?} after the load had risen, at worst {worst:.1?}");
 
+    eventually("a second copy for the memory", TIMEOUT, || view(&fleet, "hoarder").copies == 2);
     eventually("five copies", TIMEOUT, || spread(&fleet, "web").iter().sum::<usize>() == 5);
     fleet.cli("scale pause web").ok();
     fleet.cli("op scale web 1").ok();

@@ -21,6 +21,7 @@ mod scaling;
 mod sessions;
 mod snapshot;
 mod transfers;
+mod validation;
 
 use std::marker::PhantomData;
 use std::time::Duration;

@@ -25,6 +25,7 @@ mod sessions;
 mod snapshot;
 mod status;
 mod tokens;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -22,6 +22,7 @@ mod scaling;
 mod sessions;
 mod snapshot;
 mod ui;
+mod validation;
 
 use std::convert::Infallible;
 
@@ -63,6 +64,7 @@ pub(super) use scaling::*;
 pub(super) use sessions::*;
 pub(super) use snapshot::*;
 pub(super) use ui::*;
+pub(super) use validation::*;
 
 use super::types::*;
 use crate::config::names;
@@ -76,6 +78,10 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
     ("/v1/health", &["get"], || get(fleet_health)),
     ("/v1/health/mutes", &["post"], || post(mute_problem)),
     ("/v1/health/mutes/{code}", &["delete"], || delete(unmute_problem)),
+    ("/v1/doctor", &["get"], || get(checkup)),
+    ("/v1/validation/vitals", &["get"], || get(vitals)),
+    ("/v1/validation/load", &["post"], || post(apply_load)),
+    ("/v1/nodes/{node}/kill", &["post"], || post(kill_node)),
     ("/v1/events", &["get"], || get(fleet_events)),
     ("/v1/nodes", &["get"], || get(list_nodes)),
     ("/v1/nodes/{node}", &["get", "patch", "delete"], || {

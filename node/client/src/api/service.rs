@@ -25,6 +25,11 @@ pub trait Gate: Send + Sync + 'static {
     /// has the permission.
     async fn admit(&self, who: Identity, need: Permission) -> Result<Arc<dyn FleetService>, ApiError>;
 
+    /// The server holds this while it handles a request, so that the gate can count them.
+    fn open_request(&self) -> Option<Arc<()>> {
+        None
+    }
+
     /// Like [`admit`](Self::admit), for a request that needs any one of these permissions. A gate
     /// that records refusals should implement it, because the default asks for one after another.
     async fn admit_any(&self, who: Identity, needs: Permissions) -> Result<Arc<dyn FleetService>, ApiError> {
@@ -74,6 +79,7 @@ pub trait FleetService:
     + OverviewService
     + EventService
     + MuteService
+    + ValidationService
 {
 }
 
@@ -105,6 +111,7 @@ impl<T> FleetService for T where
         + OverviewService
         + EventService
         + MuteService
+        + ValidationService
 {
 }
 
@@ -126,6 +133,19 @@ pub trait MuteService: Send + Sync + 'static {
     async fn mute_problem(&self, request: MuteRequest) -> Result<FleetHealth, ApiError>;
     /// `nodes`: names or ids; empty for all.
     async fn unmute_problem(&self, code: String, nodes: Vec<String>) -> Result<FleetHealth, ApiError>;
+}
+
+/// What `doctor` and `validate` need. Nodes are given by name or id.
+#[async_trait]
+pub trait ValidationService: Send + Sync + 'static {
+    /// Asks every node, for at most 8 s. Works without a quorum.
+    async fn checkup(&self) -> Result<Checkup, ApiError>;
+    /// `nodes`: empty for as many living ones as a validation uses. Works without a quorum.
+    async fn vitals(&self, nodes: Vec<String>) -> Result<Vitals, ApiError>;
+    /// Returns when all requests of the load have ended.
+    async fn apply_load(&self, request: LoadRequest) -> Result<LoadResult, ApiError>;
+    /// Ends the process of another node as a crash would. Refused if a group would lose its quorum.
+    async fn kill_node(&self, node: String) -> Result<NodeView, ApiError>;
 }
 
 /// Metrics for Prometheus.

@@ -22,6 +22,7 @@ mod ring;
 mod scaling;
 mod sessions;
 mod snapshot;
+mod validation;
 
 pub use access::*;
 pub use audit::*;
@@ -41,6 +42,7 @@ pub use ring::*;
 pub use scaling::*;
 pub use sessions::*;
 pub use snapshot::*;
+pub use validation::*;
 
 /// Kind of an error, with its HTTP status and the exit code of the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use super::access::AccessCommand;
 use super::api::ApiArgs;
-use super::args::{FormatArgs, GlobalArgs};
+use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::audit::AuditCommand;
 use super::cache::CacheCommand;
 use super::completions::CompletionsArgs;
@@ -33,6 +33,7 @@ use super::snapshot::SnapshotCommand;
 use super::token::TokenCommand;
 use super::top::TopArgs;
 use super::ui::UiArgs;
+use super::validate::ValidateArgs;
 
 /// A fleet of Docker hosts that works as one.
 #[derive(Debug, Parser)]
@@ -105,6 +106,27 @@ Examples:
 
 Exit code 1: the fleet is unhealthy")]
     Health(HealthArgs),
+    /// Ask every node for problems of health, configuration and security
+    #[command(after_help = "\
+Examples:
+  longshore doctor
+  longshore doctor -q
+
+Exit codes: 1 an error was found, 5 a node could not be examined")]
+    Doctor(ListArgs),
+    /// Test under load whether the fleet is ready for production
+    ///
+    /// The default profile takes less than 6 minutes. It starts no container, and ends itself if
+    /// other work suffers.
+    #[command(after_help = "\
+Examples:
+  longshore validate --dry-run
+  longshore validate
+  longshore validate --profile full --for 30m --report report.html --report report.json
+  longshore validate --phase failover --kill cedar
+
+Exit codes: 0 ready, also with warnings; 1 not ready; 5 inconclusive")]
+    Validate(ValidateArgs),
     /// Show what happens in the fleet: elections, dead hosts, moves, failed operations, problems
     ///
     /// Each node notes what it sees, and keeps it for a day. Who did what is in the audit log: see

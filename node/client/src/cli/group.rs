@@ -39,7 +39,7 @@ Examples:
 Examples:
   longshore group transfer g7 web-2")]
     Transfer {
-        /// Group id, as listed by `longshore group ls`
+        /// Group id, as listed by `longshore group ls`, or g0 for the control group
         group: String,
         /// Name or id of the new leader
         #[arg(value_name = "NODE")]

@@ -25,6 +25,7 @@ mod credentials;
 mod debug;
 mod docker_run;
 mod docker_socket;
+mod doctor;
 mod drain;
 mod engines;
 mod error;
@@ -70,6 +71,7 @@ mod tests;
 mod token;
 mod top;
 mod ui;
+mod validate;
 mod version;
 
 use std::process::ExitCode;
@@ -123,6 +125,8 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Version(args) => version::version(args, server.commit(), terminal),
         Command::Status(args) => Session::with(&global, terminal, async |s| status::status(s, args).await),
         Command::Health(args) => Session::with(&global, terminal, async |s| health::health(s, args).await),
+        Command::Doctor(args) => Session::with(&global, terminal, async |s| doctor::doctor(s, args).await),
+        Command::Validate(args) => validate::validate(&global, args, terminal),
         Command::Events(args) => Session::with(&global, terminal, async |s| events::events(s, args).await),
         Command::Ui(args) => Session::with(&global, terminal, async |s| ui::ui(s, args).await),
         Command::Node(command) => Session::with(&global, terminal, async |s| node::node(s, command).await),

@@ -135,6 +135,7 @@ impl Subject {
             OperationKind::Stop { .. } => Action::Stop,
             OperationKind::Start { .. } => Action::Start,
             OperationKind::Remove { .. } => Action::Remove,
+            OperationKind::Probe => return Self::Nothing,
         };
         let images = kind.images().into_iter().map(Text::from).collect();
         let objects = match kind {

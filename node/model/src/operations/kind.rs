@@ -50,6 +50,9 @@ pub enum OperationKind {
         /// Also removes running containers.
         force: bool,
     },
+    /// Asks an engine for its version, and changes nothing. It has no audit event, is in no history,
+    /// and only listings of its kind show it.
+    Probe,
 }
 
 /// A run: identical containers, called copies.
@@ -105,7 +108,8 @@ impl RunSpec {
 
 impl OperationKind {
     /// All values of [`Self::name`].
-    pub const NAMES: [&'static str; 8] = ["pull", "push", "tag", "build", "run", "stop", "start", "rm"];
+    pub const NAMES: [&'static str; 9] =
+        ["pull", "push", "tag", "build", "run", "stop", "start", "rm", "probe"];
 
     pub fn name(&self) -> &'static str {
         match self {
@@ -117,12 +121,14 @@ impl OperationKind {
             Self::Stop { .. } => "stop",
             Self::Start { .. } => "start",
             Self::Remove { .. } => "rm",
+            Self::Probe => "probe",
         }
     }
 
     /// The lowest format level that can encode it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Probe => FormatLevel::V0_13,
             Self::Run(run) if !run.container.more.is_empty() => FormatLevel::V0_3,
             Self::Build(build) if !build.more.is_empty() => FormatLevel::V0_3,
             _ if self.images().into_iter().any(ImageReference::exceeds_old_limit) => FormatLevel::V0_3,
@@ -135,7 +141,7 @@ impl OperationKind {
         match self {
             Self::Pull { images } | Self::Push { images } => images.len(),
             Self::Tag { targets, .. } => targets.len(),
-            Self::Build(_) => 1,
+            Self::Build(_) | Self::Probe => 1,
             Self::Run(run) => run.copies as usize,
             Self::Stop { containers, .. } | Self::Start { containers } | Self::Remove { containers, .. } => {
                 containers.len()
@@ -147,7 +153,7 @@ impl OperationKind {
     pub fn works_max(&self) -> usize {
         match self {
             Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } => IMAGES_MAX,
-            Self::Build(_) => 1,
+            Self::Build(_) | Self::Probe => 1,
             Self::Run(_) | Self::Stop { .. } | Self::Start { .. } | Self::Remove { .. } => CONTAINERS_MAX,
         }
     }
@@ -155,7 +161,7 @@ impl OperationKind {
     /// Bytes of the request's texts, without image references.
     pub fn text_bytes(&self) -> usize {
         match self {
-            Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } => 0,
+            Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Probe => 0,
             Self::Build(build) => build.text_bytes(),
             Self::Run(run) => run.container.text_bytes(),
             Self::Stop { containers, .. } | Self::Start { containers } | Self::Remove { containers, .. } => {
@@ -166,7 +172,10 @@ impl OperationKind {
 
     /// Whether two nodes may do the same piece of work at once.
     pub fn may_run_twice(&self) -> bool {
-        matches!(self, Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Build(_))
+        matches!(
+            self,
+            Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Build(_) | Self::Probe
+        )
     }
 
     /// Whether another node can take over the work. Work on existing containers stays on their
@@ -185,7 +194,8 @@ impl OperationKind {
                 Work::Tag { source: source.clone(), target: targets.get(at)?.clone() }
             }
             Self::Build(build) if index == 0 => Work::Build(build.clone()),
-            Self::Build(_) => return None,
+            Self::Probe if index == 0 => Work::Probe,
+            Self::Build(_) | Self::Probe => return None,
             Self::Run(run) if index < run.copies => Work::Run {
                 name: run.container_name(of, index),
                 container: Box::new(run.container.clone()),
@@ -217,7 +227,7 @@ impl OperationKind {
             Self::Tag { source, targets } => std::iter::once(source).chain(targets).collect(),
             Self::Build(build) => build.tags.iter().collect(),
             Self::Run(run) => vec![&run.container.image],
-            Self::Stop { .. } | Self::Start { .. } | Self::Remove { .. } => Vec::new(),
+            Self::Stop { .. } | Self::Start { .. } | Self::Remove { .. } | Self::Probe => Vec::new(),
         }
     }
 
@@ -246,7 +256,9 @@ impl OperationKind {
     /// The names of its containers at the time of the request.
     pub fn containers(&self, of: OperationId) -> Vec<String> {
         match self {
-            Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Build(_) => Vec::new(),
+            Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Build(_) | Self::Probe => {
+                Vec::new()
+            }
             Self::Run(run) => (0..run.copies).map(|copy| run.container_name(of, copy)).collect(),
             Self::Stop { containers, .. } | Self::Start { containers } | Self::Remove { containers, .. } => {
                 containers.iter().map(|container| container.name.clone()).collect()
@@ -277,6 +289,7 @@ pub enum Work {
     Stop { container: ContainerTarget, grace_s: Option<u32> },
     Start { container: ContainerTarget },
     Remove { container: ContainerTarget, force: bool },
+    Probe,
 }
 
 impl Work {
@@ -291,6 +304,7 @@ impl Work {
             Self::Stop { .. } => "stop",
             Self::Start { .. } => "start",
             Self::Remove { .. } => "rm",
+            Self::Probe => "probe",
         }
     }
 
@@ -300,6 +314,7 @@ impl Work {
             Self::Pull(image) | Self::Push(image) | Self::Tag { target: image, .. } => image.familiar(),
             Self::Build(build) => build.subject(),
             Self::Run { name, .. } => name.clone(),
+            Self::Probe => "engine".to_owned(),
             Self::Stop { container, .. } | Self::Start { container } | Self::Remove { container, .. } => {
                 container.name.clone()
             }

@@ -16,7 +16,7 @@ pub struct OperationFilter {
     pub session: Option<SessionId>,
     /// Only unfinished operations.
     pub active: bool,
-    /// Only operations of this kind; see [`OperationKind::name`].
+    /// Only operations of this kind; see [`OperationKind::name`]. `None`: all but probes.
     pub kind: Option<String>,
     /// Only operations in this state.
     pub state: Option<OperationState>,
@@ -34,7 +34,7 @@ impl OperationFilter {
         session.as_ref().is_none_or(|session| operation.session == *session)
             && (!active || operation.ended.is_none())
             && operation.submitted_unix_ms >= *since_unix_ms
-            && kind.as_ref().is_none_or(|kind| operation.kind.name() == kind)
+            && kind.as_ref().map_or(!operation.is_probe(), |kind| operation.kind.name() == kind)
             && state.is_none_or(|state| operation.state() == state)
     }
 }

@@ -32,6 +32,8 @@ pub mod upkeep;
 mod volumes;
 
 #[cfg(test)]
+mod probe_tests;
+#[cfg(test)]
 mod recorded_tests;
 
 pub use build::{BuildArg, BuildContext, BuildError, BuildKit, BuildSecret, BuildSpec, Builder};

@@ -241,6 +241,10 @@ impl Operation {
         }
     }
 
+    pub fn is_probe(&self) -> bool {
+        matches!(self.kind, OperationKind::Probe)
+    }
+
     /// Approximate size in memory and in messages, in KiB.
     pub fn size(&self) -> usize {
         let texts: usize = self.subs.iter().map(SubOperation::long_text_bytes).sum();

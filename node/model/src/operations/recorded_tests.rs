@@ -84,6 +84,7 @@ fn kinds() -> Vec<(&'static str, OperationKind)> {
         ("kind.stop", OperationKind::Stop { containers: containers.clone(), grace_s: Some(308) }),
         ("kind.start", OperationKind::Start { containers: containers.clone() }),
         ("kind.remove", OperationKind::Remove { containers, force: true }),
+        ("kind.probe", OperationKind::Probe),
     ]
 }
 
@@ -99,6 +100,7 @@ fn works() -> Vec<(&'static str, Work)> {
         ("work.stop", Work::Stop { container: target(), grace_s: Some(309) }),
         ("work.start", Work::Start { container: target() }),
         ("work.remove", Work::Remove { container: target(), force: true }),
+        ("work.probe", Work::Probe),
     ]
 }
 

@@ -28,6 +28,9 @@ pub const ACTIVE_SUBS_MAX: usize = 65_536;
 pub const ENDED_MAX: usize = 1_000;
 pub const ENDED_SUBS_MAX: usize = 65_536;
 pub const ENDED_KEPT_MS: u64 = 24 * 3_600_000;
+/// Probes have such limits of their own, so that they displace no other operation. They stay only
+/// until their submitters have seen their ends.
+pub const PROBE_KEPT_MS: u64 = 15_000;
 /// Most bytes of the reason why a node was chosen.
 pub const WHY_BYTES_MAX: usize = 160;
 /// Most parts of one operation.
@@ -155,6 +158,10 @@ impl PartialEq for Operations {
 
 impl Eq for Operations {}
 
+fn kept_until(operation: &Operation) -> Option<LogTime> {
+    Some(LogTime(operation.ended?.0 + if operation.is_probe() { PROBE_KEPT_MS } else { ENDED_KEPT_MS }))
+}
+
 pub(super) fn clip_why(why: String) -> String {
     clip_to(why, WHY_BYTES_MAX)
 }
@@ -248,6 +255,7 @@ impl Operations {
             left_out: left_out.collect(),
         };
         self.forget_old(now);
+        longshore_core::mutant!("lose-an-operation-in-a-crowd" => if self.active().count() == 32 { return Ok(id) });
         let previous = self.records.insert(id, record);
         assert!(previous.is_none(), "operation id {id} was assigned twice");
         if let Some(key) = submission.key {
@@ -476,15 +484,16 @@ impl Operations {
         self.forget_old(now);
     }
 
-    /// Removes ended operations after [`ENDED_KEPT_MS`], and the oldest ones if there are too many.
+    /// Removes ended operations when their time is over, and the oldest ones if there are too many.
     fn forget_old(&mut self, now: LogTime) {
-        let mut ended: Vec<(LogTime, OperationId, usize)> =
-            self.records.values().filter_map(|o| Some((o.ended?, o.id, o.size()))).collect();
+        let ended = |o: &Operation| Some((kept_until(o)?, o.id, o.size(), o.is_probe()));
+        let mut ended: Vec<_> = self.records.values().filter_map(ended).collect();
         ended.sort_unstable();
-        let mut subs = 0;
-        for (newer, (at, id, size)) in ended.into_iter().rev().enumerate() {
-            subs += size;
-            if newer >= ENDED_MAX || subs > ENDED_SUBS_MAX || now.0 >= at.0 + ENDED_KEPT_MS {
+        let mut seen = [(0, 0); 2];
+        for (until, id, size, is_probe) in ended.into_iter().rev() {
+            let (count, subs) = &mut seen[usize::from(is_probe)];
+            (*count, *subs) = (*count + 1, *subs + size);
+            if *count > ENDED_MAX || *subs > ENDED_SUBS_MAX || now >= until {
                 self.records.remove(&id);
             }
         }
@@ -503,7 +512,7 @@ impl Operations {
 
     /// When [`Self::sweep`] next removes an ended operation, in log time.
     pub fn next_forgotten(&self) -> Option<LogTime> {
-        self.records.values().filter_map(|o| Some(LogTime(o.ended?.0 + ENDED_KEPT_MS))).min()
+        self.records.values().filter_map(kept_until).min()
     }
 
     /// The idempotency key of each operation that has one.

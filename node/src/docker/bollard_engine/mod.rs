@@ -208,6 +208,11 @@ impl ContainerEngine for BollardEngine {
         Box::pin(self.engine_info())
     }
 
+    fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        // Every connection begins with `GET /_ping`.
+        Box::pin(async move { self.connect().await.map(drop) })
+    }
+
     fn authorized(&self, credentials: Credentials) -> Arc<dyn ContainerEngine> {
         Arc::new(Self { credentials: Some(credentials), ..self.clone() })
     }

@@ -36,6 +36,7 @@ pub async fn conforms(engine: &dyn ContainerEngine, fixture: &Fixture) {
 }
 
 async fn reports_info(engine: &dyn ContainerEngine) {
+    engine.ping().await.expect("the engine is running");
     let info = engine.info().await.expect("the engine is running");
     assert!(!info.version.is_empty() && !info.name.is_empty(), "{info:?}");
     assert!(!info.os.is_empty() && !info.arch.is_empty(), "{info:?}");

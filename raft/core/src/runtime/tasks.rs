@@ -21,6 +21,8 @@ use super::Runtime;
 pub struct Tasks {
     state: Mutex<State>,
     changed: Notify,
+    /// Each task holds a clone until it ends.
+    alive: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +38,11 @@ struct State {
 impl Tasks {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Number of loops, workers and tasks that have not ended.
+    pub fn running(&self) -> usize {
+        Arc::strong_count(&self.alive) - 1
     }
 
     /// Lets loops return from now on, since the process is stopping.
@@ -121,7 +128,9 @@ pub(super) fn start(
     if kind == Kind::Loop {
         tasks.loop_started(name);
     }
+    let alive = Arc::clone(&tasks.alive);
     drop(Runtime::spawn(async move {
+        let _alive = alive;
         let panicked = CatchUnwind(Box::pin(future)).await.is_err();
         if panicked {
             tracing::error!(task = name, "a background task panicked");

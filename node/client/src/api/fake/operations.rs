@@ -108,6 +108,7 @@ impl OperationService for FakeFleet {
             Action::Stop { containers, .. } => [vec!["stop".into()], containers].concat(),
             Action::Start { containers } => [vec!["start".into()], containers].concat(),
             Action::Rm { containers, .. } => [vec!["rm".into()], containers].concat(),
+            Action::Probe {} => vec!["probe".into()],
         };
         self.enter("submit_operation", &format!("{} on {}", images.join(","), on.join(","))).await?;
         let mut state = self.state.lock();

@@ -36,6 +36,7 @@ pub(super) struct Admission {
 
 /// Gives the request's handler the service that the gate returns for its client.
 pub(super) async fn admit(State(admission): State<Arc<Admission>>, request: Request, next: Next) -> Response {
+    let _open = admission.gate.open_request();
     let (mut parts, body) = request.into_parts();
     // Removed, so that no handler can log the token.
     let authorization: Vec<HeaderValue> = parts.headers.get_all(AUTHORIZATION).iter().cloned().collect();

@@ -52,6 +52,9 @@ pub enum Action {
         #[serde(default)]
         force: bool,
     },
+    /// Asks an engine for its version, and changes nothing. Needs the permission `admin`. Only
+    /// listings of the kind `probe` show it, and its record may go 15 s after its end.
+    Probe {},
 }
 
 /// An operation to submit.

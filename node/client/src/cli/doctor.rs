@@ -1,0 +1,87 @@
+//! `longshore doctor`: problems of health, configuration and security on all nodes.
+
+use std::time::Duration;
+
+use super::args::ListArgs;
+use super::error::{CliError, Exit};
+use super::output;
+use super::session::Session;
+use crate::api::types::{Checkup, Finding, Severity};
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Names of nodes in one line. JSON has all.
+const NAMES_MAX: usize = 8;
+
+pub(super) async fn doctor(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
+    let checkup = session.client.clone().with_reply_timeout(REPLY_TIMEOUT).checkup().await?;
+    let counting = || checkup.findings.iter().filter(|finding| !finding.muted);
+    match args.quiet {
+        true => session.print(&counting().map(|it| output::one_line(&it.code) + "\n").collect::<String>())?,
+        false => session.show(args.format, &checkup, |checkup, _| render(checkup))?,
+    }
+    match counting().any(|finding| finding.severity >= Severity::Error) {
+        true => Err(CliError::quiet(Exit::Failed)),
+        false if checkup.unknown.is_empty() => Ok(()),
+        false => Err(CliError::quiet(Exit::Partial)),
+    }
+}
+
+fn names(nodes: &[String]) -> String {
+    match nodes.split_at_checked(NAMES_MAX) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => nodes.join(", "),
+    }
+}
+
+pub(super) fn describe(finding: &Finding) -> String {
+    let muted = if finding.muted { "muted " } else { "" };
+    let on = if finding.nodes.is_empty() { String::new() } else { format!(" on {}", names(&finding.nodes)) };
+    let head = format!("{muted}{} {}{on}", finding.severity.name(), finding.code);
+    let lines = [&finding.what, &finding.remedy].into_iter().filter(|line| !line.is_empty());
+    lines.fold(output::one_line(&head) + "\n", |text, line| format!("{text}  {}\n", output::one_line(line)))
+}
+
+fn render(checkup: &Checkup) -> String {
+    let mut text: String = checkup.findings.iter().map(|finding| describe(finding) + "\n").collect();
+    if let Some(first) = checkup.unknown.first() {
+        let nodes: Vec<String> = checkup.unknown.iter().map(|missing| missing.node.clone()).collect();
+        let [head, why] =
+            [names(&nodes), format!("{}: {}", first.node, first.why)].map(|it| output::one_line(&it));
+        text.push_str(&format!("not examined: {head}\n  {why}\n\n"));
+    }
+    let counting = checkup.findings.iter().filter(|finding| !finding.muted);
+    let (warnings, errors): (Vec<_>, Vec<_>) =
+        counting.partition(|finding| finding.severity == Severity::Warning);
+    let examined = (checkup.nodes as usize).saturating_sub(checkup.unknown.len());
+    let (nodes, errors, warnings) = (
+        output::count(checkup.nodes as usize, "node"),
+        output::count(errors.len(), "error"),
+        output::count(warnings.len(), "warning"),
+    );
+    let security = if checkup.security_checked { "" } else { "; only admins get the checks of security" };
+    format!("{text}Examined {examined} of {nodes}: {errors}, {warnings}{security}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problem_of_a_hundred_nodes_is_one_short_line() {
+        let finding = Finding {
+            code: "disk-low".into(),
+            severity: Severity::Warning,
+            security: false,
+            nodes: (0..100).map(|node| format!("h{node}")).collect(),
+            what: "little\nspace".into(),
+            remedy: String::new(),
+            muted: false,
+        };
+        let text = describe(&finding);
+        assert!(
+            text.starts_with("warning disk-low on h0, h1, h2, h3, h4, h5, h6, h7 and 92 more\n  little"),
+            "{text}"
+        );
+        assert_eq!(text.lines().count(), 2);
+    }
+}

@@ -1,0 +1,120 @@
+//! Assembles the parts of a node and starts them.
+
+mod consensus;
+mod doors;
+mod upkeep;
+mod work;
+
+use std::sync::Arc;
+
+use longshore_core::Runtime;
+use longshore_raft::consensus::formats::Formats;
+use longshore_raft::transport::TransportRef;
+use longshore_storage::{Disk, MinFreeSpace};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use self::consensus::{Connection, Storage};
+use self::doors::Doors;
+use super::error::NodeError;
+use super::intake::MessageHandler;
+use super::run::Running;
+use super::start::Started;
+use crate::core::Core;
+use crate::inventory::Inventory;
+use crate::node_store::NodeStore;
+use crate::ports::{HostProbe, NodeOptions, Ports, Seed, StartedCommitter};
+use crate::ring::{PartitionRouter, Replicas};
+use crate::service::Exposure;
+
+/// A node that takes part in consensus: what all its other parts are built on.
+struct Base<'a> {
+    options: &'a NodeOptions,
+    core: Arc<Core>,
+    replicas: Arc<Replicas>,
+    transport: TransportRef,
+    /// The parts that take messages of other nodes.
+    intake: Arc<MessageHandler>,
+    inventory: Option<Arc<Inventory>>,
+    disk: Arc<dyn Disk>,
+    host: Arc<dyn HostProbe>,
+    /// Stops the node's own tasks.
+    tasks: CancellationToken,
+}
+
+impl Base<'_> {
+    fn router(&self) -> PartitionRouter {
+        PartitionRouter::new(Arc::clone(&self.core), Arc::clone(&self.replicas))
+    }
+}
+
+/// Starts all parts of a node, each one after those that it needs.
+pub(super) async fn assemble(
+    ports: Ports,
+    options: &NodeOptions,
+    started: Started,
+    store: NodeStore,
+    seeds: Vec<Seed>,
+    formats: Arc<Formats>,
+) -> Result<(Running, StartedCommitter), NodeError> {
+    let Started { mut node, founding } = started;
+    let (storage, committer) =
+        Storage::open(&ports.disk, ports.drive, options, &mut node, &store, formats).await?;
+    let valid_until_s = node.identity.valid_until_s().map_err(|e| NodeError::Fatal(e.to_string()))?;
+    let exposure = Exposure { open_api: doors::open_api(&ports.doors), valid_until_s };
+    let connection = Connection {
+        options,
+        node: &node,
+        store: &store,
+        network: &ports.network,
+        disk: ports.disk,
+        host: ports.host,
+        history: ports.history,
+        engine: ports.engine.map(|engine| (engine, ports.inventory)),
+        engine_host: ports.gateway.clone(),
+        observer: ports.observer,
+    };
+    let base = Box::pin(connection.open(storage, founding)).await?;
+
+    base.keep_up_membership(ports.network, seeds, &store);
+    let last_hour = base.sample_load();
+    base.keep_up_ring();
+    let cache = base.open_cache(!ports.cache.is_empty()).await?;
+    let audit = base.open_audit();
+    let work = base.start_work(ports.volumes, ports.fence);
+
+    let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
+    let dependencies = base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure);
+    let service = base.start_service(dependencies, Arc::clone(&left), ports.collector);
+    base.serve_metrics(work, &service);
+    let doors = Doors::new(&base, &service, api.clone());
+    doors.open_api(ports.doors, ports.secure_api);
+    doors.open_cache(cache, ports.cache);
+    doors.open_gateway(ports.gateway);
+
+    let Base { core, replicas, transport, intake, inventory, tasks, .. } = base;
+    let (history, surveyor) = (Arc::clone(&intake.history), Arc::clone(&intake.surveyor));
+    let running =
+        Running { core, replicas, history, inventory, service, store, transport, tasks, api, left, surveyor };
+    Ok((running, committer))
+}
+
+fn disk_floor(options: &NodeOptions) -> MinFreeSpace {
+    options.work_limits.disk_floor.map_or(MinFreeSpace::Usual, MinFreeSpace::Bytes)
+}
+
+/// Runs a loop that does not end by itself.
+fn run_until_stopped(
+    name: &'static str,
+    stop: &CancellationToken,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    let stop = stop.clone();
+    Runtime::run_loop(name, async move {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = work => {}
+        }
+    });
+}

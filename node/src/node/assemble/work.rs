@@ -1,0 +1,163 @@
+//! Starts the parts that work with the engine: its inventory, recovery points, scaling, and the
+//! execution of operations.
+
+use std::sync::Arc;
+
+use longshore_core::Runtime;
+use parking_lot::Mutex;
+
+use super::{Base, disk_floor, run_until_stopped};
+use crate::builds::BuildRunner;
+use crate::docker::{EngineListener, listen};
+use crate::engines::ContainerReconciler;
+use crate::inventory::Inventory;
+use crate::leases::{LeaseWatch, Leases};
+use crate::load::ImageWatch;
+use crate::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
+use crate::points::{Points, PointsOptions, Scheduler};
+use crate::ports::{Fence, VolumeHost};
+use crate::scaling::{Scaler, ScalerParts};
+use crate::usage::{Tally, UsageSampler};
+
+/// Those of these parts that the API and the metrics need.
+pub(super) struct Work {
+    pub(super) usage: Arc<Mutex<Tally>>,
+    pub(super) points: Arc<Points>,
+    pub(super) scaler: Arc<Scaler>,
+    pub(super) pools: Arc<Pools>,
+}
+
+impl Base<'_> {
+    pub(super) fn start_work(
+        &self,
+        volumes: Option<Arc<dyn VolumeHost>>,
+        fence: Option<Arc<dyn Fence>>,
+    ) -> Work {
+        let Self { core, intake, tasks, .. } = self;
+        let (router, me) = (self.router(), core.me);
+        intake.contexts.ask_needs_of(move || {
+            let router = router.clone();
+            Box::pin(async move { router.open_contexts(me).await.map_err(|error| error.to_string()) })
+        });
+        let usage =
+            self.inventory.as_ref().map(|inventory| self.follow_engine(inventory)).unwrap_or_default();
+        let leases = Leases::new(core.clone(), self.router(), volumes.clone(), self.options.point_timings);
+        if volumes.is_some() {
+            run_until_stopped("node lease", tasks, leases.clone().keep());
+        }
+        run_until_stopped("lease watch", tasks, LeaseWatch::new(core.clone(), fence).run());
+        let reconciler = ContainerReconciler::new(
+            core.clone(),
+            self.router(),
+            intake.expected.clone(),
+            leases.clone(),
+            tasks.clone(),
+        );
+        if let Some(reconciler) = reconciler {
+            Runtime::run_loop("container reconciler", reconciler.run());
+        }
+        let (points, scaler) = (self.start_points(volumes, leases.clone()), self.start_scaler());
+        Work { usage, points, scaler, pools: self.start_operations(leases) }
+    }
+
+    /// Passes events of the engine to all parts that need them. Returns what containers use.
+    fn follow_engine(&self, inventory: &Arc<Inventory>) -> Arc<Mutex<Tally>> {
+        let Self { core, tasks, .. } = self;
+        Runtime::run_loop("inventory", inventory.clone().run(tasks.clone()));
+        let (named, usage) = (self.replicas.clone(), Arc::default());
+        let sampler = UsageSampler {
+            inventory: inventory.clone(),
+            run_names: Box::new(move || named.run_names()),
+            host: self.host.clone(),
+            fleet: core.fleet.to_string(),
+            what: self.options.metrics.containers,
+            tally: Arc::clone(&usage),
+            stop: tasks.clone(),
+        };
+        Runtime::run_loop("container usage", sampler.run());
+        let images =
+            ImageWatch { inventory: inventory.clone(), loads: core.loads.clone(), stop: tasks.clone() };
+        Runtime::run_loop("image watch", images.run());
+        let (tracked, expected, loads) =
+            (inventory.clone(), self.intake.expected.clone(), core.loads.clone());
+        let listeners: Vec<EngineListener> = vec![
+            Arc::new(move |heard| tracked.hear(heard)),
+            Arc::new(move |heard| expected.hear(heard)),
+            Arc::new(move |heard| loads.hear(heard)),
+        ];
+        run_until_stopped("engine events", tasks, listen(inventory.engine(), listeners));
+        usage
+    }
+
+    fn start_points(&self, volumes: Option<Arc<dyn VolumeHost>>, leases: Arc<Leases>) -> Arc<Points> {
+        let points = Points::new(PointsOptions {
+            core: self.core.clone(),
+            router: self.router(),
+            transport: self.transport.clone(),
+            expected: self.intake.expected.clone(),
+            volumes,
+            leases,
+            disk: self.disk.clone(),
+            floor: disk_floor(self.options),
+            timings: self.options.point_timings,
+            stop: self.tasks.clone(),
+        });
+        self.intake.points.open(&points);
+        run_until_stopped("pack collector", &self.tasks, points.clone().collect());
+        run_until_stopped(
+            "point scheduler",
+            &self.tasks,
+            Scheduler::new(points.clone(), self.replicas.clone()).run(),
+        );
+        points
+    }
+
+    fn start_scaler(&self) -> Arc<Scaler> {
+        let scaler = Scaler::new(ScalerParts {
+            core: self.core.clone(),
+            replicas: self.replicas.clone(),
+            transport: self.transport.clone(),
+            expected: self.intake.expected.clone(),
+            history: self.intake.history.clone(),
+            host: self.host.clone(),
+            disk: self.disk.clone(),
+        });
+        self.intake.scaling.open(&scaler);
+        run_until_stopped("scaler", &self.tasks, scaler.clone().run());
+        scaler
+    }
+
+    fn start_operations(&self, leases: Arc<Leases>) -> Arc<Pools> {
+        let Self { core, replicas, transport, intake, tasks, .. } = self;
+        let pools = Pools::new(&self.options.work_limits);
+        if let Some(engine) = core.engine.clone() {
+            run_until_stopped("worker pools", tasks, pools.clone().follow(engine));
+        }
+        let builds = BuildRunner::new(core.clone(), intake.contexts.clone(), transport.clone());
+        let tools = AttemptTools { expected: intake.expected.clone(), builds, leases };
+        let executor = Executor::new(
+            core.clone(),
+            self.router(),
+            intake.offers.clone(),
+            tools,
+            pools.clone(),
+            tasks.clone(),
+        );
+        Runtime::run_loop("executor", executor.run());
+        Runtime::run_loop("build contexts", intake.contexts.clone().run(tasks.clone()));
+        let rescheduler = Rescheduler::new(
+            core.clone(),
+            replicas.clone(),
+            intake.offers.clone(),
+            intake.shutdown_notices.clone(),
+            intake.expected.clone(),
+            transport.clone(),
+        );
+        Runtime::run_loop("rescheduler", rescheduler.run(tasks.clone()));
+        let dispatcher =
+            Dispatcher::new(core.clone(), replicas.clone(), intake.offers.clone(), transport.clone());
+        Runtime::run_loop("dispatcher", dispatcher.run(tasks.clone()));
+        Runtime::run_loop("history", intake.history.clone().run(replicas.clone(), tasks.clone()));
+        pools
+    }
+}
