@@ -1,4 +1,4 @@
-//! Copies on real engines: by hand, after their use of processors or memory, and after a reported load.
+//! Copies on real engines: by hand, and after processors, memory and a reported load.
 //!
 //! `scripts/bench scale` sets `LONGSHORE_SCALE_ROUNDS`.
 

@@ -1,4 +1,4 @@
-//! The phase failover: leaders hand over, and a node may die, while a client writes to their groups.
+//! The phase failover: leaders hand over, and a node may die, while a client writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

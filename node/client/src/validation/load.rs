@@ -45,7 +45,7 @@ pub(super) async fn load(trial: &Trial<'_>) -> Outcome {
         .with_latencies("probe", &all.latencies_us))
 }
 
-/// The vitals once engines answer no more probes. Those of an interrupted validation may still wait.
+/// The vitals once engines answer no more probes. An interrupted validation may have left some.
 async fn at_rest(trial: &Trial<'_>) -> Outcome<Vec<NodeVitals>> {
     let mut before = trial.vitals().await?;
     loop {
