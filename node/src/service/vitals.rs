@@ -14,6 +14,8 @@ use crate::validation::Call;
 
 /// A host with less of its memory or disk free gets no load.
 const FREE_PERCENT_MIN: u64 = 15;
+/// Enough on a host of any size: a validation takes far less.
+const AMPLE_BYTES: u64 = 8 << 30;
 
 fn total(histogram: &Histogram) -> TimeTotal {
     let read = histogram.read();
@@ -44,7 +46,7 @@ impl Service {
             ("disk", load.disk_free_bytes, load.disk_bytes),
         ];
         let (what, free, all) =
-            rooms.into_iter().find(|(_, free, all)| *free < all / 100 * FREE_PERCENT_MIN)?;
+            rooms.into_iter().find(|(_, free, all)| *free < AMPLE_BYTES.min(all / 100 * FREE_PERCENT_MIN))?;
         let why = format!("only {} % of its {what} is free", free / (all / 100));
         Some(MissingNode { node: node.profile.name.clone(), why })
     }

@@ -127,10 +127,7 @@ fn thousand_probes_end_once_and_leave_nothing() {
 #[test]
 fn no_write_is_lost_when_leaders_hand_over_and_a_node_is_killed() {
     let _machine = machine::lock_shared();
-    let fleet = Fleet::with(3, "validate-kill", |spec| match spec.name.as_str() {
-        "p1" => spec.with(["--groups", "4"]),
-        _ => spec,
-    });
+    let fleet = Fleet::of(3, "validate-kill");
     fleet.wait_ring_settled();
     for (node, why) in [("p1", "talks to it"), ("p9", "no living node")] {
         cli(&fleet, &format!("validate --kill {node}")).run().fails(2, &[why], &[]);

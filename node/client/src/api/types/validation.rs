@@ -107,7 +107,7 @@ pub struct Vitals {
     pub nodes: Vec<NodeVitals>,
     /// Nodes that were asked, and did not answer within 3 s.
     pub missing: Vec<MissingNode>,
-    /// All nodes of the fleet that have less than 15 % of their memory or disk free.
+    /// All nodes of the fleet that have less than 15 % and 8 GiB of their memory or disk free.
     pub short_of_room: Vec<MissingNode>,
     /// Number of members.
     pub fleet_nodes: u32,

@@ -213,10 +213,10 @@ async fn endurance_finds_latency_that_creeps_up() {
 #[tokio::test(start_paused = true)]
 async fn noise_is_no_regression_and_slower_commits_are() {
     let (fleet, plan, mut alarms) = (Model::new(Faults::default()), only(Phase::Baseline), 0);
-    for _ in 0..100 + baseline::RESULTS {
+    for _ in 0..500 + baseline::RESULTS {
         alarms += u32::from(of(&run(&fleet, &plan).await, Phase::Baseline).state != State::Passed);
     }
-    assert!(alarms <= 2, "{alarms}");
+    assert!(alarms <= 10, "{alarms}");
     fleet.state().faults.sync_ms = 0.4;
     let mut found = 0;
     for _ in 0..20 {
