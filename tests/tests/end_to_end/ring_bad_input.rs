@@ -173,7 +173,9 @@ fn unknown_groups_and_nodes_are_reported() {
     let fleet = Fleet::of(1, "ringabsent");
     let peer = &fleet.peers[0];
     let run = |args: &[&str]| peer.cli(args.iter().copied()).run();
-    for group in ["g0", "g9", "9", "x", "-"] {
+    run(&["group", "inspect", "g0"]).fails(1, &["g0", "g8"], &["group ls"]);
+    assert_eq!(run(&["group", "transfer", "g0", "p1"]).ok(), "g0 is led by p1 already\n");
+    for group in ["g9", "9", "x", "-"] {
         run(&["group", "inspect", group]).fails(1, &[group, "g8"], &["group ls"]);
         run(&["group", "transfer", group, "p1"]).fails(1, &[group, "g8"], &["group ls"]);
     }
