@@ -158,9 +158,7 @@ pub(super) async fn failover(trial: &Trial<'_>) -> Outcome {
         is_over.store(true, Ordering::Relaxed);
         changed
     };
-    trial.disturbs.store(true, Ordering::Relaxed);
     let (changed, load) = join(changing, background(trial, &is_over)).await;
-    trial.disturbs.store(false, Ordering::Relaxed);
     let (load, Writes { gaps_us, lost, transfers }) = (changed.and(load)?, writes);
     if gaps_us.is_empty() {
         return Ok(PhaseReport::new(

@@ -63,7 +63,7 @@ pub struct Distribution {
     pub p95: f64,
     pub p99: f64,
     pub max: f64,
-    /// Upper bound and count of each bucket from the fastest to the slowest, four for each doubling.
+    /// Upper bound and count of each bucket in ascending order, four for each doubling.
     pub buckets: Vec<(f64, u32)>,
 }
 

@@ -1,6 +1,7 @@
 //! Runs the phases in order, under the lock, until they are done or the validation must end.
 
 use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
@@ -165,6 +166,7 @@ impl<'a> Run<'a> {
         for phase in self.plan.profile.phases().skip(self.report.phases.len()) {
             let limit = self.plan.duration(phase) * LIMIT_FACTOR + LIMIT_MORE;
             self.current = Some(phase);
+            trial.disturbs.store(phase == Phase::Failover, Ordering::Relaxed);
             let outcome = within(limit, Box::pin(self.phase(trial, phase))).await.unwrap_or_else(|| {
                 Err(format!("not done after {} s; it waited for {}", limit.as_secs(), trial.waits_for.lock()))
             });

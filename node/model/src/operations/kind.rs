@@ -50,8 +50,8 @@ pub enum OperationKind {
         /// Also removes running containers.
         force: bool,
     },
-    /// Asks an engine for its version, and changes nothing. It has no audit event, is in no history,
-    /// and only listings of its kind show it.
+    /// Asks an engine for its version, and changes nothing. It has no audit event, is in no
+    /// history, and only listings of its kind show it.
     Probe,
 }
 
