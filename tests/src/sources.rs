@@ -113,8 +113,10 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("core", &["mutant"]),
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
-    ("client", &["core", "model"]),
-    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "client"]),
+    ("compose", &[]),
+    ("client", &["core", "model", "compose"]),
+    ("proxy", &["core", "raft"]),
+    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "client", "proxy"]),
     ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "client", "node"]),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];

@@ -1,0 +1,96 @@
+//! What a node tells its proxy, and what the proxy answers.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+/// Everything that a proxy must know. Each one replaces the one before.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Routes {
+    /// The proxies of the other living nodes that `services` name, by node id.
+    pub peers: BTreeMap<u64, SocketAddr>,
+    pub services: Vec<ServiceRoutes>,
+    /// The Docker networks of projects on this host. DNS is served on their gateways.
+    pub bridges: Vec<Bridge>,
+    /// Load balancers, as addresses or in CIDR notation. They may send a PROXY header.
+    pub balancers: Vec<String>,
+}
+
+/// One service of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceRoutes {
+    pub project: String,
+    pub name: String,
+    /// Further names within the project.
+    pub aliases: Vec<String>,
+    pub published: Vec<Published>,
+    /// What its names resolve to, in 198.18.0.0/15.
+    pub address: Option<Ipv4Addr>,
+    /// The TCP ports of its containers that are served on `address`.
+    pub exposed: Vec<u16>,
+    /// The containers on this host that take new connections.
+    pub backends: Vec<Backend>,
+    /// The other nodes that have a container of it. Only their proxies know whether it is healthy.
+    pub nodes: Vec<u64>,
+}
+
+/// A TCP port that every host listens on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Published {
+    /// `None`: all addresses, of IPv4 and IPv6.
+    pub ip: Option<IpAddr>,
+    pub port: u16,
+    /// The port of the container.
+    pub target: u16,
+    /// The container gets a PROXY header, version 2, with the client's address.
+    pub proxy_protocol: bool,
+}
+
+/// A container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backend {
+    /// Its id on the engine.
+    pub id: String,
+    /// Its address on a bridge.
+    pub ip: IpAddr,
+    /// Where its ports are reached instead, if the bridge cannot be reached.
+    #[serde(default)]
+    pub ports: BTreeMap<u16, SocketAddr>,
+}
+
+/// A Docker network of a project.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bridge {
+    pub project: String,
+    /// In CIDR notation.
+    pub subnet: String,
+    pub gateway: IpAddr,
+}
+
+/// The state of a proxy after it has applied some [`Routes`]. From then on, no new connection goes
+/// to a container that they lack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The release of the proxy.
+    pub version: String,
+    /// Published ports that it cannot listen on. It keeps trying.
+    pub conflicts: Vec<Conflict>,
+    /// Open connections by the id of their container, also of those that the routes lack.
+    pub connections: BTreeMap<String, u32>,
+    /// Other things that do not work, one sentence each.
+    pub problems: Vec<String>,
+}
+
+/// A published port that a host cannot serve.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conflict {
+    pub project: String,
+    pub service: String,
+    pub port: u16,
+    /// Such as `it is in use by nginx (process 812)`.
+    pub why: String,
+}
