@@ -1,7 +1,37 @@
 //! Reads Docker Compose files into a [`Project`].
 //!
+//! Each file is parsed into a tree (`yaml`), checked and interpolated (`schema`, `normalize`), and
+//! merged with the others (`model`, `merge`). The services of the active profiles are then read
+//! from the result (`service`), with what they use (`resources`).
+//!
 //! Must never: use the network, or accept a key and then ignore it in silence.
 
+mod checks;
+mod context;
+mod dotenv;
+mod error;
+mod files;
+mod interpolate;
+mod limits;
+mod load;
+mod merge;
+mod model;
+mod normalize;
+mod paths;
+mod place;
 mod project;
+mod resources;
+mod scalars;
+mod schema;
+mod scope;
+mod service;
+#[cfg(test)]
+mod tests;
+mod text;
+mod tree;
+mod words;
+mod yaml;
 
+pub use error::Error;
+pub use load::{Input, load, project_name};
 pub use project::*;

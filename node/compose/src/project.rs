@@ -130,7 +130,10 @@ pub struct Mount {
 pub enum Source {
     Anonymous,
     /// A key of [`Project::volumes`].
-    Volume { key: String, subpath: Option<String> },
+    Volume {
+        key: String,
+        subpath: Option<String>,
+    },
     /// An absolute path of the host.
     Host(String),
     /// A path that was relative, or began with `~`. It need not exist.

@@ -1,0 +1,62 @@
+//! What all steps of one load share: the user's choices, the notes, and the size limit.
+
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+
+use crate::error::{Result, one_line};
+use crate::limits::{EXPANDED_BYTES_MAX, NOTES_MAX};
+use crate::place::Place;
+
+#[derive(Default)]
+pub(crate) struct Context {
+    /// The working folder.
+    pub folder: PathBuf,
+    ignore: Vec<String>,
+    spent: Cell<usize>,
+    /// Each with its subject.
+    notes: RefCell<Vec<(String, String)>>,
+}
+
+impl Context {
+    pub(crate) fn new(folder: PathBuf, ignore: Vec<String>) -> Self {
+        Self { folder, ignore, ..Self::default() }
+    }
+
+    /// Counts memory that input makes us use.
+    pub(crate) fn spend(&self, bytes: usize, place: &Place) -> Result<()> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        if self.spent.get() <= EXPANDED_BYTES_MAX {
+            return Ok(());
+        }
+        Err(place.error(format!(
+            "the project is larger than {} MiB with its aliases, variables and files expanded; \
+             repeat less, or split the project",
+            EXPANDED_BYTES_MAX >> 20
+        )))
+    }
+
+    /// Adds a note, unless there is one with the same text, from whichever place.
+    pub(crate) fn note(&self, place: &Place, text: String) {
+        let mut notes = self.notes.borrow_mut();
+        if notes.len() < NOTES_MAX && notes.iter().all(|(known, _)| *known != text) {
+            let note = one_line(&format!("{place}: {text}"));
+            notes.push((text, note));
+        }
+    }
+
+    pub(crate) fn take_notes(&self) -> Vec<String> {
+        self.notes.take().into_iter().map(|(_, note)| note).collect()
+    }
+
+    /// Whether `--ignore` names this dotted path, or its end.
+    pub(crate) fn ignores(&self, path: &str) -> bool {
+        let mut starts = self.ignore.iter().filter_map(|key| path.strip_suffix(key.as_str()));
+        starts.any(|start| start.is_empty() || start.ends_with('.'))
+    }
+
+    /// The name of a file in messages.
+    pub(crate) fn name_of(&self, path: &Path) -> String {
+        let short = path.strip_prefix(&self.folder).ok().filter(|short| *short != Path::new(""));
+        short.unwrap_or(path).display().to_string()
+    }
+}
