@@ -1,5 +1,40 @@
-//! The proxy of a host: published ports, and the names of services.
+//! The proxy of a host: published ports, and the names of services. See `docs/design/proxy.md`.
+//!
+//! The process runs [`serve`]. The node calls [`apply`] and [`shut_down`].
+//!
+//! The modules, from the top:
+//! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
+//! - `listeners`, `udp` and `addresses` keep sockets and addresses as the routes need them;
+//! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
+//! - `dns` answers and forwards queries;
+//! - `control` is the protocol of the unix socket;
+//! - `table`, `subnet` and `header` are pure;
+//! - `sockets` and `port_users` wrap the kernel.
 
+mod addresses;
+mod connection;
+mod control;
+mod dns;
+mod error;
+mod folder;
+mod handover;
+mod header;
+mod listeners;
+mod port_users;
+mod relay;
+mod router;
 mod routes;
+mod server;
+mod sockets;
+mod subnet;
+mod table;
+#[cfg(test)]
+mod test_cases;
+mod udp;
 
+pub use control::{Setup, apply, shut_down};
+pub use error::Error;
+pub use port_users::port_user;
 pub use routes::*;
+pub use server::{Options, serve};
+pub use table::DNS_ADDRESS;

@@ -12,7 +12,7 @@ pub struct Routes {
     /// The proxies of the other living nodes that `services` name, by node id.
     pub peers: BTreeMap<u64, SocketAddr>,
     pub services: Vec<ServiceRoutes>,
-    /// The Docker networks of projects on this host. DNS is served on their gateways.
+    /// The Docker networks on this host. Only their containers may use names and service addresses.
     pub bridges: Vec<Bridge>,
     /// Load balancers, as addresses or in CIDR notation. They may send a PROXY header.
     pub balancers: Vec<String>,

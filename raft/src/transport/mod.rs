@@ -18,6 +18,7 @@
 //! - `user_pki` and `api_tls` secure the HTTP API, which has an authority of its own;
 //! - `gatekeeper` and `claim` detect a node that runs on a copy of its data folder;
 //! - `join` serves nodes that have no certificate yet;
+//! - `tunnel` carries TCP connections between proxies, on a port of its own;
 //! - `traffic` counts bytes.
 
 mod admission;
@@ -50,6 +51,7 @@ mod recorded_tests;
 mod test_net;
 mod tls;
 mod traffic;
+pub mod tunnel;
 pub mod user_pki;
 pub mod validity;
 mod warnings;

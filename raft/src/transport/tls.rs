@@ -177,7 +177,7 @@ fn transport_config(streams: u32, receive_window: u32) -> Arc<quinn::TransportCo
     Arc::new(config)
 }
 
-fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, TlsError> {
+pub(super) fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     roots.add(identity.authority().clone()).map_err(TlsError::new)?;
     Ok(Arc::new(roots))

@@ -1,0 +1,137 @@
+//! Serves one connection, of a client or of another proxy.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::Runtime;
+use longshore_raft::transport::tunnel::Incoming;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::dns::Resolver;
+use crate::header::{self, Ends, Parsed};
+use crate::relay;
+use crate::router::{Opening, Router, Upstream};
+use crate::table::Purpose;
+
+/// Most connections at a time. Further ones are reset.
+const CONNECTIONS_MAX: u64 = 100_000;
+/// Two sockets, and room for pipes, listeners and the node's calls.
+const FILES_PER_CONNECTION: u64 = 3;
+/// How long a balancer has for its header. Without one, a server that speaks first is this late.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What all connections share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) router: Router,
+    pub(crate) resolver: Resolver,
+    /// Closed once the process takes no new connections.
+    pub(crate) connections: TaskTracker,
+    /// Resets all connections and stops all tasks.
+    pub(crate) abort: CancellationToken,
+    connections_max: usize,
+}
+
+impl Shared {
+    pub(crate) fn new(file_limit: u64, abort: CancellationToken) -> Arc<Self> {
+        let connections_max = CONNECTIONS_MAX.min(file_limit / FILES_PER_CONNECTION) as usize;
+        let (router, resolver, connections) = (Router::new(), Resolver::new(), TaskTracker::new());
+        Arc::new(Self { router, resolver, connections, abort, connections_max })
+    }
+
+    /// A sentence for the operator if new connections are reset.
+    pub(crate) fn overload(&self) -> Option<String> {
+        let limit = self.connections_max;
+        (self.connections.len() >= limit)
+            .then(|| format!("the proxy has reached its limit of {limit} connections"))
+    }
+
+    /// Runs `work` as one connection, or drops it if there are too many.
+    pub(crate) fn start(&self, work: impl Future + Send + 'static) {
+        if self.connections.len() < self.connections_max {
+            let (token, work) =
+                (self.connections.token(), self.abort.clone().run_until_cancelled_owned(work));
+            Runtime::run_task("connection", async move {
+                work.await;
+                drop(token);
+            });
+        }
+    }
+
+    /// Serves a connection that a listener has accepted.
+    pub(crate) async fn serve_client(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        client: SocketAddr,
+    ) -> Option<()> {
+        let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+        let mut ends = Ends { client: plain(client), destination: plain(stream.local_addr().ok()?) };
+        let (table, client) = (self.router.table(), ends.client.ip());
+        let (purpose, is_balancer) =
+            (table.purpose(client, ends.destination)?.clone(), table.is_balancer(client));
+        drop(table);
+        let mut first = Vec::new();
+        let target = match purpose {
+            Purpose::Dns => return self.resolver.serve_tcp(stream, client, &self.router).await,
+            Purpose::Published(target) if is_balancer => {
+                ends = read_header(&mut stream, &mut first).await?.unwrap_or(ends);
+                target
+            }
+            Purpose::Published(target) | Purpose::Exposed(target) => target,
+        };
+        let opening = Opening { target, ends };
+        match self.router.connect(&opening).await? {
+            Upstream::Local(backend, _counted) => {
+                relay::local(stream, backend, [header_for(&opening), first].concat()).await;
+            }
+            Upstream::Remote(remote) => relay::tunnelled(stream, remote, first).await,
+        }
+        Some(())
+    }
+
+    /// Serves a stream of another proxy. It is never forwarded again.
+    pub(crate) async fn serve_peer(self: Arc<Self>, mut incoming: Incoming) -> Option<()> {
+        let opening = incoming.opening().await.ok()?;
+        if self.connections.is_closed() {
+            incoming.redirect().await;
+            return None;
+        }
+        let opening: Opening = serde_json::from_slice(&opening).ok()?;
+        let Some(Upstream::Local(backend, _counted)) = self.router.connect_forwarded(&opening).await else {
+            incoming.refuse().await;
+            return None;
+        };
+        relay::write_all(&backend, &header_for(&opening)).await.ok()?;
+        relay::tunnelled(backend, incoming.accept().await, Vec::new()).await;
+        Some(())
+    }
+}
+
+fn header_for(opening: &Opening) -> Vec<u8> {
+    if opening.target.proxy_protocol { header::encode_v2(opening.ends) } else { Vec::new() }
+}
+
+/// Reads a balancer's header, if it sends one, and leaves further bytes in `data`. Returns `None`
+/// for an invalid header.
+async fn read_header(stream: &mut TcpStream, data: &mut Vec<u8>) -> Option<Option<Ends>> {
+    let deadline = Runtime::now() + HEADER_TIMEOUT;
+    loop {
+        let parsed = header::parse(data);
+        match parsed {
+            Parsed::Header { len, ends } => {
+                data.drain(..len);
+                return Some(ends);
+            }
+            Parsed::Absent => return Some(None),
+            Parsed::Invalid => return None,
+            Parsed::Undecided | Parsed::Incomplete => {}
+        }
+        if Runtime::timeout_at(deadline, stream.read_buf(data)).await.unwrap_or(Ok(0)).ok()? == 0 {
+            return (parsed == Parsed::Undecided).then_some(None);
+        }
+    }
+}

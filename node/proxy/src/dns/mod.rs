@@ -1,0 +1,155 @@
+//! The DNS server: answers for services, and forwards other queries unchanged.
+
+mod answer;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use longshore_core::Runtime;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+
+use self::answer::{Decision, decide};
+use crate::router::Router;
+use crate::sockets;
+use crate::table::{DNS_ADDRESS, DNS_PORT};
+
+/// Most bytes of a message over UDP.
+pub(crate) const DATAGRAM_BYTES_MAX: usize = 4096;
+/// Most queries that wait for an upstream. Further ones get SERVFAIL.
+const FORWARDS_MAX: usize = 512;
+/// As in the C library.
+const UPSTREAMS_MAX: usize = 3;
+/// Docker's own server gives up after 4 s.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
+/// If an upstream has not answered after this long, the next one is asked too.
+const NEXT_UPSTREAM_AFTER: Duration = Duration::from_millis(500);
+/// A TCP client that takes longer for a query and its reply is disconnected.
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Transport {
+    Udp,
+    Tcp,
+}
+
+#[derive(Debug)]
+pub(crate) struct Resolver {
+    upstreams: Mutex<Vec<SocketAddr>>,
+    forwards: Semaphore,
+}
+
+impl Resolver {
+    pub(crate) fn new() -> Self {
+        Self { upstreams: Mutex::default(), forwards: Semaphore::new(FORWARDS_MAX) }
+    }
+
+    /// Uses `configured`, or else the servers in `/etc/resolv.conf`.
+    pub(crate) fn set_upstreams(&self, configured: &[SocketAddr]) {
+        let mut upstreams = configured.to_vec();
+        if upstreams.is_empty() {
+            let Ok(file) = std::fs::read_to_string("/etc/resolv.conf") else { return };
+            upstreams = name_servers(&file);
+        }
+        upstreams.retain(|upstream| upstream.ip() != DNS_ADDRESS);
+        upstreams.truncate(UPSTREAMS_MAX);
+        *self.upstreams.lock() = upstreams;
+    }
+
+    /// The reply to `query`. `None` for a client outside this host, and for what is no query.
+    pub(crate) async fn reply(
+        &self,
+        router: &Router,
+        client: IpAddr,
+        query: &[u8],
+        over: Transport,
+    ) -> Option<Vec<u8>> {
+        let decision = decide(&router.table(), client, query);
+        match decision {
+            Decision::Ignore => None,
+            Decision::Reply(reply) => Some(reply),
+            Decision::Forward { failure } => {
+                let forwarded = Runtime::timeout(FORWARD_TIMEOUT, self.forward(query, over)).await;
+                Some(forwarded.ok().flatten().unwrap_or(failure))
+            }
+        }
+    }
+
+    pub(crate) async fn serve_tcp(
+        &self,
+        mut stream: TcpStream,
+        client: IpAddr,
+        router: &Router,
+    ) -> Option<()> {
+        loop {
+            let one = async {
+                let query = read_message(&mut stream).await.ok()?;
+                let reply = self.reply(router, client, &query, Transport::Tcp).await?;
+                write_message(&mut stream, &reply).await.ok()
+            };
+            if !matches!(Runtime::timeout(TCP_TIMEOUT, one).await, Ok(Some(()))) {
+                sockets::close(stream);
+                return Some(());
+            }
+        }
+    }
+
+    async fn forward(&self, query: &[u8], over: Transport) -> Option<Vec<u8>> {
+        let _permit = self.forwards.try_acquire().ok()?;
+        let mut upstreams = self.upstreams.lock().clone().into_iter();
+        let mut asked = FuturesUnordered::new();
+        loop {
+            asked.extend(upstreams.next().map(|upstream| ask(upstream, query, over)));
+            if let Ok(answer) = Runtime::timeout(NEXT_UPSTREAM_AFTER, asked.next()).await
+                && let Ok(reply) = answer?
+            {
+                return Some(reply);
+            }
+        }
+    }
+}
+
+async fn ask(upstream: SocketAddr, query: &[u8], over: Transport) -> io::Result<Vec<u8>> {
+    if let Transport::Tcp = over {
+        let mut stream = TcpStream::connect(upstream).await?;
+        write_message(&mut stream, query).await?;
+        return read_message(&mut stream).await;
+    }
+    // A socket for each query has a random port, which makes replies hard to forge.
+    let any: IpAddr =
+        if upstream.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(upstream).await?;
+    socket.send(query).await?;
+    loop {
+        let mut reply = vec![0; DATAGRAM_BYTES_MAX];
+        let len = socket.recv(&mut reply).await?;
+        reply.truncate(len);
+        if reply.get(..2) == query.get(..2) {
+            return Ok(reply);
+        }
+    }
+}
+
+async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&(message.len() as u16).to_be_bytes(), message].concat()).await
+}
+
+fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
+    let server = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["nameserver", ip, ..] => Some(SocketAddr::new(ip.parse().ok()?, DNS_PORT)),
+        _ => None,
+    };
+    resolv_conf.lines().filter_map(server).collect()
+}

@@ -1,0 +1,179 @@
+//! Keeps the TCP listeners that the routes need, and knows why some are missing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::runtime::JoinHandle;
+use longshore_core::{Instant, Runtime};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::Shared;
+use crate::port_users::{self, Protocol};
+use crate::routes::Status;
+use crate::sockets;
+use crate::table::{Bind, Purpose, Table};
+
+/// The pause after `accept` has failed, mostly for lack of file descriptors.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// How long the name of a port's user is remembered. Finding it is expensive.
+const EXPLANATION_AGE_MAX: Duration = Duration::from_secs(10);
+/// A listener on a service address keeps other programs from binding the wildcard address. So a
+/// port that one of them has had stays free for this long: it may be sshd, restarting.
+const RESTART_GRACE: Duration = Duration::from_secs(60);
+
+/// A socket and the task that reads it.
+#[derive(Debug)]
+pub(crate) struct Served<S> {
+    pub(crate) socket: Arc<S>,
+    stop: CancellationToken,
+    task: JoinHandle<Option<()>>,
+}
+
+impl<S> Served<S> {
+    pub(crate) fn start<F>(socket: S, shared: &Arc<Shared>, serve: fn(Arc<S>, Arc<Shared>) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (socket, stop) = (Arc::new(socket), shared.abort.child_token());
+        let task =
+            Runtime::spawn(stop.clone().run_until_cancelled_owned(serve(socket.clone(), shared.clone())));
+        Self { socket, stop, task }
+    }
+
+    pub(crate) async fn close(self) {
+        self.stop.cancel();
+        let _ = self.task.await;
+    }
+}
+
+#[derive(Debug)]
+struct Failure {
+    why: String,
+    explained_at: Instant,
+    in_use_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Listeners {
+    open: BTreeMap<Bind, Served<TcpListener>>,
+    failed: BTreeMap<Bind, Failure>,
+}
+
+impl Listeners {
+    /// Serves a listener of the process before this one.
+    pub(crate) fn adopt(&mut self, bind: Bind, socket: OwnedFd, shared: &Arc<Shared>) {
+        self.open.extend(sockets::listen(socket).map(|socket| (bind, Served::start(socket, shared, accept))));
+    }
+
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = (Bind, BorrowedFd<'_>)> {
+        self.open.iter().map(|(bind, served)| (*bind, served.socket.as_fd()))
+    }
+
+    /// Opens and closes listeners. Unless `has_addresses`, it serves published ports only.
+    pub(crate) async fn update(&mut self, table: &Table, has_addresses: bool, shared: &Arc<Shared>) {
+        let mut errors = Vec::new();
+        for (&bind, purpose) in &table.listeners {
+            let is_published = matches!(purpose, Purpose::Published(_));
+            if self.open.contains_key(&bind) || !(is_published || has_addresses) {
+                continue;
+            }
+            match self.listen(bind, is_published) {
+                Ok(Some(socket)) => drop(self.open.insert(bind, Served::start(socket, shared, accept))),
+                Ok(None) => {}
+                Err(error) => errors.push((bind, error)),
+            }
+        }
+        let unwanted: Vec<_> =
+            self.open.extract_if(.., |bind, _| !table.listeners.contains_key(bind)).collect();
+        for (_, served) in unwanted {
+            served.close().await;
+        }
+        self.failed.retain(|bind, _| table.listeners.contains_key(bind) && !self.open.contains_key(bind));
+        self.note(errors).await;
+    }
+
+    /// `None` during [`RESTART_GRACE`].
+    fn listen(&self, bind: Bind, is_published: bool) -> io::Result<Option<TcpListener>> {
+        let same_port =
+            self.open.range(Bind { ip: None, ..bind }..).take_while(|(it, _)| it.port == bind.port);
+        let overlapped: Vec<_> =
+            same_port.filter(|(other, _)| other.is_wildcard() || bind.is_wildcard()).collect();
+        // Only SO_REUSEPORT lets a wildcard and an address have one port. It would also hide a
+        // conflict with another program that uses it, so the loopback address is tried without.
+        if bind.is_wildcard() && !overlapped.is_empty() {
+            let is_on_loopback =
+                |other: &Bind| other.is_wildcard() || other.ip.is_some_and(|ip| ip.is_loopback());
+            if !overlapped.iter().any(|(other, _)| is_on_loopback(other)) {
+                sockets::bind(Bind { ip: Some(Ipv4Addr::LOCALHOST.into()), ..bind }, false)?;
+            }
+        }
+        for (_, served) in &overlapped {
+            rustix::net::sockopt::set_socket_reuseport(&served.socket, true)?;
+        }
+        let socket = sockets::bind(bind, !is_published || !overlapped.is_empty())?;
+        let in_use_at = self.failed.get(&bind).and_then(|failure| failure.in_use_at);
+        if !is_published && in_use_at.is_some_and(|at| at.elapsed() < RESTART_GRACE) {
+            return Ok(None);
+        }
+        sockets::listen(socket).map(Some)
+    }
+
+    async fn note(&mut self, errors: Vec<(Bind, io::Error)>) {
+        let now = Runtime::now();
+        let is_known =
+            |bind| self.failed.get(bind).is_some_and(|it| now - it.explained_at < EXPLANATION_AGE_MAX);
+        let new: Vec<_> = errors.iter().filter(|(bind, _)| !is_known(bind)).collect();
+        let ports: Vec<_> = new.iter().map(|(bind, error)| (bind.port, error)).collect();
+        for ((bind, _), why) in new.into_iter().zip(port_users::explain(Protocol::Tcp, &ports).await) {
+            if self.failed.get(bind).is_none_or(|known| known.why != why) {
+                tracing::warn!("cannot listen on {bind}: {why}");
+            }
+            self.failed.insert(*bind, Failure { why, explained_at: now, in_use_at: None });
+        }
+        for (bind, _) in errors.iter().filter(|(_, error)| error.kind() == io::ErrorKind::AddrInUse) {
+            self.failed.entry(*bind).and_modify(|failure| failure.in_use_at = Some(now));
+        }
+    }
+
+    /// Adds the listeners that are missing.
+    pub(crate) fn report(&self, table: &Table, status: &mut Status) {
+        for (bind, Failure { why, .. }) in &self.failed {
+            match table.listeners.get(bind) {
+                Some(Purpose::Published(target)) => {
+                    status.conflicts.push(target.conflict(bind.port, why.clone()))
+                }
+                Some(Purpose::Exposed(target)) => status.problems.push(format!(
+                    "the name {}.{} does not lead to port {} of its service: {why}",
+                    target.service, target.project, bind.port
+                )),
+                Some(Purpose::Dns) => {
+                    status.problems.push(format!("DNS is not served on TCP port 53: {why}"))
+                }
+                None => {}
+            }
+        }
+    }
+
+    pub(crate) async fn close(&mut self) {
+        for served in std::mem::take(&mut self.open).into_values() {
+            served.close().await;
+        }
+    }
+}
+
+async fn accept(listener: Arc<TcpListener>, shared: Arc<Shared>) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, client)) => shared.start(shared.clone().serve_client(stream, client)),
+            Err(error) => {
+                tracing::debug!(%error, "accept failed");
+                Runtime::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Creates sockets with the proxy's options.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::table::Bind;
+
+/// A dead client or container is noticed after two minutes.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 6;
+/// The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: i32 = 4096;
+/// The kernel's default for `fs.nr_open`.
+const FILES_WANTED: u64 = 1 << 20;
+/// The default buffers of UDP overflow at a few hundred Mbit/s.
+const PACKET_BUFFER_BYTES: usize = 4 << 20;
+
+/// Raises the limit of open files as far as permitted, and returns it.
+pub(crate) fn raise_file_limit() -> u64 {
+    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(FILES_WANTED);
+    let set = |files| setrlimit(Resource::Nofile, Rlimit { current: Some(files), maximum: Some(files) });
+    let _ = set(hard.max(FILES_WANTED)).or_else(|_| set(hard));
+    getrlimit(Resource::Nofile).current.unwrap_or(FILES_WANTED)
+}
+
+fn socket(ip: IpAddr, kind: SocketType) -> Result<OwnedFd, Errno> {
+    let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)
+}
+
+/// Accepted sockets inherit these options from their listener.
+fn tcp_socket(ip: IpAddr) -> Result<OwnedFd, Errno> {
+    let socket = socket(ip, SocketType::STREAM)?;
+    sockopt::set_tcp_nodelay(&socket, true)?;
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
+    // Closing resets the connection, so that not even a crash looks like the end of the data.
+    sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+    Ok(socket)
+}
+
+/// Closes `stream` without a reset.
+pub(crate) fn close(stream: TcpStream) {
+    let _ = sockopt::set_socket_linger(&stream, None);
+}
+
+pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    TcpSocket::from_std_stream(tcp_socket(address.ip())?.into()).connect(address).await
+}
+
+/// Binds a TCP socket. If `is_shared`, it may overlap other shared listeners of this user.
+pub(crate) fn bind(bind: Bind, is_shared: bool) -> io::Result<OwnedFd> {
+    let mut ip = bind.ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into());
+    let socket = match tcp_socket(ip) {
+        Err(Errno::AFNOSUPPORT) if bind.ip.is_none() => {
+            ip = Ipv4Addr::UNSPECIFIED.into();
+            tcp_socket(ip)?
+        }
+        socket => socket?,
+    };
+    if ip.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, bind.ip.is_some())?;
+    }
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    sockopt::set_socket_reuseport(&socket, is_shared)?;
+    rustix::net::bind(&socket, &SocketAddr::new(ip, bind.port))?;
+    Ok(socket)
+}
+
+pub(crate) fn listen(socket: OwnedFd) -> io::Result<TcpListener> {
+    rustix::net::listen(&socket, BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Binds a UDP socket beside a wildcard socket that permits it, such as that of dnsmasq.
+pub(crate) fn bind_beside_wildcard(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = socket(address.ip(), SocketType::DGRAM)?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    rustix::net::bind(&socket, &address)?;
+    Ok(socket.into())
+}
+
+/// Beyond `net.core.rmem_max` and `wmem_max`, this needs `CAP_NET_ADMIN`.
+pub(crate) fn enlarge_buffers(socket: &impl AsFd) {
+    let _ = sockopt::set_socket_recv_buffer_size_force(socket, PACKET_BUFFER_BYTES)
+        .or_else(|_| sockopt::set_socket_recv_buffer_size(socket, PACKET_BUFFER_BYTES));
+    let _ = sockopt::set_socket_send_buffer_size_force(socket, PACKET_BUFFER_BYTES)
+        .or_else(|_| sockopt::set_socket_send_buffer_size(socket, PACKET_BUFFER_BYTES));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn both_ends_have_nodelay_and_keepalive() {
+        let listener =
+            listen(bind(Bind { port: 0, ip: Some(Ipv4Addr::LOCALHOST.into()) }, false).unwrap()).unwrap();
+        let outgoing = connect(listener.local_addr().unwrap()).await.unwrap();
+        for stream in [listener.accept().await.unwrap().0, outgoing] {
+            assert!(stream.nodelay().unwrap() && sockopt::socket_keepalive(&stream).unwrap());
+            assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), KEEPALIVE_IDLE);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The routes, arranged for lookups.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::AtomicUsize;
+
+use serde::{Deserialize, Serialize};
+
+use crate::routes::{Backend, Conflict, Routes, ServiceRoutes};
+use crate::subnet::Subnet;
+
+/// The DNS server of containers, on every host. It exists while any service has an address.
+pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 19, 255, 254);
+pub(crate) const DNS_PORT: u16 = 53;
+const SERVICE_ADDRESSES: Subnet = Subnet { base: IpAddr::V4(Ipv4Addr::new(198, 18, 0, 0)), prefix: 15 };
+
+/// What a TCP listener is bound to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Bind {
+    pub(crate) port: u16,
+    /// `None`: all addresses, of IPv4 and IPv6.
+    pub(crate) ip: Option<IpAddr>,
+}
+
+impl Bind {
+    pub(crate) fn is_wildcard(self) -> bool {
+        self.ip.is_none_or(|ip| ip.is_unspecified())
+    }
+}
+
+impl fmt::Display for Bind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        SocketAddr::new(self.ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), self.port).fmt(f)
+    }
+}
+
+/// A port of a service's containers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Target {
+    pub(crate) project: String,
+    pub(crate) service: String,
+    pub(crate) port: u16,
+    pub(crate) proxy_protocol: bool,
+}
+
+impl Target {
+    pub(crate) fn conflict(&self, port: u16, why: String) -> Conflict {
+        Conflict { project: self.project.clone(), service: self.service.clone(), port, why }
+    }
+}
+
+/// What a listener serves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Published(Target),
+    Exposed(Target),
+    Dns,
+}
+
+#[derive(Debug)]
+pub(crate) struct Service {
+    /// The ports that other proxies may ask for.
+    ports: BTreeSet<u16>,
+    pub(crate) backends: Vec<Backend>,
+    pub(crate) nodes: Vec<u64>,
+    /// Counts connections, for round robin.
+    pub(crate) turn: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    pub(crate) listeners: BTreeMap<Bind, Purpose>,
+    /// The addresses that must be local to this host.
+    pub(crate) addresses: BTreeSet<Ipv4Addr>,
+    /// Mistakes in the routes.
+    pub(crate) conflicts: Vec<Conflict>,
+    pub(crate) problems: Vec<String>,
+    /// By project and name.
+    services: BTreeMap<String, BTreeMap<String, Service>>,
+    /// By `name.project`, in lower case.
+    names: BTreeMap<String, Ipv4Addr>,
+    bridges: Vec<(Subnet, String)>,
+    balancers: Vec<Subnet>,
+}
+
+impl Table {
+    pub(crate) fn new(routes: &Routes) -> Self {
+        let mut table = Self::default();
+        for service in &routes.services {
+            table.add_ports(service);
+            table.add_address(service);
+        }
+        let mut subnet = |text: &str| {
+            let subnet = Subnet::parse(text);
+            table.problems.extend(subnet.is_none().then(|| format!("{text:?} is no address or subnet")));
+            subnet
+        };
+        table.balancers = routes.balancers.iter().filter_map(|text| subnet(text)).collect();
+        let bridges = routes.bridges.iter();
+        table.bridges =
+            bridges.filter_map(|it| Some((subnet(&it.subnet)?, it.project.to_lowercase()))).collect();
+        table
+    }
+
+    fn add_ports(&mut self, routes: &ServiceRoutes) {
+        for published in &routes.published {
+            let target = target_of(routes, published.target, published.proxy_protocol);
+            match self.listeners.entry(Bind { port: published.port, ip: published.ip }) {
+                btree_map::Entry::Vacant(free) => drop(free.insert(Purpose::Published(target))),
+                btree_map::Entry::Occupied(taken) => {
+                    if let Purpose::Published(other) = taken.get()
+                        && *other != target
+                    {
+                        let why =
+                            format!("it is in use by service {} of project {}", other.service, other.project);
+                        self.conflicts.push(target.conflict(published.port, why));
+                    }
+                }
+            }
+        }
+        let ports = routes.published.iter().map(|port| port.target).chain(routes.exposed.clone()).collect();
+        let (backends, nodes) = (routes.backends.clone(), routes.nodes.clone());
+        let service = Service { ports, backends, nodes, turn: AtomicUsize::new(0) };
+        self.services.entry(routes.project.clone()).or_default().insert(routes.name.clone(), service);
+    }
+
+    fn add_address(&mut self, routes: &ServiceRoutes) {
+        let ServiceRoutes { project, name, address: Some(address), .. } = routes else { return };
+        if !SERVICE_ADDRESSES.contains((*address).into()) || *address == DNS_ADDRESS {
+            return self.problems.push(format!("{address} of {name}.{project} is no service address"));
+        }
+        self.addresses.extend([*address, DNS_ADDRESS]);
+        self.listeners.insert(Bind { port: DNS_PORT, ip: Some(DNS_ADDRESS.into()) }, Purpose::Dns);
+        for &port in &routes.exposed {
+            let purpose = Purpose::Exposed(target_of(routes, port, false));
+            self.listeners.insert(Bind { port, ip: Some((*address).into()) }, purpose);
+        }
+        // A service's own name wins over another one's alias.
+        self.names.insert(format!("{name}.{project}").to_lowercase(), *address);
+        for alias in &routes.aliases {
+            self.names.entry(format!("{alias}.{project}").to_lowercase()).or_insert(*address);
+        }
+    }
+
+    /// What a connection is for, whichever listener has accepted it. `None` if it is not served.
+    pub(crate) fn purpose(&self, client: IpAddr, destination: SocketAddr) -> Option<&Purpose> {
+        let at = |ip| self.listeners.get(&Bind { port: destination.port(), ip });
+        let any = match destination.ip() {
+            IpAddr::V4(ip) if self.addresses.contains(&ip) => {
+                return at(Some(ip.into())).filter(|_| self.is_inside(client));
+            }
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        [Some(destination.ip()), Some(any), None].into_iter().find_map(at)
+    }
+
+    /// Whether `client` is a container or this host, which uses the destination as its source.
+    pub(crate) fn is_inside(&self, client: IpAddr) -> bool {
+        client.is_loopback()
+            || matches!(client, IpAddr::V4(ip) if self.addresses.contains(&ip))
+            || self.project_of(client).is_some()
+    }
+
+    pub(crate) fn is_balancer(&self, client: IpAddr) -> bool {
+        self.balancers.iter().any(|subnet| subnet.contains(client))
+    }
+
+    /// The service of `target`, if it has that port.
+    pub(crate) fn service(&self, target: &Target) -> Option<&Service> {
+        let service = self.services.get(&target.project)?.get(&target.service)?;
+        service.ports.contains(&target.port).then_some(service)
+    }
+
+    /// The address of `name`, which is in lower case and has no final dot.
+    pub(crate) fn resolve(&self, name: &str, client: IpAddr) -> Option<Ipv4Addr> {
+        let in_project =
+            self.project_of(client).and_then(|project| self.names.get(&format!("{name}.{project}")));
+        let qualified = || self.names.get(name).or_else(|| self.names.get(name.strip_suffix(".internal")?));
+        in_project.or_else(qualified).copied()
+    }
+
+    fn project_of(&self, client: IpAddr) -> Option<&str> {
+        self.bridges.iter().find(|(subnet, _)| subnet.contains(client)).map(|(_, project)| project.as_str())
+    }
+}
+
+fn target_of(routes: &ServiceRoutes, port: u16, proxy_protocol: bool) -> Target {
+    Target { project: routes.project.clone(), service: routes.name.clone(), port, proxy_protocol }
+}

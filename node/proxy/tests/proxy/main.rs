@@ -1,0 +1,7 @@
+//! Tests of whole proxies with real sockets, on loopback or in a network namespace of their own.
+
+mod fixtures;
+mod lifecycle;
+mod names;
+mod relaying;
+mod routing;
