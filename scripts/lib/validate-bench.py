@@ -2,6 +2,8 @@
 
 validate-bench.py faults LONGSHORE ENGINES_FOLDER SOCKET_1 SOCKET_2 SOCKET_3
     their times, and whether each planted fault fails its own phase only
+validate-bench.py beside LONGSHORE - SOCKET_1 SOCKET_2 SOCKET_3
+    what another client feels of a validation, and whether that gives way when the client suffers
 validate-bench.py leaks LONGSHORE RESULTS_FILE SOCKET_1 SOCKET_2 SOCKET_3
     false alarms in 100 runs of the leak phase; continues RESULTS_FILE. LONGSHORE_FLEETS fleets run at once (default: 4)
 """
@@ -9,6 +11,7 @@ validate-bench.py leaks LONGSHORE RESULTS_FILE SOCKET_1 SOCKET_2 SOCKET_3
 import contextlib
 import json
 import os
+import socket
 import statistics
 import subprocess
 import sys
@@ -54,27 +57,70 @@ def doctor_ms(fleet):
     return 1e3 * (time.monotonic() - began)
 
 
-def faults():
+@contextlib.contextmanager
+def fleet_with_faults():
+    """A fleet, and the folder in which a file plants a fault."""
     with tempfile.TemporaryDirectory(prefix="longshore-faults-") as folder:
-        library, are_met = Path(folder, "faults.so"), []
+        library = Path(folder, "faults.so")
         subprocess.run(["cc", "-O", "-shared", "-fPIC", "-pthread", "-o", library, LIB / "slow-disk-and-leak.c"], check=True)
         with running_fleet(LONGSHORE, ENGINES, variables={"LD_PRELOAD": str(library), "FAULTS": folder}) as fleet:
-            print(f"doctor: {statistics.median(doctor_ms(fleet) for _ in range(9)):.0f} ms", flush=True)
-            for result in range(BASELINE_RESULTS):
-                print(validate(fleet, "--phase", "baseline")[1]["baseline"]["summary"], flush=True)
-            for name, fault, expected in [
-                ("no fault", contextlib.nullcontext(), {}),
-                ("a leak of 1 MiB a cycle", planted(Path(folder, "leak")), {"leak": "failed"}),
-                ("a slow disk", planted(Path(folder, "slow-disk")), {"baseline": "failed"}),
-                ("a dead engine", dead_engine(fleet), {"health": "failed"}),
-            ]:
-                with fault:
-                    report, phases = validate(fleet)
-                found = {name: phase["state"] for name, phase in phases.items() if phase["state"] != "passed"}
-                print(f"{name}: {report['verdict']} after {report['duration_ms'] / 1e3:.0f} s")
-                print("".join(f"    {name} {phase['state']}: {phase['summary']}\n" for name, phase in phases.items()), end="", flush=True)
-                are_met.append(found == expected and (bool(expected) or report["duration_ms"] <= 360_000))
+            yield fleet, folder
+
+
+def faults():
+    are_met = []
+    with fleet_with_faults() as (fleet, folder):
+        print(f"doctor: {statistics.median(doctor_ms(fleet) for _ in range(9)):.0f} ms", flush=True)
+        for result in range(BASELINE_RESULTS):
+            print(validate(fleet, "--phase", "baseline")[1]["baseline"]["summary"], flush=True)
+        for name, fault, expected in [
+            ("no fault", contextlib.nullcontext(), {}),
+            ("a leak of 1 MiB a cycle", planted(Path(folder, "leak")), {"leak": "failed"}),
+            ("a slow disk", planted(Path(folder, "slow-disk")), {"baseline": "failed"}),
+            ("a dead engine", dead_engine(fleet), {"health": "failed"}),
+        ]:
+            with fault:
+                report, phases = validate(fleet)
+            found = {name: phase["state"] for name, phase in phases.items() if phase["state"] != "passed"}
+            print(f"{name}: {report['verdict']} after {report['duration_ms'] / 1e3:.0f} s")
+            print("".join(f"    {name} {phase['state']}: {phase['summary']}\n" for name, phase in phases.items()), end="", flush=True)
+            are_met.append(found == expected and (bool(expected) or report["duration_ms"] <= 360_000))
     return all(are_met)
+
+
+def p95_beside(fleet, work):
+    """What `work` returns, and the p95 in ms of a client that writes keys meanwhile."""
+    is_done, latencies = threading.Event(), []
+
+    def write():
+        with socket.create_connection((fleet.addresses[1], 7401)) as connection:
+            while not is_done.wait(0.01):
+                began = time.monotonic()
+                connection.sendall(f"SET key{len(latencies) % 64} value\r\n".encode())
+                assert connection.recv(512) == b"+OK\r\n"
+                latencies.append(1e3 * (time.monotonic() - began))
+
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(write)
+        try:
+            result = work()
+        finally:
+            is_done.set()
+        writing.result()
+    return result, statistics.quantiles(latencies, n=20)[-1]
+
+
+def beside():
+    with fleet_with_faults() as (fleet, folder):
+        _, usual = p95_beside(fleet, lambda: time.sleep(20))
+        print(f"a client alone: p95 {usual:.1f} ms", flush=True)
+        for phase in ("load", "stress"):
+            (report, phases), p95 = p95_beside(fleet, lambda: validate(fleet, "--phase", phase))
+            print(f"beside {phase}: p95 {p95:.1f} ms; {phases[phase]['state']} after {report['duration_ms'] / 1e3:.0f} s", flush=True)
+        with planted(Path(folder, "slow-disk")):
+            (report, phases), p95 = p95_beside(fleet, lambda: validate(fleet, "--phase", "load"))
+        print(f"with a slow disk: p95 {p95:.1f} ms; after {report['duration_ms'] / 1e3:.0f} s: {phases['load']['summary']}")
+    return "gave way" in phases["load"]["summary"] and report["verdict"] == "inconclusive"
 
 
 def leaks():
@@ -109,4 +155,4 @@ def leaks():
     return alarms + unjudged < 2
 
 
-sys.exit(0 if {"faults": faults, "leaks": leaks}[MODE]() else 1)
+sys.exit(0 if {"faults": faults, "beside": beside, "leaks": leaks}[MODE]() else 1)
