@@ -1,5 +1,5 @@
-//! Registry credentials and build secrets. They are encrypted with a key of the fleet, and
-//! decrypted only for one call to an engine.
+//! Registry credentials, and secrets of builds and projects. They are encrypted with a key of the
+//! fleet, and decrypted only for one call to an engine.
 //!
 //! Must never: store them decrypted, log them, or return them in a reply.
 
@@ -18,6 +18,8 @@ use crate::docker::{ContainerEngine, Credentials, Secret};
 /// Contexts for the key derivation of blake3 (section 2.2 of its paper).
 const REGISTRY_CONTEXT: &str = "longshore 2026-11-30 registry credentials";
 const SECRET_CONTEXT: &str = "longshore 2026-12-21 build secrets";
+const PROJECT_CONTEXT: &str = "longshore 2026-12-26 secrets of projects";
+const NONCE_CONTEXT: &str = "longshore 2026-12-26 nonces for secrets of projects";
 
 /// Derives a key from that of the authority. Every member has that key, so whoever can read a data
 /// folder can decrypt the credentials.
@@ -35,6 +37,10 @@ fn associated_data(registry: &str, username: &str) -> Vec<u8> {
 fn seal_bytes(key: &LessSafeKey, associated_data: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
     let mut nonce = [0; NONCE_LEN];
     Runtime::entropy(&mut nonce);
+    seal_with(key, nonce, associated_data, bytes)
+}
+
+fn seal_with(key: &LessSafeKey, nonce: [u8; NONCE_LEN], associated_data: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
     let mut sealed = bytes.to_vec();
     let done = key.seal_in_place_append_tag(
         Nonce::assume_unique_for_key(nonce),
@@ -87,6 +93,29 @@ pub(crate) fn open_secrets(state: &ControlState, secrets: &[BuildSecret]) -> Vec
         Some(Secret { id: secret.id.clone(), value })
     });
     opened.collect()
+}
+
+/// Encrypts a secret of a project. The nonce is a keyed hash of name and value, as in SIV. So the
+/// same secret gives the same bytes, and a deploy can tell that it has not changed.
+pub(crate) fn seal_project_secret(authority: &AuthorityRecord, name: &str, value: &[u8]) -> Vec<u8> {
+    let key = Zeroizing::new(blake3::derive_key(NONCE_CONTEXT, &authority.key_pem));
+    let (mut hasher, mut nonce) = (blake3::Hasher::new_keyed(&key), [0; NONCE_LEN]);
+    hasher.update(&(name.len() as u64).to_le_bytes()).update(name.as_bytes()).update(value);
+    hasher.finalize_xof().fill(&mut nonce);
+    seal_with(&derive_key(PROJECT_CONTEXT, authority), nonce, name.as_bytes().to_vec(), value)
+}
+
+/// `None`: another fleet has encrypted it, or under another name.
+pub(crate) fn open_project_secret(
+    state: &ControlState,
+    name: &str,
+    sealed: &[u8],
+) -> Option<Zeroizing<Vec<u8>>> {
+    open_bytes(
+        &derive_key(PROJECT_CONTEXT, &state.fleet.as_ref()?.authority),
+        name.as_bytes().to_vec(),
+        sealed,
+    )
 }
 
 /// The fleet's credentials for the registry of an image.

@@ -54,6 +54,14 @@ impl ServerCommands for Server {
         error
     }
 
+    fn proxy(&self, data_dir: &std::path::Path) -> std::io::Result<()> {
+        tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+        let ended = runtime.block_on(longshore_node::system::proxy::serve(data_dir));
+        runtime.shutdown_background();
+        ended
+    }
+
     fn commit(&self) -> Option<&'static str> {
         option_env!("LONGSHORE_COMMIT")
     }

@@ -56,10 +56,12 @@ pub(crate) enum Kind {
     PoolOffers = 0xE3,
     /// A request of `doctor` or `validate`.
     Validation = 0xE4,
+    /// A request about projects.
+    Projects = 0xE5,
 }
 
 impl Kind {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -80,6 +82,7 @@ impl Kind {
         Self::Scaling,
         Self::PoolOffers,
         Self::Validation,
+        Self::Projects,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -205,7 +208,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE5]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE6]] {
             assert_eq!(Kind::of(other), None);
         }
     }

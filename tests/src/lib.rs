@@ -23,6 +23,7 @@ pub mod counting_proxy;
 pub mod docker_hosts;
 pub mod fleet;
 pub mod guarded_registry;
+pub mod hosts;
 pub mod http;
 pub mod keys;
 pub mod machine;

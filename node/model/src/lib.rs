@@ -8,6 +8,7 @@ pub mod access;
 pub mod audit;
 pub mod authorization;
 pub mod blocks;
+pub mod build;
 pub mod codec;
 pub mod container;
 pub mod control;
@@ -16,6 +17,7 @@ pub mod keys;
 pub mod operations;
 pub mod partition;
 pub mod policy;
+pub mod projects;
 pub mod scaling;
 pub mod sessions;
 

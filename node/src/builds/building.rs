@@ -79,7 +79,7 @@ impl BuildRunner {
     }
 
     /// Returns the context, or `None` if no node has an undamaged copy.
-    async fn context(
+    pub(crate) async fn context(
         &self,
         context: &BuildContext,
         on_progress: &OnProgress,

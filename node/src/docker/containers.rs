@@ -1,11 +1,13 @@
 //! Types for containers, images, volumes, events and process I/O.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_model::container::ContainerSpec;
+use longshore_model::projects::Health;
 use tokio::sync::mpsc;
 
 /// A request to create a container.
@@ -218,4 +220,24 @@ pub struct Usage {
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub processes: u64,
+}
+
+/// What a listing of containers does not tell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerDetails {
+    /// Where the host reaches it. `None`: it has no network, or does not run.
+    pub address: Option<IpAddr>,
+    /// Its networks: the gateway, and the subnet in CIDR notation.
+    pub bridges: Vec<(IpAddr, String)>,
+    /// Since its last start. `None`: it does not run.
+    pub running_ms: Option<u64>,
+    /// It has exited at least once.
+    pub has_exited: bool,
+    pub health: Health,
+    /// `start_period` + `retries` x (`interval` + `timeout`).
+    pub health_limit_ms: u64,
+    /// What its last health check has printed, if that failed.
+    pub health_output: String,
+    /// TCP ports, sorted.
+    pub exposed: Vec<u16>,
 }

@@ -176,6 +176,9 @@ pub enum EngineError {
     /// The container of a client without the permission `host` could reach this host. Do not retry.
     #[error("{reason}")]
     Confined { reason: String },
+    /// The host lacks something that a container of a project needs. Do not retry.
+    #[error("{reason}")]
+    Host { reason: String },
     /// The policy denies the image since the operation was accepted. Do not retry.
     #[error("image {image} is {reason}")]
     Blocked { image: String, reason: String },

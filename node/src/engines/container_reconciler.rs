@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_model::container::Restart;
 use longshore_model::operations::{CopyNews, OperationCommand, OperationReply, Origin, Verdict};
 use longshore_model::partition::PartitionId;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::expected_containers::ExpectedContainers;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, ContainerState, EngineError};
+use crate::hosting::{Hosting, restart_of};
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -62,6 +64,7 @@ pub(crate) struct ContainerReconciler {
     engine: Arc<dyn ContainerEngine>,
     expected: Arc<ExpectedContainers>,
     leases: Arc<Leases>,
+    hosting: Arc<Hosting>,
     stop: CancellationToken,
     restarts: Mutex<BTreeMap<String, Restarts>>,
     /// Healthy containers whose health is reported, or need not be.
@@ -94,12 +97,12 @@ impl ContainerReconciler {
         core: Arc<Core>,
         front: PartitionRouter,
         expected: Arc<ExpectedContainers>,
-        leases: Arc<Leases>,
+        (leases, hosting): (Arc<Leases>, Arc<Hosting>),
         stop: CancellationToken,
     ) -> Option<Arc<Self>> {
         let engine = core.engine.clone()?;
         let (restarts, healthy) = (Mutex::default(), Mutex::default());
-        Some(Arc::new(Self { core, front, engine, expected, leases, stop, restarts, healthy }))
+        Some(Arc::new(Self { core, front, engine, expected, leases, hosting, stop, restarts, healthy }))
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -255,10 +258,12 @@ impl ContainerReconciler {
                 self.report_healthy(&container, origin).await;
                 Ok(())
             }
-            (Verdict::Keep, ContainerState::Exited { code: 0 })
-                if self.expected.exited_by_itself(&container.id) =>
+            (Verdict::Keep, ContainerState::Exited { code })
+                if self.expected.exited_by_itself(&container.id)
+                    && stays_down(restart_of(&container), code) =>
             {
-                self.report(origin, CopyNews::Completed).await;
+                self.report(origin, if code == 0 { CopyNews::Completed } else { CopyNews::Exited { code } })
+                    .await;
                 Ok(())
             }
             (Verdict::Keep, _) => return self.restart_stopped(&container, origin).await,
@@ -312,6 +317,7 @@ impl ContainerReconciler {
 
     async fn remove(&self, container: &Container) -> Result<(), EngineError> {
         tracing::info!(container = %container.name, id = %container.id, "removing a container that the fleet no longer wants");
+        self.hosting.withdraw(container).await;
         if container.state.is_up() {
             self.engine.stop(&container.id, None).await?;
         }
@@ -452,6 +458,11 @@ impl ContainerReconciler {
             }
         }
     }
+}
+
+/// Whether a copy that has exited by itself is left at that.
+fn stays_down(restart: Restart, code: i64) -> bool {
+    restart == Restart::No || restart == Restart::OnFailure && code == 0
 }
 
 /// The partition with the record of a container's run or operation.

@@ -48,6 +48,7 @@ fn sign<T>(outcome: &Result<T, EngineError>) -> Sign {
             | EngineError::Disabled
             | EngineError::Blocked { .. }
             | EngineError::Confined { .. }
+            | EngineError::Host { .. }
             | EngineError::Undecided { .. }
             | EngineError::ContextGone
             | EngineError::ContextUnavailable { .. },

@@ -19,6 +19,7 @@ use crate::load::Loads;
 use crate::metrics::MetricsServer;
 use crate::operations::{Offers, ShutdownNotices};
 use crate::points::PointPeers;
+use crate::projects::ProjectPeers;
 use crate::recovery::Surveyor;
 use crate::scaling::ScalePeers;
 use crate::traces::Tracer;
@@ -43,6 +44,7 @@ pub(crate) struct MessageHandler {
     pub(crate) tracer: Arc<Tracer>,
     pub(crate) cache: Arc<CachePeers>,
     pub(crate) points: Arc<PointPeers>,
+    pub(crate) projects: Arc<ProjectPeers>,
     pub(crate) scaling: Arc<ScalePeers>,
     pub(crate) validation: Arc<ValidationPeers>,
 }
@@ -75,6 +77,7 @@ impl Handler for MessageHandler {
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
             Some(Kind::Cache) => return self.cache.receive(&body, replier),
             Some(Kind::Points) => return self.points.receive(&body, replier),
+            Some(Kind::Projects) => return self.projects.receive(&body, replier),
             Some(Kind::Scaling) => return self.scaling.receive(&body, replier),
             Some(Kind::Validation) => return self.validation.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),

@@ -79,6 +79,7 @@ pub(super) struct Running {
     pub(super) core: Arc<Core>,
     pub(super) replicas: Arc<Replicas>,
     pub(super) history: Arc<History>,
+    pub(super) hosting: Arc<crate::hosting::Hosting>,
     /// None without an engine.
     pub(super) inventory: Option<Arc<Inventory>>,
     pub(super) service: Arc<Service>,
@@ -134,6 +135,9 @@ impl Node {
             address: running.transport.local_addr(),
         });
         let outcome = running.until_end(&options, given, is_new_fleet, on_event, shutdown).await;
+        if matches!(outcome, Ok(Exit::Left) | Err(NodeError::Gone { .. })) {
+            running.hosting.end_proxy().await;
+        }
         running.shut_down(committer, matches!(outcome, Ok(Exit::Stopped))).await;
         outcome
     }

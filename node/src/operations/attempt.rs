@@ -20,6 +20,7 @@ use crate::counters::{Outcome, Reason};
 use crate::credentials::allowed;
 use crate::docker::{ContainerEngine, EngineError};
 use crate::engines::ExpectedContainers;
+use crate::hosting::Hosting;
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -38,6 +39,7 @@ pub(crate) struct AttemptTools {
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) builds: Arc<BuildRunner>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) hosting: Arc<Hosting>,
 }
 
 /// The result of a claim.
@@ -169,6 +171,7 @@ pub(super) async fn carry_out(
             EngineError::Undecided { .. }
             | EngineError::Blocked { .. }
             | EngineError::Confined { .. }
+            | EngineError::Host { .. }
             | EngineError::ContextGone
             | EngineError::ContextTooLarge { .. }
             | EngineError::ContextUnavailable { .. },
@@ -262,7 +265,7 @@ async fn check_image(core: &Core, engine: &dyn ContainerEngine, work: &Work) -> 
 async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
-    AttemptTools { expected, builds, leases }: AttemptTools,
+    AttemptTools { expected, builds, leases, hosting }: AttemptTools,
     (lease, worker): (Arc<HeldLease>, Arc<Worker>),
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
@@ -283,8 +286,17 @@ async fn perform(
         Work::Build(spec) => builds.build(engine, *spec, on_progress(&lease)).await?,
         Work::Run { name, container, kept } => {
             let (core, router, lease, expected, leases) = (&core, &router, &lease, &expected, &leases);
-            let attempt =
-                RunAttempt { core, router, engine, lease, expected, leases, worker: &worker, is_pinned };
+            let attempt = RunAttempt {
+                core,
+                router,
+                engine,
+                lease,
+                expected,
+                leases,
+                hosting: &hosting,
+                worker: &worker,
+                is_pinned,
+            };
             return attempt.run(name, *container, kept).await;
         }
         Work::Stop { container, grace_s } => {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
-use longshore_model::container::{ACTOR_LABEL, ContainerSpec, RestartPolicy, SESSION_LABEL};
+use longshore_model::container::{ACTOR_LABEL, ContainerSpec, RestartPolicy, SESSION_LABEL, ServiceSetup};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{CopyId, OperationCommand, OperationReply, Origin, Verdict};
 
@@ -25,6 +25,7 @@ use crate::credentials::allowed;
 use crate::docker::gateway::Refusal;
 use crate::docker::{ContainerEngine, EngineError, LocalImage, NewContainer};
 use crate::engines::ExpectedContainers;
+use crate::hosting::Hosting;
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -50,6 +51,7 @@ pub(super) struct RunAttempt<'a> {
     pub(super) lease: &'a Arc<HeldLease>,
     pub(super) expected: &'a ExpectedContainers,
     pub(super) leases: &'a Leases,
+    pub(super) hosting: &'a Hosting,
     pub(super) worker: &'a Worker,
     /// Whether the image was pinned, so that its tag must follow.
     pub(super) is_pinned: bool,
@@ -66,13 +68,7 @@ impl RunAttempt<'_> {
         let (is_confined, owner) = (spec.is_confined(), spec.owner().unwrap_or_default().to_owned());
         let session = spec.labels.get(SESSION_LABEL).cloned().unwrap_or_default();
         spec = spec.without_marks();
-        let pulls = spec.more.option("pull").unwrap_or("missing").to_owned();
-        // While it waits for its turn, another copy may pull the image.
-        if self.needs_pull(&spec, &pulls).await?
-            && (!self.worker.become_transfer().await || self.needs_pull(&spec, &pulls).await?)
-        {
-            self.pull(&spec).await?;
-        }
+        self.get_image(&spec).await?;
         if kept.is_some() {
             // When its daemon starts, Docker starts all containers with a restart policy, even
             // those that were stopped by hand. On a returning host, that would start copies before
@@ -88,24 +84,10 @@ impl RunAttempt<'_> {
         // Also if it is nobody: otherwise the container would have the label of its image.
         labels.insert(ACTOR_LABEL.to_owned(), owner);
         labels.insert(SESSION_LABEL.to_owned(), session);
-        let new = NewContainer { name, spec, labels };
-        let id = match self.engine.create(&new).await {
-            Err(EngineError::NameTaken { name }) => {
-                self.make_room(name).await?;
-                self.engine.create(&new).await?
-            }
-            Err(EngineError::ImageNotFound { .. }) if pulls == "missing" => {
-                self.pull(&new.spec).await?;
-                self.engine.create(&new).await?
-            }
-            // The image exists, but for another platform than the requested one.
-            Err(EngineError::WrongPlatform { .. })
-                if pulls == "missing" && new.spec.more.option("platform").is_some() =>
-            {
-                self.pull(&new.spec).await?;
-                self.engine.create(&new).await?
-            }
-            made => made?,
+        let mut new = NewContainer { name, spec, labels };
+        let id = match new.spec.service.clone() {
+            Some(setup) => self.create_service(&mut new, &setup).await?,
+            None => self.create(&new).await?,
         };
         self.lease.set_made(id.clone());
         longshore_core::mutant!("start-without-asking" => {
@@ -142,6 +124,67 @@ impl RunAttempt<'_> {
         }
         self.expected.is_up(&id);
         Ok(id)
+    }
+
+    async fn get_image(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
+        let pulls = spec.more.option("pull").unwrap_or("missing");
+        if spec.service.is_some() {
+            if self.needs_pull(spec, "missing").await? {
+                self.worker.become_transfer().await;
+            }
+            return self.hosting.get_image(spec, &on_progress(self.lease)).await;
+        }
+        // While it waits for its turn, another copy may pull the image.
+        if self.needs_pull(spec, pulls).await?
+            && (!self.worker.become_transfer().await || self.needs_pull(spec, pulls).await?)
+        {
+            self.pull(spec).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&self, new: &NewContainer) -> Result<String, EngineError> {
+        let pulls = new.spec.more.option("pull").unwrap_or("missing");
+        match self.engine.create(new).await {
+            Err(EngineError::NameTaken { name }) => {
+                self.make_room(name).await?;
+                self.engine.create(new).await
+            }
+            Err(EngineError::ImageNotFound { .. }) if pulls == "missing" => {
+                self.pull(&new.spec).await?;
+                self.engine.create(new).await
+            }
+            // The image exists, but for another platform than the requested one.
+            Err(EngineError::WrongPlatform { .. })
+                if pulls == "missing" && new.spec.more.option("platform").is_some() =>
+            {
+                self.pull(&new.spec).await?;
+                self.engine.create(new).await
+            }
+            made => made,
+        }
+    }
+
+    /// The reconciler removes a container that could not be connected.
+    async fn create_service(
+        &self,
+        new: &mut NewContainer,
+        setup: &ServiceSetup,
+    ) -> Result<String, EngineError> {
+        let name = new.name.clone();
+        new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
+        new.labels.extend(Hosting::labels(setup));
+        self.hosting.set_up(&mut new.spec, setup).await?;
+        let id = match self.create(new).await {
+            // A container may have been created or renamed since.
+            Err(EngineError::NameTaken { .. }) => {
+                Runtime::sleep(RETRY_PAUSE).await;
+                new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
+                self.create(new).await?
+            }
+            made => made?,
+        };
+        self.hosting.connect(&id, setup).await.map(|()| id)
     }
 
     /// `pulls`: the value of `--pull`.

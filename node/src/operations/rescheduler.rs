@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
-use longshore_core::membership::{EngineReport, MemberStatus, NodeRecord};
+use longshore_core::membership::NodeRecord;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
 use longshore_model::authorization::authorize;
 use longshore_model::control::ControlState;
@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::candidates::{candidate, images_of, open_parts, unable};
 use super::offers::Offers;
+use super::outages::{NodeOutage, OutageWatch};
 use super::pools::Pool;
 use super::proposals::{PendingProposals, propose};
 use super::shutdown_notices::ShutdownNotices;
@@ -42,19 +43,9 @@ use crate::ring::{PartitionReplica, PartitionRouter, Replicas};
 
 /// Interval of the passes.
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
-/// A node is silent after this time. Pings from a living node are more frequent.
-const SILENT_AFTER: Duration = Duration::from_millis(400);
-/// How long a node must be suspect before its open parts move to other nodes.
-const MOVE_AFTER: Duration = Duration::from_secs(1);
 /// How long a node must be suspect before its copies are replaced. They may be running, and a
 /// second copy costs more than a second pull.
 const REPLACE_AFTER: Duration = Duration::from_secs(2);
-/// How long an engine may be down before its copies are replaced. It may be restarting, or getting
-/// a new version.
-const ENGINE_DOWN_MAX: Duration = Duration::from_secs(45);
-/// How long a node must be dead before its parts of operations on all nodes end. Until then, it may
-/// be restarting. Operations that are submitted later leave it out.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 /// Interval at which nodes are told which copies they should have.
 const EXPECTED_INTERVAL: Duration = Duration::from_secs(10);
 /// Most moves in one command, and most replacements in one pass. The next pass continues.
@@ -67,34 +58,12 @@ pub(crate) struct Rescheduler {
     replicas: Arc<Replicas>,
     router: PartitionRouter,
     offers: Arc<Offers>,
-    shutdown_notices: Arc<ShutdownNotices>,
+    outages: OutageWatch,
     expected: Arc<ExpectedContainers>,
     transport: TransportRef,
-    /// Silent nodes, and since when they have been silent without a break.
-    suspects: BTreeMap<NodeId, Instant>,
-    /// Nodes that have been silent for [`GIVE_UP_AFTER`].
-    dead: BTreeSet<NodeId>,
-    /// Nodes whose engine does not answer, or that have none, and since when.
-    engineless: BTreeMap<NodeId, Instant>,
     /// Groups with a proposal under way.
     proposing: Arc<Mutex<BTreeSet<GroupId>>>,
     next_expected: Instant,
-}
-
-/// Why a node cannot do its work, from the least to the most severe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum NodeOutage {
-    /// Its engine does not answer, so no work begins there.
-    Engineless,
-    /// It is being drained, or leaves. What runs there continues, and what must stay there can be
-    /// started again.
-    Leaves,
-    /// Its engine has been down for long, or is down while the node is being drained.
-    EngineLost,
-    /// It is silent, so its open parts must move.
-    Silent,
-    /// It is gone, so its copies must be replaced, too.
-    Gone,
 }
 
 /// What the policy says about runs.
@@ -115,22 +84,9 @@ impl Rescheduler {
         transport: TransportRef,
     ) -> Self {
         let router = PartitionRouter::new(Arc::clone(&core), Arc::clone(&replicas));
-        let (suspects, engineless) = (BTreeMap::new(), BTreeMap::new());
+        let outages = OutageWatch::new(Arc::clone(&core), shutdown_notices, REPLACE_AFTER);
         let (proposing, next_expected) = (Arc::default(), Instant::now());
-        Self {
-            core,
-            replicas,
-            router,
-            offers,
-            shutdown_notices,
-            expected,
-            transport,
-            suspects,
-            dead: BTreeSet::new(),
-            engineless,
-            proposing,
-            next_expected,
-        }
+        Self { core, replicas, router, offers, outages, expected, transport, proposing, next_expected }
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -140,7 +96,7 @@ impl Rescheduler {
                 () = stop.cancelled() => return,
                 () = Runtime::sleep(PASS_INTERVAL) => {}
             }
-            let outages = self.find_outages();
+            let outages = self.outages.find();
             let is_expected_due = Instant::now() >= self.next_expected;
             if is_expected_due {
                 self.next_expected = Instant::now() + EXPECTED_INTERVAL;
@@ -154,68 +110,6 @@ impl Rescheduler {
                 self.handle_group(group, &replica, &outages, &mut open);
             }
         }
-    }
-
-    /// The nodes that cannot do their work.
-    fn find_outages(&mut self) -> BTreeMap<NodeId, NodeOutage> {
-        let now = Instant::now();
-        self.dead.clear();
-        let (core, shutdown_notices, dead) = (&self.core, &self.shutdown_notices, &mut self.dead);
-        let (suspects, engineless) = (&mut self.suspects, &mut self.engineless);
-        core.group.with_state(|state| {
-            let mut outages = BTreeMap::new();
-            for node in state.membership.all() {
-                let silent_for = match core.peer_state(node.id) {
-                    PeerState::Alive => {
-                        if suspects.remove(&node.id).is_some() {
-                            shutdown_notices.forget(node.id);
-                        }
-                        Duration::ZERO
-                    }
-                    PeerState::Suspect | PeerState::Failed => {
-                        let since = suspects.entry(node.id).or_insert(now);
-                        let ago = core.monitor.last_heard_ms(node.id).map(Duration::from_millis);
-                        // The node was heard, and fell silent again between two passes. So it had
-                        // returned, and its old shutdown notice no longer counts.
-                        if let Some(heard) = ago.filter(|ago| *ago >= SILENT_AFTER).map(|ago| now - ago)
-                            && heard > *since
-                        {
-                            shutdown_notices.forget(node.id);
-                            *since = heard;
-                        }
-                        now - *since
-                    }
-                };
-                if silent_for >= GIVE_UP_AFTER {
-                    dead.insert(node.id);
-                }
-                let without_for = match &node.engine {
-                    EngineReport::Unavailable { .. } | EngineReport::NotConfigured => {
-                        Some(now - *engineless.entry(node.id).or_insert(now))
-                    }
-                    EngineReport::Ready { .. } | EngineReport::Unknown => {
-                        engineless.remove(&node.id);
-                        None
-                    }
-                };
-                let how = match node.standing {
-                    MemberStatus::Left | MemberStatus::Removed => NodeOutage::Gone,
-                    _ if silent_for >= REPLACE_AFTER && !shutdown_notices.is_expected_back(node.id) => {
-                        NodeOutage::Gone
-                    }
-                    _ if silent_for >= MOVE_AFTER => NodeOutage::Silent,
-                    _ if node.is_draining() && without_for.is_none() => NodeOutage::Leaves,
-                    _ if node.is_draining() => NodeOutage::EngineLost,
-                    MemberStatus::Active if without_for.is_some_and(|time| time >= ENGINE_DOWN_MAX) => {
-                        NodeOutage::EngineLost
-                    }
-                    MemberStatus::Active if without_for.is_some() => NodeOutage::Engineless,
-                    MemberStatus::Active | MemberStatus::Leaving => continue,
-                };
-                outages.insert(node.id, how);
-            }
-            outages
-        })
     }
 
     /// Tells nodes which copies they should have, so that they notice missing ones.
@@ -311,7 +205,7 @@ impl Rescheduler {
             // Every node was to do it, and nobody asked for this one.
             let is_for_all =
                 sub.why.is_none() && operation.places.on.is_empty() && operation.kind.may_run_twice();
-            if is_for_all && self.dead.contains(&sub.node) && sub.is_free(false, now) {
+            if is_for_all && self.outages.is_dead(sub.node) && sub.is_free(false, now) {
                 todo.given_up.entry(key.operation.partition).or_default().push(key);
                 continue;
             }
@@ -517,7 +411,8 @@ fn needs_replacement(
         _ => kept.is_due(copy, now) || kept.ails_again(copy),
     };
     let is_able = !is_up && matches!(outage, None | Some(NodeOutage::Leaves));
-    is_wanted && (is_able || !operations.copy_stays(kept, copy))
+    // The controller of a project replaces its copies.
+    is_wanted && kept.service().is_none() && (is_able || !operations.copy_stays(kept, copy))
 }
 
 /// Whether a group has anything to move or replace. Most passes find nothing.

@@ -119,6 +119,12 @@ fn make_copy(plan: &mut RunPlan, session: &SessionId, is_test: bool) {
     options.retain(|name, _| {
         !(OF_THE_ORIGINAL.contains(&&**name) || is_test && OF_A_NETWORK.contains(&&**name))
     });
+    if let Some(setup) = &mut container.service {
+        // In the project's networks, it would answer to the name of its original.
+        setup.project = copy_name(&setup.project, session);
+        container.network.take_if(|_| !setup.networks.is_empty());
+        (setup.networks, setup.uses_names) = (Vec::new(), false);
+    }
     if is_test {
         (container.ports, container.network) = (Vec::new(), Some("none".to_owned()));
     }

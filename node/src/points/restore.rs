@@ -208,6 +208,7 @@ impl Attempt {
                     format!("cannot start: {why}")
                 }
                 (None, CopyState::Completed) => "has exited with code 0".to_owned(),
+                (None, CopyState::Exited { code }) => format!("has exited with code {code}"),
                 (None, _) => "has not started".to_owned(),
             };
             unready.get_or_insert(format!("{name} {why}"));

@@ -138,6 +138,10 @@ impl Points {
     /// A name under which this engine has, or can get, the image that the run's container had.
     pub(super) async fn image_for(&self, run: &SavedRun, pulls: bool) -> Result<ImageReference, Failure> {
         let ((_, engine), named) = (self.host()?, &run.plan.spec.container.image);
+        if run.plan.spec.container.service.as_ref().is_some_and(|setup| setup.build.is_some()) {
+            // Its tag stands for its build, which this node can repeat.
+            return Ok(named.clone());
+        }
         let local = engine.inspect_image(named).await?;
         let is_same = local.is_some_and(|local| run.image_id.as_ref().is_none_or(|id| *id == local.id));
         let image = match (&run.digest, &run.image_id) {

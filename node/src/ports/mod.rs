@@ -9,6 +9,7 @@ mod leases;
 mod network;
 mod observer;
 mod options;
+mod projects;
 mod secure_api;
 mod traces;
 mod volumes;
@@ -32,6 +33,7 @@ pub use leases::{Fence, GuardReport, GuardedLease, LeaseOrder};
 pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
+pub use projects::{HostResult, InUse, Place, ProjectHost, proxy};
 pub use secure_api::{OnRefused, SecureApi};
 pub use traces::{CollectorReply, TraceCollector};
 pub use volumes::{PAUSE_MAX, Pause, PointTimings, VolumeError, VolumeHost, VolumeResult};
@@ -72,6 +74,8 @@ pub struct Ports {
     pub engine: Option<Arc<dyn ContainerEngine>>,
     /// The volumes of that engine.
     pub volumes: Option<Arc<dyn VolumeHost>>,
+    /// Networks, files and the proxy of projects.
+    pub projects: Arc<dyn ProjectHost>,
     /// None without `[fence] command`.
     pub fence: Option<Arc<dyn Fence>>,
     /// Measures the load of the node's host.

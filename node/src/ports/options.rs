@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use longshore_client::config::{
-    ApiLimits, HistoryConfig, MetricsConfig, ProfileConfig, RingConfig, TracesConfig, WorkLimits,
+    ApiLimits, HistoryConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use longshore_core::membership::NodeProfile;
 use longshore_raft::consensus::config::Timings;
@@ -27,6 +27,7 @@ pub struct NodeOptions {
     pub history: HistoryConfig,
     pub metrics: MetricsConfig,
     pub traces: TracesConfig,
+    pub proxy: ProxyConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
     /// Raft timings of the control group.

@@ -22,6 +22,7 @@ mod members;
 mod partition_router;
 mod planner;
 mod policy_revision;
+mod projects;
 mod replica_mover;
 mod replicas;
 mod sessions;

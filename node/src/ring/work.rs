@@ -14,6 +14,7 @@ use longshore_model::operations::{
     CopyState, Kept, Operation, OperationFilter, OperationKind, SubOperation, SubOperationId, SubState,
     Upkeep,
 };
+use longshore_model::projects::{Pin, ProjectInfo};
 
 use super::PartitionRouter;
 use super::partition_router::{PartitionRouterError, first_of_each};
@@ -77,7 +78,7 @@ fn active(kind: Option<&str>) -> OperationFilter {
 }
 
 impl PartitionRouter {
-    /// The build contexts that unfinished builds need. As with [`Self::work_of`], each group
+    /// The build contexts that unfinished builds and projects need. As with [`Self::work_of`], each group
     /// answers linearizably.
     ///
     /// # Errors
@@ -94,6 +95,12 @@ impl PartitionRouter {
                 let named = if context.holder == holder { &mut open.held } else { &mut open.elsewhere };
                 named.insert(context.digest);
             }
+        }
+        // Only the nodes that have received them, the hosts and the standby have them at all.
+        for info in self.projects().await? {
+            let wanted = info.project.all_services().map(|service| service.setup());
+            let setups = wanted.chain(info.runs.iter().filter_map(Kept::service));
+            open.held.extend(setups.flat_map(|setup| setup.archives()).map(|archive| archive.digest));
         }
         Ok(open)
     }
@@ -116,14 +123,21 @@ impl PartitionRouter {
                 if kept.iter().any(has_volumes) { self.movable_at(partition).await? } else { Vec::new() };
             let (moving, kept): (Vec<_>, Vec<_>) =
                 kept.into_iter().partition(|kept| has_volumes(kept) && movable.contains(&kept.session));
-            let copies =
-                kept.iter().flat_map(|kept| up_on(kept, node)).chain(moving.iter().map(with_its_session));
+            let has_services = kept.iter().any(|kept| kept.service().is_some());
+            let projects = if has_services { self.projects_at(partition).await? } else { Vec::new() };
+            let pins =
+                |kept: &Kept| pins_of(kept, &projects, node).filter(|_| !movable.contains(&kept.session));
+            let free = kept.iter().filter(|kept| pins(kept).is_none()).flat_map(|kept| up_on(kept, node));
+            let copies = free.chain(moving.iter().map(with_its_session));
+            let pinned = kept
+                .iter()
+                .filter_map(|kept| Some(StayingCopy { container: kept.name(), volumes: pins(kept)? }));
             let open = operations.iter().flat_map(|o| open_on(o, node)).chain(copies);
             let staying = kept.iter().flat_map(|kept| staying_on(kept, &operations, node));
             let moving = moving.iter().flat_map(|kept| staying_on(kept, &[], node)).collect();
             Ok::<_, PartitionRouterError>(NodeWork {
                 open: open.collect(),
-                staying: staying.collect(),
+                staying: staying.chain(pinned).collect(),
                 moving,
             })
         });
@@ -177,7 +191,7 @@ fn staying_on(kept: &Kept, operations: &[Operation], node: NodeId) -> impl Itera
     let copies = kept.copies.iter().enumerate().filter(|(_, copy)| {
         let goes = match copy.state {
             CopyState::Starting => may_go(copy.part),
-            CopyState::Completed | CopyState::Released => true,
+            CopyState::Completed | CopyState::Exited { .. } | CopyState::Released => true,
             CopyState::Up { .. } | CopyState::Down { .. } => false,
         };
         copy.node == node && !volumes.is_empty() && !goes
@@ -185,6 +199,15 @@ fn staying_on(kept: &Kept, operations: &[Operation], node: NodeId) -> impl Itera
     let name = |(index, _)| kept.spec.container_name(kept.run, index as u32);
     let staying = copies.map(name).map(|container| StayingCopy { container, volumes: volumes.clone() });
     staying.collect::<Vec<_>>().into_iter()
+}
+
+/// The volumes and folders that keep a service on `node`, although it has no volume of its own.
+fn pins_of(kept: &Kept, projects: &[ProjectInfo], node: NodeId) -> Option<Vec<String>> {
+    let project = &projects.iter().find(|info| info.project.name == kept.session)?.project;
+    let service = project.service(&kept.service().filter(|_| kept.volumes().is_empty())?.service)?;
+    let here = project.pins().into_iter().filter(|(_, place)| *place == node);
+    let names: Vec<String> = here.map(|(Pin::Volume(name) | Pin::Folder(name), _)| name).collect();
+    (!names.is_empty() && !service.is_spread(&project.services)).then_some(names)
 }
 
 /// The one copy of a run that moves with its session.

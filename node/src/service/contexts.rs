@@ -5,8 +5,8 @@ use data_encoding::BASE64;
 use futures_util::StreamExt;
 use longshore_client::api::service::{ApiStream, BuildContextService};
 use longshore_client::api::types::*;
+use longshore_model::build::ExtraBuildOptions;
 use longshore_model::image::ImageReference;
-use longshore_model::operations::build::ExtraBuildOptions;
 use longshore_model::operations::{BuildArg, BuildContext, BuildSpec, Builder};
 use longshore_storage::{BlobDigest, BlobError, BlobInfo};
 use zeroize::Zeroizing;
@@ -21,6 +21,11 @@ fn view(info: BlobInfo) -> ContextView {
 
 fn parse_digest(text: &str) -> Result<BlobDigest, ApiError> {
     text.parse().map_err(|error: String| ApiError::new(ErrorCode::Invalid, error))
+}
+
+/// A context whose size is not known.
+pub(super) fn unsent(digest: &str, holder: longshore_core::NodeId) -> Result<BuildContext, ApiError> {
+    Ok(BuildContext { digest: parse_digest(digest)?.0, bytes: u64::MAX, holder })
 }
 
 fn too_large(bytes: u64, limit: u64) -> ApiError {
@@ -108,6 +113,22 @@ impl BuildContextService for Service {
 impl Service {
     /// Reads a build request. Its context must be on this node.
     pub(super) async fn build_spec(&self, request: BuildRequest) -> Result<BuildSpec, ApiError> {
+        let digest = request.context.clone();
+        let spec = self.checked_build(request)?;
+        Ok(BuildSpec { context: self.context_named(&digest).await?, ..spec })
+    }
+
+    /// A context that this node has. It is kept until a record can name it.
+    pub(super) async fn context_named(&self, digest: &str) -> Result<BuildContext, ApiError> {
+        let found = self.work.contexts.claim(parse_digest(digest)?).await.map_err(context_error)?;
+        Ok(BuildContext {
+            bytes: found.ok_or_else(|| no_context(digest))?.bytes,
+            ..unsent(digest, self.core.me)?
+        })
+    }
+
+    /// Reads a build request, without looking for its context.
+    pub(super) fn checked_build(&self, request: BuildRequest) -> Result<BuildSpec, ApiError> {
         let invalid = |error: String| ApiError::new(ErrorCode::Invalid, error);
         let more = self.extra_options(&request)?;
         let BuildRequest { context, tags, dockerfile, args, target, no_cache, pull, .. } = request;
@@ -117,9 +138,8 @@ impl Service {
             Some((name, value)) => Ok(BuildArg { name: name.to_owned(), value: value.to_owned() }),
             None => Err(invalid(format!("{text:?} is not an argument such as VERSION=3"))),
         };
-        let digest = parse_digest(&context)?;
-        let mut spec = BuildSpec {
-            context: BuildContext { digest: digest.0, bytes: u64::MAX, holder: self.core.me },
+        let spec = BuildSpec {
+            context: unsent(&context, self.core.me)?,
             tags: tags.map_err(|error| invalid(error.to_string()))?,
             dockerfile,
             args: args.into_iter().map(arg).collect::<Result<_, _>>()?,
@@ -129,8 +149,6 @@ impl Service {
             more,
         };
         spec.check().map_err(|error| invalid(error.to_string()))?;
-        let found = self.work.contexts.claim(digest).await.map_err(context_error)?;
-        spec.context.bytes = found.ok_or_else(|| no_context(&context))?.bytes;
         Ok(spec)
     }
 }

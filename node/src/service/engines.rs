@@ -18,6 +18,7 @@ use super::views::name_of;
 use super::{Service, group_error};
 use crate::docker::{Container, ContainerState, ListedImage};
 use crate::engines::{CallError, CallErrorKind, ContainerUsage, EngineCall, EngineReply, Listing, Staleness};
+use crate::hosting::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::membership::formats::until_agreed;
 
 /// Number of engines that are asked at the same time.
@@ -270,7 +271,8 @@ impl Service {
                 Origin::of(&c.labels, &c.name, &fleet).map(|o| o.kept.map_or(o.sub.operation, |k| k.run))
             };
             let first = copies(&fitting[0]);
-            if fitting.len() > 1 && (first.is_none() || fitting.iter().any(|found| copies(found) != first)) {
+            let is_one_run = first.is_some() && fitting.iter().all(|found| copies(found) == first);
+            if fitting.len() > 1 && !is_one_run && (for_change || !name.starts_with(OF_PROJECT)) {
                 return Err(self.ambiguous(name, &fitting));
             }
             for (node, container) in fitting {
@@ -322,13 +324,23 @@ impl Service {
     }
 }
 
-/// Whether a name stands for a container.
+/// No container has a colon in its name.
+const OF_PROJECT: &str = "project:";
+
+/// Whether a name stands for a container. `project:NAME` and `project:NAME:SERVICE` stand for
+/// those of a project.
 fn is_match(name: &str, container: &Container, fleet: &str) -> bool {
     let is_id = name.len() >= ID_DIGITS_MIN && name.bytes().all(|b| b.is_ascii_hexdigit());
     if container.name == name || (is_id && container.id.starts_with(&name.to_ascii_lowercase())) {
         return true;
     }
     let Some(origin) = Origin::of(&container.labels, &container.name, fleet) else { return false };
+    if let Some(wanted) = name.strip_prefix(OF_PROJECT) {
+        let has = |label: &str, value: &str| container.labels.get(label).is_some_and(|own| own == value);
+        let (project, service) =
+            wanted.split_once(':').map_or((wanted, None), |(it, service)| (it, Some(service)));
+        return has(PROJECT_LABEL, project) && service.is_none_or(|service| has(SERVICE_LABEL, service));
+    }
     let of = origin.kept.map_or(origin.sub.operation, |copy| copy.run);
     let is_copy = container.name.strip_prefix(name).is_some_and(|rest| {
         rest.strip_prefix('.').is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))

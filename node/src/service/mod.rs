@@ -39,6 +39,7 @@ mod points;
 mod policy;
 mod policy_checks;
 mod problems;
+mod projects;
 mod proof;
 mod recovery;
 mod refused_logins;
@@ -90,6 +91,7 @@ use crate::metrics::MetricsClient;
 use crate::operations::{Offers, RecentPlacements};
 use crate::points::Points;
 use crate::ports::HostProbe;
+use crate::projects::Projects;
 use crate::recovery::Surveyor;
 use crate::ring::{PartitionRouter, Replicas};
 use crate::scaling::Scaler;
@@ -125,6 +127,7 @@ pub(crate) struct ServiceDependencies {
     pub(crate) cache: Arc<CacheRunner>,
     pub(crate) points: Arc<Points>,
     pub(crate) scaler: Arc<Scaler>,
+    pub(crate) projects: Arc<Projects>,
     pub(crate) host: Arc<dyn HostProbe>,
     pub(crate) consensus: Arc<Router>,
     pub(crate) exposure: Exposure,
@@ -227,6 +230,7 @@ impl Service {
             }
             Command::Namespace(command) => change(&format!("namespace/{}", command.name())),
             Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
+            Command::Secret(command) => change(&format!("secret/{}", command.name)),
             Command::Ring(_) => change("ring"),
             _ => return None,
         };

@@ -189,7 +189,7 @@ fn has_modes(volume: &str) -> bool {
     parts.count() == 2 && !modes.starts_with('/') && !["ro", "rw", ""].contains(&modes)
 }
 
-fn run_spec(run: RunRequest, copies: u32) -> Result<RunSpec, ApiError> {
+pub(super) fn run_spec(run: RunRequest, copies: u32) -> Result<RunSpec, ApiError> {
     let restart = run.restart.as_deref().map(str::parse::<RestartPolicy>).transpose().map_err(invalid)?;
     if run.keep && restart.is_some_and(|restart| restart != RestartPolicy::No) {
         let error = invalid("either the fleet keeps a container up, or its engine restarts it");
@@ -228,6 +228,7 @@ fn run_spec(run: RunRequest, copies: u32) -> Result<RunSpec, ApiError> {
         network: run.network,
         stop_grace_s: run.stop_grace_s,
         more: ExtraRunOptions { options, volumes: volumes_named },
+        service: None,
     };
     let upkeep = if run.keep { Upkeep::Keep } else { Upkeep::None };
     container.check_request().map_err(invalid)?;

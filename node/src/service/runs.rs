@@ -39,6 +39,18 @@ impl RunService for Service {
             return confirmed.change_run(run, change).await;
         }
         let kept = self.kept_named(&run).await?;
+        if let Some(setup) = kept.service().filter(|_| change == RunChange::Remove) {
+            let message = format!(
+                "{} belongs to the project {}, which would create it again",
+                kept.name(),
+                setup.project
+            );
+            let hint = format!(
+                "`longshore deploy rm {}`, or deploy it without the service and with --prune",
+                setup.project
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message).hint(hint));
+        }
         if change == RunChange::Start {
             self.permit_start(&kept).await?;
         } else {
@@ -207,6 +219,9 @@ impl Service {
                         let no_room = no_room.clone().filter(|_| !copy.is_placed());
                         let why = port_taken(state, kept, index).or(no_room).unwrap_or_else(|| why.clone());
                         (CopyStateView::Down, None, Some(why))
+                    }
+                    CopyState::Exited { code } => {
+                        (CopyStateView::Down, None, Some(format!("it has exited with code {code}")))
                     }
                     CopyState::Completed | CopyState::Released => (CopyStateView::Completed, None, None),
                 };

@@ -154,6 +154,12 @@ impl Service {
 
     /// `may_add`: further copies may follow, so the checks of a start apply.
     async fn scale(&self, kept: &Kept, change: ScaleChange, may_add: bool) -> Result<(), ApiError> {
+        if let Some(setup) = kept.service() {
+            let message =
+                format!("{} is the service {} of the project {}", kept.name(), setup.service, setup.project);
+            return Err(ApiError::new(ErrorCode::Conflict, message)
+                .hint("set `deploy.replicas` in its file, and deploy it"));
+        }
         until_agreed(&self.core, FormatLevel::V0_12).await.map_err(group_error)?;
         let (name, is_resize) = (kept.name(), matches!(change, ScaleChange::Resize { .. }));
         if may_add || !is_resize {

@@ -9,7 +9,7 @@ use longshore_core::NodeId;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::EngineReport;
 use longshore_model::control::ControlState;
-use longshore_model::operations::{CopyState, Kept};
+use longshore_model::operations::Kept;
 
 use super::Service;
 use super::operations::operation_error;
@@ -75,7 +75,7 @@ impl Service {
     /// Why a copy cannot run at the moment, if the reason is that its volumes are on its node.
     pub(super) fn held_up(&self, state: &ControlState, kept: &Kept, copy: usize) -> Option<HeldUp> {
         let (volumes, copy) = (kept.volumes(), &kept.copies[copy]);
-        if volumes.is_empty() || copy.state == CopyState::Completed {
+        if volumes.is_empty() || copy.state.has_exited() {
             return None;
         }
         HeldUp::new(self.host(state, copy.node), &name_of(state, copy.node), &volumes)

@@ -49,7 +49,7 @@ impl HostProbe for ProcHost {
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             processors: std::thread::available_parallelism().map_or(0, |count| count.get() as u32),
-            exposed_folder: is_exposed(&self.data_dir).unwrap_or(false).then(|| self.data_dir.clone()),
+            exposed_folder: is_exposed(&self.data_dir).unwrap_or(true).then(|| self.data_dir.clone()),
         }
     }
 

@@ -28,6 +28,7 @@ use super::host::ProcHost;
 use super::lock::{DataDirLock, LockError};
 use super::network::UdpNetwork;
 use super::notify;
+use super::projects::LocalHost;
 use super::secure_api::TlsPort;
 use super::volumes::LocalVolumes;
 use crate::docker::{BollardEngine, ContainerEngine};
@@ -145,6 +146,10 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
                 data_dir: config.host.data_dir.clone(),
             }) as _
         }),
+        projects: Arc::new(LocalHost::new(
+            &config.host.data_dir,
+            engine_socket.as_ref().map(BollardEngine::new),
+        )),
         fence: config.failover.fence.clone().map(|program| Arc::new(FenceProgram(program)) as _),
         host: Arc::new(ProcHost::new(&config.host.data_dir)),
         doors,
@@ -200,6 +205,7 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
         history: config.history.clone(),
         metrics: config.metrics.clone(),
         traces: config.traces.clone(),
+        proxy: config.proxy.clone(),
         api_limits: config.api_limits.clone(),
         work_limits: config.work_limits.clone(),
         timings: Timings::control(),

@@ -26,6 +26,7 @@ fn first_bytes_are_as_recorded() {
         ("scaling", Kind::Scaling),
         ("pool-offers", Kind::PoolOffers),
         ("validation", Kind::Validation),
+        ("projects", Kind::Projects),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 13] = [
+const RELEASES: [&str; 14] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0", "0.13.0",
+    "0.12.0", "0.13.0", "0.14.0",
 ];
 
 impl FormatLevel {
@@ -45,6 +45,8 @@ impl FormatLevel {
     pub const V0_12: Self = Self(12);
     /// Adds probes, and messages about validations.
     pub const V0_13: Self = Self(13);
+    /// Adds projects, secrets, and the messages about projects.
+    pub const V0_14: Self = Self(14);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -149,7 +151,8 @@ mod tests {
             ("0.10.0", FormatLevel::V0_10),
             ("0.11.0", FormatLevel::V0_11),
             ("0.12.0", FormatLevel::V0_12),
-            ("0.13.0", FormatLevel::LATEST),
+            ("0.13.0", FormatLevel::V0_13),
+            ("0.14.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

@@ -27,6 +27,7 @@
 //! | [`ring`] | groups reach their targets, replace one replica at a time, serve and wake up |
 //! | [`points`] | applications start on what they wrote; points survive the loss of a holder |
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
+//! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
@@ -49,6 +50,7 @@ pub mod oracle;
 pub mod pins;
 pub mod points;
 pub mod policy;
+pub mod projects;
 pub mod raft;
 pub mod ring;
 pub mod scaling;
@@ -98,6 +100,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     all.extend(plan.load.points.map(|_| Box::new(points::Points::default()) as _));
     all.extend(plan.load.demands.first().map(|_| Box::new(scaling::Scaling::default()) as _));
     all.extend(plan.load.validates.then(|| Box::new(validation::Validations::default()) as _));
+    all.extend(plan.load.deploys.then(|| Box::new(projects::Projects::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

@@ -77,6 +77,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         points: None,
         demands: Vec::new(),
         validates: false,
+        deploys: false,
         calms: Vec::new(),
     };
     Plan {

@@ -11,6 +11,7 @@
 
 mod connection;
 mod guard;
+pub mod projects;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -161,6 +162,7 @@ struct Shared {
     pulls_released: Notify,
     volumes: volumes::Volumes,
     guard: Mutex<guard::Guard>,
+    routes: Mutex<Option<longshore_node::ports::proxy::Routes>>,
 }
 
 struct EngineBehaviour {
@@ -191,6 +193,7 @@ impl HostEngine {
         on_seen: OnSeen,
     ) -> Self {
         let fake = Fake::new(&format!("h{host}"));
+        fake.set_programs(Arc::new(projects::program));
         registry.add(fake.clone());
         let starts = StartReporter {
             host,
@@ -227,6 +230,7 @@ impl HostEngine {
                 pulls_released,
                 volumes: volumes::Volumes::default(),
                 guard: Mutex::default(),
+                routes: Mutex::default(),
             }),
         }
     }
@@ -251,6 +255,7 @@ impl HostEngine {
         self.fault("power loss");
         self.shared.fake.power_loss();
         self.shared.volumes.lose_power();
+        *self.shared.routes.lock() = None;
         self.restart_guard(false);
         self.report_condition();
     }

@@ -92,6 +92,8 @@ pub enum BugClass {
     WronglyScaled,
     /// Loses or repeats work under load, or tests a fleet that another test disturbs.
     WronglyValidated,
+    /// Calls a failed deploy a success, or disturbs what runs (Dokploy #3987, swarmpit #559).
+    WronglyDeployed,
 }
 
 /// A planted bug.

@@ -7,6 +7,7 @@
 
 pub mod cache;
 pub mod points;
+pub mod projects;
 pub mod scaling;
 pub mod validation;
 
@@ -382,6 +383,7 @@ pub enum Seen {
     Points(points::PointEvent),
     Scaling(scaling::ScaleEvent),
     Validation(validation::ValidationEvent),
+    Project(projects::ProjectEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

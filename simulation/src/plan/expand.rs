@@ -101,8 +101,10 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         points::draw(&mut plan);
     } else if profile == Profile::Scaling {
         scaling::draw(&mut plan);
-    } else if profile == Profile::Validation {
+    } else if matches!(profile, Profile::Validation | Profile::Projects) {
         validation::draw(&mut plan);
+        (plan.load.validates, plan.load.deploys) =
+            (profile == Profile::Validation, profile == Profile::Projects);
     } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
         break_permanently(&mut plan, essentials);
     }

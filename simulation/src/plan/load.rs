@@ -46,6 +46,9 @@ pub struct Load {
     /// Whether two clients validate the fleet, again and again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub validates: bool,
+    /// Whether a client deploys projects, again and again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deploys: bool,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -55,7 +58,7 @@ pub struct Load {
 impl Load {
     /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
-        self.points.is_some() || !self.demands.is_empty() || self.validates
+        self.points.is_some() || !self.demands.is_empty() || self.validates || self.deploys
     }
 }
 

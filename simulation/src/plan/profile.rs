@@ -48,10 +48,12 @@ pub enum Profile {
     Scaling,
     /// Two clients validate the fleet and are killed, while hosts, disks and engines fail
     Validation,
+    /// Projects are deployed, updated and rolled back, while hosts and engines fail
+    Projects,
 }
 
 impl Profile {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -70,6 +72,7 @@ impl Profile {
         Self::Points,
         Self::Scaling,
         Self::Validation,
+        Self::Projects,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -92,6 +95,7 @@ impl Profile {
             Self::Points => "points",
             Self::Scaling => "scaling",
             Self::Validation => "validation",
+            Self::Projects => "projects",
         }
     }
 
@@ -108,6 +112,7 @@ impl Profile {
                 | Self::Points
                 | Self::Scaling
                 | Self::Validation
+                | Self::Projects
         )
     }
 
@@ -237,6 +242,16 @@ impl Profile {
                 (Kind::Split, 700),
                 (Kind::Pause, 700),
                 (Kind::SlowDisk, 700),
+                (Kind::EngineDown, 1_000),
+            ],
+            Self::Projects => &[
+                (Kind::Kill, 3_000),
+                (Kind::PowerLoss, 3_000),
+                (Kind::Isolate, 2_000),
+                (Kind::Split, 700),
+                (Kind::Pause, 1_500),
+                (Kind::Restart, 1_000),
+                (Kind::Drain, 700),
                 (Kind::EngineDown, 1_000),
             ],
             Self::Access => &[

@@ -243,6 +243,7 @@ impl Scenario {
                 points: None,
                 demands: Vec::new(),
                 validates: false,
+                deploys: false,
                 calms: Vec::new(),
             },
             faults: Vec::new(),

@@ -101,7 +101,9 @@ fn sizes(dice: &mut Dice, profile: Profile, nodes: Option<u32>) -> (u64, u64) {
         Profile::Ring => dice.within(3..=6),
         Profile::Upgrade => dice.within(3..=5),
         // With more than three, some have no replica of a group.
-        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation => dice.pick(&[3, 3, 4, 5]),
+        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation | Profile::Projects => {
+            dice.pick(&[3, 3, 4, 5])
+        }
         Profile::Recovery => dice.pick(&[3, 5]),
         Profile::Swarm if dice.percent(10) => dice.within(6..=7),
         Profile::Network | Profile::Disk | Profile::Clock | Profile::Access | Profile::Swarm => {
@@ -203,7 +205,12 @@ fn runs(seed: u64, profile: Profile) -> u64 {
     match profile {
         // These profiles measure the cost of a run or need quiesced groups.
         Profile::Calm | Profile::Storm | Profile::Hosts | Profile::Upgrade | Profile::Recovery => 0,
-        Profile::Access | Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation => 0,
+        Profile::Access
+        | Profile::Cache
+        | Profile::Points
+        | Profile::Scaling
+        | Profile::Validation
+        | Profile::Projects => 0,
         Profile::Containers => dice.within(4..=12),
         Profile::Runs => dice.within(20..=60),
         Profile::Swarm => dice.within(0..=4),
@@ -247,6 +254,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
             points: None,
             demands: Vec::new(),
             validates: false,
+            deploys: false,
             calms: Vec::new(),
         };
     }
@@ -258,7 +266,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
         Profile::Runs => dice.within(0..=1),
         // These profiles need quiesced groups, and operations would wake them.
         Profile::Storm | Profile::Hosts | Profile::Upgrade | Profile::Recovery => 0,
-        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation => 0,
+        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation | Profile::Projects => 0,
         Profile::Ring => Dice::new(seed, "ring pulls").within(0..=2),
         _ => dice.within(0..=3),
     };
@@ -284,6 +292,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
         points: None,
         demands: Vec::new(),
         validates: false,
+        deploys: false,
         calms,
     }
 }

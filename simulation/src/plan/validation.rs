@@ -1,10 +1,9 @@
-//! The `validation` profile: clients that validate the fleet.
+//! The profiles `validation` and `projects`, whose clients need a quiet fleet with engines.
 
 use super::{Calm, Latency, Plan};
 
-/// Adds the clients, and gives every host an engine.
+/// Quiets the usual clients, and gives every host an engine.
 pub(super) fn draw(plan: &mut Plan) {
-    plan.load.validates = true;
     (plan.load.clients, plan.load.think) = (1, Latency::even(300_000, 700_000));
     (plan.load.writes, plan.load.reads, plan.load.others) = (100, 100, 0);
     // The other client has only to show that the fleet serves again.

@@ -10,6 +10,7 @@ mod calls;
 mod client;
 mod mutes;
 mod points;
+mod projects;
 mod resp;
 mod runs;
 mod scaling;
@@ -103,6 +104,9 @@ impl Workload {
             workload.add(world, 0, format!("v{number}"), |_, stop| {
                 validation::run(Arc::clone(world), number, stop)
             });
+        }
+        if world.plan.load.deploys {
+            workload.add(world, 0, "d1".to_owned(), |_, stop| projects::run(Arc::clone(world), stop));
         }
         workload
     }

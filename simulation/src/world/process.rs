@@ -149,6 +149,7 @@ impl World {
             gateway: None,
             collector: None,
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
+            projects: crate::engine::projects::project_host(host.engine.clone()),
             fence: self.fence(),
             observer: Some(Arc::new(observer)),
         });
@@ -176,6 +177,7 @@ impl World {
             history: HistoryConfig::default(),
             metrics: MetricsConfig::default(),
             traces: TracesConfig::default(),
+            proxy: longshore_client::config::ProxyConfig { balancers: Vec::new() },
             api_limits: ApiLimits::default(),
             work_limits: WorkLimits {
                 build_context: 1 << 20,

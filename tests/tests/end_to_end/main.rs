@@ -17,6 +17,7 @@ mod containers;
 mod copies;
 mod damage;
 mod dashboard;
+mod deploy;
 mod docker_run;
 mod drain;
 mod durability;

@@ -51,6 +51,7 @@ fn assert_usable(archive: &Path) {
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
+    assert_projects(&peer, &folder.join("compose.yaml"));
     // The folder must also be usable after this release has written to it.
     peer.kill9();
     peer.restart();
@@ -62,6 +63,7 @@ fn assert_usable(archive: &Path) {
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
+    assert_projects(&peer, &folder.join("compose.yaml"));
 
     // The join token still works, and so does the certificate authority that signs the new node's
     // certificate.
@@ -173,6 +175,15 @@ fn assert_baseline(peer: &Peer, report: &Path) {
             compared.stderr.contains("has 1 of the 7") && compared.stdout.contains("usually"),
             "{compared}"
         );
+    }
+}
+
+/// Releases before 0.14.0 have no projects. The same file is no change, which needs the secret.
+fn assert_projects(peer: &Peer, file: &Path) {
+    assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), if file.exists() { "blog\n" } else { "" });
+    if file.exists() {
+        let tried = peer.cli(["deploy", "--dry-run", "--take-over", "-p", "blog", "-f"]).arg(file).run();
+        assert!(tried.ok().lines().any(|line| line.split_whitespace().eq(["cms", "none"])), "{tried}");
     }
 }
 

@@ -14,6 +14,7 @@ mod keys;
 mod namespaces;
 mod nodes;
 mod policy;
+mod projects;
 mod raw;
 mod recovery;
 mod ring;

@@ -16,6 +16,7 @@ mod nodes;
 mod operations;
 mod output;
 mod policy;
+mod projects;
 mod recovery;
 mod ring;
 mod ring_plan;

@@ -15,6 +15,7 @@ mod nodes;
 mod operations;
 mod permissions;
 mod policy;
+mod projects;
 mod recovery;
 mod registries;
 mod ring;
@@ -57,6 +58,7 @@ pub(super) use nodes::*;
 pub(super) use operations::*;
 pub(super) use permissions::{Need, need};
 pub(super) use policy::*;
+pub(super) use projects::*;
 pub(super) use recovery::*;
 pub(super) use registries::*;
 pub(super) use ring::*;
@@ -114,6 +116,12 @@ pub(super) const ROUTES: &[(&str, &[&str], Handlers)] = &[
         get(inspect_scaling).patch(edit_scaling).delete(remove_scaling)
     }),
     ("/v1/scaling", &["get"], || get(list_scaling)),
+    ("/v1/projects", &["get"], || get(list_projects)),
+    ("/v1/projects/{project}", &["get", "put", "delete"], || {
+        get(inspect_project).put(deploy).delete(remove_project)
+    }),
+    ("/v1/secrets", &["get"], || get(list_secrets)),
+    ("/v1/secrets/{secret}", &["put", "delete"], || put(set_secret).delete(remove_secret)),
     ("/v1/registries", &["get"], || get(list_registries)),
     ("/v1/registries/{registry}", &["put", "delete"], || put(log_in).delete(log_out)),
     ("/v1/access/users", &["get", "post"], || get(list_users).post(add_user)),

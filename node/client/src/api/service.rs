@@ -63,6 +63,7 @@ pub trait FleetService:
     + RegistryService
     + RunService
     + ScaleService
+    + ProjectService
     + BuildContextService
     + RingService
     + RingPlanService
@@ -95,6 +96,7 @@ impl<T> FleetService for T where
         + RegistryService
         + RunService
         + ScaleService
+        + ProjectService
         + BuildContextService
         + RingService
         + RingPlanService
@@ -516,4 +518,19 @@ pub trait PolicyService: Send + Sync + 'static {
     async fn replay_policy(&self, replay: PolicyReplay) -> Result<PolicyReplayView, ApiError>;
     /// A policy that allows the images that the fleet runs. Changes nothing.
     async fn suggest_policy(&self) -> Result<PolicySuggestion, ApiError>;
+}
+
+/// Projects, and the secrets that their services use.
+#[async_trait]
+pub trait ProjectService: Send + Sync + 'static {
+    async fn list_projects(&self) -> Result<Vec<ProjectView>, ApiError>;
+    async fn inspect_project(&self, name: String) -> Result<ProjectView, ApiError>;
+    /// Returns when the deploy is on record.
+    async fn deploy(&self, name: String, request: DeployRequest) -> Result<DeployView, ApiError>;
+    /// Returns the project as it was, when its removal is on record.
+    async fn remove_project(&self, name: String, removal: ProjectRemoval) -> Result<ProjectView, ApiError>;
+    async fn list_secrets(&self) -> Result<Vec<SecretView>, ApiError>;
+    async fn set_secret(&self, name: String, new: NewSecret) -> Result<SecretView, ApiError>;
+    /// Fails while a service uses it.
+    async fn remove_secret(&self, name: String) -> Result<SecretView, ApiError>;
 }

@@ -10,6 +10,7 @@ use super::cache::CacheCommand;
 use super::completions::CompletionsArgs;
 use super::config::ConfigCommand;
 use super::debug::DebugCommand;
+use super::deploy::DeployArgs;
 use super::events::EventsArgs;
 use super::gateway::GatewayCommand;
 use super::group::GroupCommand;
@@ -27,6 +28,7 @@ use super::recover::RecoverCommand;
 use super::registry::{LoginArgs, LogoutArgs};
 use super::ring::RingCommand;
 use super::scale::ScaleCommand;
+use super::secret::SecretCommand;
 use super::server::{SettingArgs, StartArgs};
 use super::sim::SimArgs;
 use super::snapshot::SnapshotCommand;
@@ -158,6 +160,28 @@ Examples:
     /// Manage images and containers on the fleet's Docker Engines
     #[command(subcommand)]
     Op(OpCommand),
+    /// Run a compose file on the fleet, and keep it running when its host dies
+    ///
+    /// Only the services that have changed are replaced, one container after the other. If a new
+    /// container does not become healthy, all return to the last version. Every host serves the
+    /// published ports.
+    #[command(after_help = "\
+Examples:
+  longshore deploy
+  longshore deploy --dry-run
+  longshore deploy -f compose.yaml -f prod.yaml --project shop --env-file prod.env
+  longshore deploy ls
+
+Exit codes: 0 done; 1 failed and rolled back; 2 a mistake in the file; 5 only some services run")]
+    Deploy(Box<DeployArgs>),
+    /// Keep secrets for the services of projects
+    #[command(subcommand)]
+    Secret(SecretCommand),
+    /// Serve the published ports and the names of services; the node starts it when needed
+    #[command(after_help = "\
+Examples:
+  longshore proxy")]
+    Proxy,
     /// Let the copies of runs follow their load
     #[command(subcommand)]
     Scale(ScaleCommand),

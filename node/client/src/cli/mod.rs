@@ -23,6 +23,7 @@ mod containers;
 mod copy;
 mod credentials;
 mod debug;
+mod deploy;
 mod docker_run;
 mod docker_socket;
 mod doctor;
@@ -54,6 +55,7 @@ mod registry;
 mod ring;
 mod ring_map;
 mod scale;
+mod secret;
 mod server;
 mod service;
 mod session;
@@ -170,6 +172,11 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
             Session::with(&global, terminal, async |s| points::volumes(s, command).await)
         }
         Command::Scale(command) => scale::scale(&global, command, terminal),
+        Command::Deploy(args) => Session::with(&global, terminal, async |s| deploy::deploy(s, *args).await),
+        Command::Secret(command) => {
+            Session::with(&global, terminal, async |s| secret::secret(s, command).await)
+        }
+        Command::Proxy => server::proxy(&global, terminal, server),
         Command::Guard(args) => guard::guard(&global, &args, terminal, server),
         Command::Leave(args) => Session::with(&global, terminal, async |s| leave::leave(s, args).await),
     }

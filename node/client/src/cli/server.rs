@@ -9,14 +9,14 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use zeroize::Zeroizing;
 
 use super::args::GlobalArgs;
-use super::error::CliError;
+use super::error::{CliError, Exit};
 use super::service;
 use super::snapshot::{RestoreSource, RestoredFleet};
 use super::terminal::Terminal;
 use crate::api::snapshot::OnStep;
 use crate::config::keys::KEYS;
 use crate::config::setting::{Commands, Flag, Key, Kind};
-use crate::config::{Flags, JoinConfig, NodeConfig, SystemHost};
+use crate::config::{Flags, JoinConfig, NodeConfig, Settings, SystemHost};
 
 /// A new private key of a user, and a signing request for it (PKCS #10). Both are PEM.
 pub struct UserKey {
@@ -50,6 +50,13 @@ pub trait ServerCommands {
     /// Runs the guard of a data folder. Returns only if that fails.
     fn guard(&self, _data_dir: &std::path::Path, _on_ready: &mut dyn FnMut()) -> io::Error {
         io::ErrorKind::Unsupported.into()
+    }
+    /// Runs the proxy of a data folder, until it is stopped or replaced.
+    ///
+    /// # Errors
+    /// If it cannot use the folder.
+    fn proxy(&self, _data_dir: &std::path::Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
     /// The commit that the binary was built from, if it is known.
     fn commit(&self) -> Option<&'static str> {
@@ -163,6 +170,20 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     let settings = super::settings(global, args.0, terminal)?;
     server.run(settings.node_config(&SystemHost)?)
+}
+
+pub(super) fn proxy(
+    global: &GlobalArgs,
+    terminal: &mut Terminal,
+    server: &dyn ServerCommands,
+) -> Result<(), CliError> {
+    let config = global.config_path(&terminal.variables);
+    let data_dir =
+        Settings::data_dir(global.data_dir.as_deref(), &terminal.variables, config.as_deref(), &SystemHost)?;
+    let failed = |error| {
+        CliError::new(Exit::Failed, format!("cannot run the proxy of {}: {error}", data_dir.display()))
+    };
+    server.proxy(&data_dir).map_err(failed)
 }
 
 /// Prints the start messages of a server command on standard output, and flushes each line. Scripts

@@ -23,6 +23,12 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 pub(super) struct LogsArgs {
     /// Name or id of a container, or of a run to show all its copies
     name: String,
+    #[command(flatten)]
+    options: LogOptions,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct LogOptions {
     /// Keep showing new output
     #[arg(long, short)]
     follow: bool,
@@ -71,6 +77,14 @@ pub(super) struct ExecArgs {
 }
 
 pub(super) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
+    logs_of(session, args.name, args.options).await
+}
+
+pub(super) async fn logs_of(
+    session: &mut Session<'_>,
+    name: String,
+    args: LogOptions,
+) -> Result<(), CliError> {
     let query = LogsQuery {
         follow: args.follow,
         tail: args.tail,
@@ -79,8 +93,8 @@ pub(super) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<()
         timestamps: args.timestamps,
         on: args.on,
     };
-    let watch = session.client.logs(&args.name, &query).await.map_err(with_list_hint)?;
-    let prefixes = if args.no_prefix { Prefixes::Never } else { Prefixes::Several { exact: args.name } };
+    let watch = session.client.logs(&name, &query).await.map_err(with_list_hint)?;
+    let prefixes = if args.no_prefix { Prefixes::Never } else { Prefixes::Several { exact: name } };
     let mut printer = Printer::new(prefixes, session.terminal.stdout_colour);
     match show(session, watch, &mut printer).await? {
         StreamEnd::All | StreamEnd::Exit(_) => Ok(()),

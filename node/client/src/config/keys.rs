@@ -268,6 +268,15 @@ settings! {
             .kept(),
     }
 
+    /// The proxy for the published ports of projects.
+    pub struct ProxyConfig {
+        /// Load balancers in front of the hosts, as addresses or in CIDR notation. Only they may
+        /// tell the address of a client with a PROXY header.
+        balancers: Vec<String> = list("proxy.balancers", parse_subnets)
+            .example("[\"10.0.0.0/24\"]")
+            .kept(),
+    }
+
     /// Limits of one API listener. Each listener counts on its own, so that a flood on TCP leaves
     /// the unix socket usable.
     pub struct ApiLimits {
@@ -364,6 +373,20 @@ fn parse_program(text: &str) -> Result<PathBuf, String> {
     is_path
         .then(|| text.into())
         .ok_or(format!("{text:?} is not the absolute path of a program, without options"))
+}
+
+fn parse_subnets(items: &[String]) -> Result<Vec<String>, String> {
+    let is_subnet = |text: &&String| {
+        let (ip, bits) = text.split_once('/').unwrap_or((text, "0"));
+        let bits_max = ip.parse::<std::net::IpAddr>().map(|ip| if ip.is_ipv4() { 32 } else { 128 });
+        bits_max.is_ok_and(|most| bits.parse::<u8>().is_ok_and(|bits| bits <= most))
+    };
+    match items.iter().find(|text| !is_subnet(text)) {
+        Some(text) => {
+            Err(format!("{text:?} is not an address such as 10.0.0.9, or a subnet such as 10.0.0.0/24"))
+        }
+        None => Ok(items.to_vec()),
+    }
 }
 
 impl Default for MetricsConfig {

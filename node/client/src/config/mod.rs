@@ -31,7 +31,7 @@ pub use gateway::{DOCKER_SOCKET, ENGINE_SOCKET, GATEWAY_SOCKETS_MAX, GatewaySock
 pub use host::{Host, SystemHost};
 pub use keys::{
     ApiLimits, FailoverConfig, HistoryConfig, HostConfig, JoinConfig, LogConfig, MetricsConfig,
-    ProfileConfig, RingConfig, TracesConfig, WorkLimits,
+    ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 pub use layers::{FILE_NAME, Flags, Settings, Source, Value, Variables};
 pub use log::{LogFilter, LogFormat};

@@ -12,7 +12,7 @@ use super::error::{ConfigError, Problem, Problems};
 use super::host::Host;
 use super::keys::{
     self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, JoinConfig, KEYS, LogConfig, MetricsConfig,
-    ProfileConfig, RingConfig, TracesConfig, WorkLimits,
+    ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use super::layers::{Settings, Source};
 use super::setting::Section;
@@ -63,6 +63,7 @@ pub struct NodeConfig {
     pub metrics: MetricsConfig,
     pub traces: TracesConfig,
     pub failover: FailoverConfig,
+    pub proxy: ProxyConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
     /// The address at which other nodes reach this one. Port 0 stands for the port that the
@@ -148,6 +149,7 @@ impl Settings {
                 metrics: self.section()?,
                 traces: self.section()?,
                 failover: self.section()?,
+                proxy: self.section()?,
                 api_limits: self.section()?,
                 work_limits,
                 advertise: advertise?,

@@ -60,6 +60,9 @@ pub fn add_to(request: &mut Value, options: &RunOptions) -> Result<(), OptionErr
         if values.len() != 1 && !option.many {
             return Err(OptionError(format!("--{name} is given {} times; give it once", values.len())));
         }
+        if name == "health-exec" {
+            request["Healthcheck"]["Test"] = json!(["CMD"]);
+        }
         for value in values {
             let parsed =
                 (option.parse)(value).map_err(|why| OptionError(format!("--{name} {value}: {why}")))?;

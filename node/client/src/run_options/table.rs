@@ -325,6 +325,7 @@ pub static OPTIONS: &[RunOption] = &[
 pub(super) static RARE_VALUES: &[RunOption] = &[
     one("attach", "true", "", attach, "Create the container for an attached client, which starts it"),
     many("env", "NAME", "Env", item, "Remove a variable of the image"),
+    many("health-exec", "WORD", "", health_word, "A word of a health check that runs without a shell"),
     many("publish", "PORT/sctp", "", rare_port, "Publish an SCTP port, or use any free port of a range"),
     many(
         "volume",

@@ -193,6 +193,11 @@ pub(super) fn health_command(command: &str) -> Parsed {
     text(command).map(|command| json!(["CMD-SHELL", command]))
 }
 
+/// [`super::add_to`] puts `CMD` before the first word.
+pub(super) fn health_word(word: &str) -> Parsed {
+    Ok(json!({ "Healthcheck": { "Test": [word] } }))
+}
+
 pub(super) fn no_health_check(text: &str) -> Parsed {
     Ok(if boolean(text)? == json!(true) { json!(["NONE"]) } else { json!([]) })
 }

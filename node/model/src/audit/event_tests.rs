@@ -7,8 +7,8 @@ use super::super::samples_tests::{image, pull, user};
 use super::super::segment::encode_event;
 use super::super::{AccessEdit, LossReason, SecretPlace};
 use super::*;
+use crate::build::ExtraBuildOptions;
 use crate::container::{ContainerSpec, EnvVar, ExtraRunOptions};
-use crate::operations::build::ExtraBuildOptions;
 use crate::operations::{
     BuildArg, BuildContext, BuildSecret, BuildSpec, ContainerTarget, OperationKind, RunSpec, Upkeep,
 };

@@ -2,7 +2,7 @@
 //!
 //! In release 0.2.0 the format ended with `stop_grace_s`, whose first byte is 0 or 1. A 2 in its
 //! place means that [`ExtraRunOptions`](super::ExtraRunOptions) comes first. So a specification
-//! without extra options keeps its old bytes.
+//! without extra options keeps its old bytes. A 3 means the same for the setup of a service.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -12,6 +12,7 @@ use bincode::{Decode, Encode};
 use super::{ContainerSpec, ExtraRunOptions};
 
 const MORE_FOLLOWS: u8 = 2;
+const SERVICE_FOLLOWS: u8 = 3;
 
 impl Encode for ContainerSpec {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
@@ -31,6 +32,10 @@ impl Encode for ContainerSpec {
         if !self.more.is_empty() {
             MORE_FOLLOWS.encode(encoder)?;
             self.more.encode(encoder)?;
+        }
+        if let Some(service) = &self.service {
+            SERVICE_FOLLOWS.encode(encoder)?;
+            service.encode(encoder)?;
         }
         self.stop_grace_s.encode(encoder)
     }
@@ -54,10 +59,15 @@ impl<Context> Decode<Context> for ContainerSpec {
             network: Decode::decode(decoder)?,
             stop_grace_s: None,
             more: ExtraRunOptions::default(),
+            service: None,
         };
         let mut first = u8::decode(decoder)?;
         if first == MORE_FOLLOWS {
             spec.more = Decode::decode(decoder)?;
+            first = u8::decode(decoder)?;
+        }
+        if first == SERVICE_FOLLOWS {
+            spec.service = Some(Decode::decode(decoder)?);
             first = u8::decode(decoder)?;
         }
         spec.stop_grace_s = match first {

@@ -6,6 +6,7 @@ mod encoding;
 mod parse;
 #[cfg(test)]
 mod recorded_tests;
+mod service;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
 
+pub use self::service::*;
 use crate::image::ImageReference;
 
 /// Prefix of the labels that the fleet itself sets.
@@ -63,6 +65,8 @@ pub struct ContainerSpec {
     /// Time between the stop signal and SIGKILL. `None`: the engine's default.
     pub stop_grace_s: Option<u32>,
     pub more: ExtraRunOptions,
+    /// `None`: it belongs to no project.
+    pub service: Option<Box<ServiceSetup>>,
 }
 
 /// Options that were added after release 0.2.0.
@@ -174,6 +178,8 @@ pub enum SpecError {
     Memory,
     #[error("a container needs some processor time")]
     Cpus,
+    #[error("a path in a project's folder cannot be empty, absolute, or contain . or ..")]
+    Path,
 }
 
 /// Checks a container name chosen by a user against the rule of [`SpecError::Name`].
@@ -205,6 +211,7 @@ impl ContainerSpec {
             network: None,
             stop_grace_s: None,
             more: ExtraRunOptions::default(),
+            service: None,
         }
     }
 
@@ -281,6 +288,9 @@ impl ContainerSpec {
         if self.cpu_millis == Some(0) {
             return Err(SpecError::Cpus);
         }
+        if self.service.as_ref().is_some_and(|setup| !setup.has_safe_paths()) {
+            return Err(SpecError::Path);
+        }
         let host_ports = self.ports.iter().filter(|port| port.host_port.is_some());
         if let Some(port) = first_duplicate(host_ports.map(|p| (p.ip, p.host_port, p.protocol)).collect()) {
             return Err(SpecError::Twice("ports of the host", port.1.unwrap_or(0).to_string()));
@@ -292,14 +302,23 @@ impl ContainerSpec {
     }
 
     /// Names of the volumes that outlive the container, without duplicates. Anonymous volumes and
-    /// host folders are not included.
+    /// host folders are not included, nor those that a project shares between hosts.
     pub fn named_volumes(&self) -> Vec<&str> {
         let names = self.mounts.iter().filter_map(|mount| match &mount.source {
             MountSource::Volume(name) => Some(name.as_str()),
             MountSource::Host(_) | MountSource::Anonymous => None,
         });
         let more = self.more.volumes.iter().map(String::as_str);
-        names.chain(more).collect::<BTreeSet<_>>().into_iter().collect()
+        let is_loose = |name: &str| self.service.iter().flat_map(|it| &it.loose_volumes).any(|it| it == name);
+        names.chain(more).filter(|name| !is_loose(name)).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Encoded bytes of [`Self::service`]. They do not count for [`TEXT_BYTES_MAX`].
+    pub fn setup_bytes(&self) -> usize {
+        self.service
+            .as_ref()
+            .and_then(|setup| crate::codec::encode(setup).ok())
+            .map_or(0, |bytes| bytes.len())
     }
 
     /// Bytes of all texts except the image reference.

@@ -32,6 +32,7 @@ fn spec() -> ContainerSpec {
         network: Some("i".into()),
         stop_grace_s: Some(306),
         more: ExtraRunOptions::default(),
+        service: None,
     }
 }
 

@@ -16,6 +16,7 @@ use super::namespaces::NamespaceCommand;
 use super::policy::PolicyCommand;
 use super::recovery::RecoveryOrder;
 use super::ring::{RingCommand, RingShape};
+use super::secrets::SecretCommand;
 use crate::audit::AuditCommand;
 
 /// The certificate authority of a fleet. Every member has a copy. The key is secret: `Debug` hides
@@ -115,4 +116,6 @@ pub enum Command {
     Cache(Box<CacheCommand>),
     /// Changes the lease of a node.
     Lease(LeaseCommand),
+    /// Sets or removes a secret.
+    Secret(Box<SecretCommand>),
 }

@@ -20,6 +20,7 @@ pub mod policy;
 pub mod recovery;
 pub mod reply;
 pub mod ring;
+mod secrets;
 pub mod state;
 pub mod token;
 
@@ -43,5 +44,6 @@ pub use policy::{PolicyChange, PolicyCommand, PolicyHistory, PolicyRecord};
 pub use recovery::{GroupRestart, GroupSource, Recovery, RecoveryEvent, RecoveryOrder, RestoreTarget};
 pub use reply::{Refusal, RefusalKind, Reply};
 pub use ring::{RingCommand, RingShape, node_spec};
+pub use secrets::{SECRET_BYTES_MAX, SecretCommand, SecretRecord, Secrets};
 pub use state::ControlState;
 pub use token::{TokenRecord, TokenState};

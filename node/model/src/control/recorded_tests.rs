@@ -100,6 +100,14 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("command.mute", Command::Mute(Box::new(mute_commands().swap_remove(1).1))),
         ("command.cache", Command::Cache(Box::new(cache_commands().swap_remove(3).1))),
+        (
+            "command.secret",
+            Command::Secret(Box::new(super::SecretCommand {
+                name: "pw".into(),
+                sealed: Some(vec![3]),
+                unix_ms: 383
+            }))
+        ),
         ("command.lease", Command::Lease(LeaseCommand::Doubt { node: NodeId(1), epoch: 379 })),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
     ]
@@ -250,6 +258,7 @@ fn state() -> ControlState {
         mutes: Mutes::default(),
         namespaces: Namespaces::default(),
         leases: NodeLeases::default(),
+        secrets: Default::default(),
         cache: CacheState::default(),
     }
 }

@@ -18,6 +18,7 @@ use super::policy::{PolicyCommand, PolicyHistory};
 use super::recovery::Recovery;
 use super::reply::{Refusal, RefusalKind, Reply};
 use super::ring::{self, RingCommand};
+use super::secrets::Secrets;
 use super::token::Tokens;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
@@ -55,6 +56,8 @@ pub struct ControlState {
     pub cache: CacheState,
     /// Encoded since release 0.11.0. Older releases leave it empty.
     pub leases: NodeLeases,
+    /// Encoded since release 0.14.0. Older releases leave it empty.
+    pub secrets: Secrets,
 }
 
 /// The encoded fields of a state of this level.
@@ -83,13 +86,14 @@ pub struct FleetRecord {
 }
 
 impl ControlState {
-    /// Removes the authorities' keys, the registry credentials and the access tokens, for a copy
-    /// that leaves the fleet.
+    /// Removes the authorities' keys, the registry credentials, the secrets and the access tokens,
+    /// for a copy that leaves the fleet.
     pub fn forget_secrets(&mut self) {
         if let Some(fleet) = &mut self.fleet {
             fleet.authority.key_pem.clear();
         }
         self.credentials = Credentials::default();
+        self.secrets.forget();
         self.access.forget_secrets();
     }
 
@@ -162,6 +166,7 @@ impl ControlState {
                 self.credentials.remove(&registry)?;
                 Ok(Reply::Done)
             }
+            Command::Secret(command) => self.secrets.apply(*command).map(|()| Reply::Done),
             Command::Ring(command) => {
                 let Some(ring) = &mut self.ring else { return Err(RingError::NotFounded.into()) };
                 if let RingCommand::Begin { group, .. } = &command {
@@ -278,6 +283,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_11 {
             codec::encode_into(&self.leases, &mut bytes);
         }
+        if level >= FormatLevel::V0_14 {
+            codec::encode_into(&self.secrets, &mut bytes);
+        }
         bytes
     }
 
@@ -304,6 +312,7 @@ impl StateMachine for ControlState {
             namespaces: fields.since(FormatLevel::V0_8)?,
             cache: fields.since(FormatLevel::V0_9)?,
             leases: fields.since(FormatLevel::V0_11)?,
+            secrets: fields.since(FormatLevel::V0_14)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -324,6 +333,7 @@ impl StateMachine for ControlState {
             Command::Namespace(_) => FormatLevel::V0_8,
             Command::Cache(_) => FormatLevel::V0_9,
             Command::Lease(_) => FormatLevel::V0_11,
+            Command::Secret(_) => FormatLevel::V0_14,
             _ => FormatLevel::V0_1,
         }
     }

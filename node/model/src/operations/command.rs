@@ -57,6 +57,7 @@ impl OperationCommand {
             Self::Submit(submission) | Self::Repair { submission, .. } => {
                 submission.kind.level().max(submission.submitted_by.level())
             }
+            Self::CopyNews { news: CopyNews::Exited { .. }, .. } => FormatLevel::V0_14,
             Self::Scale { .. } => FormatLevel::V0_12,
             Self::Cancel { by, .. } => by.level(),
             Self::ChangeRun { .. } | Self::Pin { .. } | Self::GiveUp { .. } => FormatLevel::V0_5,

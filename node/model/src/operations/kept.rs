@@ -50,6 +50,15 @@ pub enum CopyState {
     Completed,
     /// The run was scaled down, and this number is free. Since release 0.12.0.
     Released,
+    /// The container has failed, and its service has no restart policy. Since release 0.14.0.
+    Exited { code: i64 },
+}
+
+impl CopyState {
+    /// Whether the container has ended, and the fleet leaves it at that.
+    pub fn has_exited(&self) -> bool {
+        matches!(self, Self::Completed | Self::Exited { .. })
+    }
 }
 
 /// Failures of a copy's health check.
@@ -124,7 +133,8 @@ impl Kept {
     /// Approximate size in a message.
     pub fn bytes_about(&self) -> usize {
         let scaling = self.scaling.as_ref().map_or(0, |_| DECISIONS_MAX * 64);
-        1_024 + scaling + self.spec.container.text_bytes() + self.copies.len() * (TEXT_BYTES_MAX + 128)
+        let container = self.spec.container.text_bytes() + self.spec.container.setup_bytes();
+        1_024 + scaling + container + self.copies.len() * (TEXT_BYTES_MAX + 128)
     }
 
     /// A host port that every copy publishes. If there is one, a host can run only one copy.

@@ -3,9 +3,9 @@
 use bincode::{Decode, Encode};
 use longshore_core::FormatLevel;
 
-use super::build::BuildSpec;
 use super::id::OperationId;
 use super::origin::CopyId;
+use crate::build::BuildSpec;
 use crate::container::{ContainerSpec, SpecError, check_name};
 use crate::image::ImageReference;
 
@@ -128,6 +128,8 @@ impl OperationKind {
     /// The lowest format level that can encode it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Run(run) if run.container.service.is_some() => FormatLevel::V0_14,
+            Self::Run(run) if run.container.more.options.contains_key("health-exec") => FormatLevel::V0_14,
             Self::Probe => FormatLevel::V0_13,
             Self::Run(run) if !run.container.more.is_empty() => FormatLevel::V0_3,
             Self::Build(build) if !build.more.is_empty() => FormatLevel::V0_3,
@@ -163,7 +165,7 @@ impl OperationKind {
         match self {
             Self::Pull { .. } | Self::Push { .. } | Self::Tag { .. } | Self::Probe => 0,
             Self::Build(build) => build.text_bytes(),
-            Self::Run(run) => run.container.text_bytes(),
+            Self::Run(run) => run.container.text_bytes() + run.container.setup_bytes(),
             Self::Stop { containers, .. } | Self::Start { containers } | Self::Remove { containers, .. } => {
                 containers.iter().map(|container| container.id.len() + container.name.len()).sum()
             }

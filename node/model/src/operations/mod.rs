@@ -11,7 +11,6 @@
 //! operation has ended exactly when all its parts have; every operation on record has at least one
 //! part.
 
-pub mod build;
 pub mod command;
 mod id;
 mod kept;
@@ -25,6 +24,7 @@ pub mod record;
 mod rehome;
 mod requester;
 mod resize;
+mod services;
 mod snapshot;
 pub mod table;
 mod trace;
@@ -36,7 +36,7 @@ mod probe_tests;
 #[cfg(test)]
 mod recorded_tests;
 
-pub use build::{BuildArg, BuildContext, BuildError, BuildKit, BuildSecret, BuildSpec, Builder};
+pub use crate::build::{BuildArg, BuildContext, BuildError, BuildKit, BuildSecret, BuildSpec, Builder};
 pub use command::{OperationCommand, OperationReply};
 pub use id::{OperationId, SESSION_BYTES_MAX, SessionId, SessionNameError, SubOperationId};
 pub use kept::{
@@ -45,12 +45,14 @@ pub use kept::{
 };
 pub use kind::*;
 pub use listing::{OperationFilter, OperationPage};
-pub use origin::{CopyId, Origin};
+pub use origin::{CopyId, NEXT_SUFFIX, Origin};
 pub use placement::{Part, SkippedNode};
 pub use record::*;
+pub(crate) use rehome::POSITION_SHIFT;
 pub use rehome::RunPlan;
 pub use requester::{Client, PolicyResult, Requester};
 pub use resize::{ScaleChange, Site};
+pub(crate) use services::Occasion;
 pub use table::{CancelError, ClaimReply, Operations, SUBS_MAX, Submission, SubmitError};
 pub use trace::{TraceParent, TraceParentError};
 pub use upkeep::{CopyNews, Move, Replaced, UpkeepChange, UpkeepError, Verdict};

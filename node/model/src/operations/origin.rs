@@ -19,6 +19,10 @@ const NAME: &str = "dev.longshore.name";
 const RUN: &str = "dev.longshore.run";
 const COPY: &str = "dev.longshore.copy";
 
+/// Ends the name of a container that has started beside the one that it replaces. It is renamed
+/// when that one is gone.
+pub const NEXT_SUFFIX: &str = ".next";
+
 /// A copy of a kept run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub struct CopyId {
@@ -60,11 +64,18 @@ impl Origin {
         labels.get(NODE)?.strip_prefix('n')?.parse().ok().map(NodeId)
     }
 
+    /// The name that a container should have, if it has another one.
+    pub fn awaited_name<'a>(labels: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+        labels.get(NAME).map(String::as_str).filter(|own| name.strip_prefix(own) == Some(NEXT_SUFFIX))
+    }
+
     /// Reads the labels of a container, if this fleet created it. The `name` must match its label:
     /// an image made with `docker commit` inherits the labels, and so do the user's own containers
     /// of that image.
     pub fn of(labels: &BTreeMap<String, String>, name: &str, fleet: &str) -> Option<Self> {
-        if labels.get(FLEET)? != fleet || labels.get(NAME)? != name {
+        if labels.get(FLEET)? != fleet
+            || !matches!(name.strip_prefix(labels.get(NAME)?), Some("" | NEXT_SUFFIX))
+        {
             return None;
         }
         let operation = labels.get(OPERATION)?.parse().ok()?;

@@ -48,14 +48,14 @@ fn build() -> Box<BuildSpec> {
         target: Some("c".into()),
         no_cache: true,
         pull: false,
-        more: build::ExtraBuildOptions::default(),
+        more: crate::build::ExtraBuildOptions::default(),
     })
 }
 
 /// A build with the options that release 0.3.0 added.
 fn build_with_new_options() -> OperationKind {
     let secret = BuildSecret { id: "d".into(), sealed: vec![1, 2] };
-    let more = build::ExtraBuildOptions {
+    let more = crate::build::ExtraBuildOptions {
         platform: Some("linux/arm64".into()),
         builder: Some(Builder::BuildKit),
         secrets: vec![secret],
@@ -191,6 +191,7 @@ fn copies() -> Vec<(&'static str, CopyState)> {
         ("copy.up", CopyState::Up { token: 346, container, since: LogTime(347) }),
         ("copy.down", CopyState::Down { why, not_before: LogTime(348) }),
         ("copy.completed", CopyState::Completed),
+        ("copy.exited", CopyState::Exited { code: 440 }),
         ("copy.released", CopyState::Released),
     ]
 }
@@ -373,6 +374,7 @@ fn check_small_enums(records: &mut Records) {
         ("copy-news.lost", CopyNews::Lost { why: "p".into() }),
         ("copy-news.completed", CopyNews::Completed),
         ("copy-news.unhealthy", CopyNews::Unhealthy),
+        ("copy-news.exited", CopyNews::Exited { code: 441 }),
         ("copy-news.healthy", CopyNews::Healthy),
     ]);
     records.check_stored(each![

@@ -16,7 +16,7 @@ use super::upkeep::UpkeepChange;
 
 /// One command may create several runs. Their ids differ in bits of the position that no entry of
 /// the log reaches.
-const POSITION_SHIFT: u32 = 24;
+pub(crate) const POSITION_SHIFT: u32 = 24;
 
 /// What it takes to create a run with one copy again.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -32,7 +32,7 @@ impl RunPlan {
     pub fn of(run: &Kept) -> Self {
         let spec = RunSpec { name: Some(run.spec.container_name(run.run, 0)), ..run.spec.clone() };
         // Work that has completed must not be done again elsewhere.
-        let stopped = run.stopped || run.copies.iter().all(|copy| copy.state == CopyState::Completed);
+        let stopped = run.stopped || run.copies.iter().all(|copy| copy.state.has_exited());
         Self { spec, places: run.places.clone(), timeout_ms: run.timeout_ms, stopped }
     }
 

@@ -106,11 +106,14 @@ impl Kept {
 
     /// Fills the lowest free numbers. `id`: the command's place in the log.
     fn grow(&mut self, to: u16, id: OperationId, now: LogTime) {
-        longshore_core::mutant!("step-twice" => for _ in self.count()..=to { self.add_copy(id, now) });
-        (self.count()..to).for_each(|_| self.add_copy(id, now));
+        longshore_core::mutant!("step-twice" => for _ in self.count()..=to { self.add_copy(id, now); });
+        for _ in self.count()..to {
+            self.add_copy(id, now);
+        }
     }
 
-    fn add_copy(&mut self, id: OperationId, now: LogTime) {
+    /// Returns its number.
+    pub(super) fn add_copy(&mut self, id: OperationId, now: LogTime) -> u32 {
         let free = self.copies.iter().position(|copy| copy.state == CopyState::Released);
         let index = free.unwrap_or(self.copies.len());
         // No operation has this id. So no container, and no earlier repair, belongs to the copy.
@@ -119,6 +122,7 @@ impl Kept {
             Some(released) => *released = copy,
             None => self.copies.push(copy),
         }
+        index as u32
     }
 
     /// Returns the released copies as they were.

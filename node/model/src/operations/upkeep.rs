@@ -47,6 +47,8 @@ pub enum CopyNews {
     Unhealthy,
     /// The health check succeeds, for the first time since the last start.
     Healthy,
+    /// The container has failed, and must not be restarted. Since release 0.14.0.
+    Exited { code: i64 },
 }
 
 /// What a node must do with a container, decided from its labels.
@@ -181,6 +183,7 @@ impl Operations {
         match news {
             CopyNews::Lost { why } => copy.go_down(clip(why), now),
             CopyNews::Completed => copy.state = CopyState::Completed,
+            CopyNews::Exited { code } => copy.state = CopyState::Exited { code },
             CopyNews::Unhealthy => {
                 longshore_core::mutant!("restart-all-at-once" => {
                     copy.health_failures =
@@ -218,7 +221,7 @@ impl Operations {
                 // Start all copies again, including completed ones: a container that exited with
                 // code 0 because it was stopped also counts as completed.
                 let to_restart = kept.copies.iter_mut().filter(|copy| match copy.state {
-                    CopyState::Completed => true,
+                    CopyState::Completed | CopyState::Exited { .. } => true,
                     CopyState::Up { .. } => kept.stopped,
                     CopyState::Starting | CopyState::Down { .. } | CopyState::Released => false,
                 });
@@ -389,7 +392,7 @@ impl Operations {
             {
                 Verdict::Wait
             }
-            CopyState::Completed => Verdict::Leave,
+            CopyState::Completed | CopyState::Exited { .. } => Verdict::Leave,
             _ => Verdict::Remove,
         }
     }
@@ -413,6 +416,7 @@ impl Operations {
     pub(super) fn load_kept(&mut self, kept: Kept) -> Result<(), String> {
         let run = kept.run;
         let has_its_copies = match kept.scaling {
+            None if kept.spec.container.service.is_some() => kept.count() > 0,
             Some(_) => kept.count() > 0,
             None => kept.copies.len() == kept.spec.copies as usize,
         };

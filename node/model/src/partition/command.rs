@@ -12,6 +12,7 @@ use crate::image::ImageReference;
 use crate::keys::{Evicts, KeyCommand, KeyError, KeyReply, LocalWrite, Share};
 use crate::operations::{Client, OperationCommand, OperationReply, SessionId, SubmitError};
 use crate::policy::LimitReached;
+use crate::projects::{ProjectCommand, ProjectReply};
 use crate::sessions::{SessionCommand, SessionError, SessionReply};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -68,6 +69,7 @@ pub enum PartitionCommand {
         share: Option<Share>,
     },
     Session(Box<SessionCommand>),
+    Project(Box<ProjectCommand>),
 }
 
 /// Commands on keys.
@@ -156,4 +158,5 @@ pub enum Reply {
     },
     HistoriesForgotten,
     Session(Result<SessionReply, SessionError>),
+    Project(ProjectReply),
 }

@@ -32,6 +32,11 @@ pub(super) fn accepted(submission: &Submission) -> Option<EventDetails> {
     Some(EventDetails { session, ..details })
 }
 
+/// A client has changed something in a session that is no operation.
+pub(super) fn changed(client: &Client, session: &SessionId, subject: Subject) -> EventDetails {
+    EventDetails { session: Some(session.into()), ..by(client, EventKind::OperationValidated).about(subject) }
+}
+
 /// An engine is about to get a request.
 pub(super) fn forwarded(request: &EngineRequest) -> EventDetails {
     let details = by(&request.by, request.kind).about(request.subject.clone());

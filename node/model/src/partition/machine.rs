@@ -3,21 +3,18 @@
 use bincode::{Decode, Encode};
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
 use longshore_core::ring::ChangeId;
-use longshore_core::{FormatLevel, GroupId, NodeId};
+use longshore_core::{FormatLevel, NodeId};
 
-use super::command::{Command, EngineRequest, Envelope, PartitionCommand, Reply, SessionOpening};
-use super::limits::{Counted, LimitState};
+use super::audited::group_with;
+use super::command::{Command, Envelope, PartitionCommand, Reply};
+use super::limits::LimitState;
 use super::{PartitionId, PartitionRange, events};
-use crate::audit::{AuditChain, AuditCommand, EventDetails, EventKind, Subject, WhenFull};
+use crate::audit::{AuditChain, AuditCommand, EventDetails};
 use crate::blocks::{BlockReader, BlockWriter};
-use crate::image::ImageReference;
 use crate::keys::{KeyStats, Keys};
 use crate::operations::table::Finished;
-use crate::operations::{
-    Client, CopyId, OperationCommand, OperationId, OperationKind, OperationReply, Operations, Origin,
-    Requester, SessionId, Submission, SubmitError, UpkeepChange, UpkeepError, Verdict,
-};
-use crate::policy::LimitReached;
+use crate::operations::{CopyId, OperationCommand, OperationId, OperationReply, Operations, Origin, Verdict};
+use crate::projects::Projects;
 use crate::sessions::Sessions;
 
 /// Version of the encoded state in release 0.1.0. Each format level increases it.
@@ -45,6 +42,8 @@ pub struct PartitionState {
     pub(super) limits: LimitState,
     /// Encoded since release 0.10.0.
     pub(super) sessions: Sessions,
+    /// Encoded since release 0.14.0.
+    pub(super) projects: Projects,
 }
 
 /// A summary of a group's state.
@@ -83,6 +82,7 @@ impl PartitionState {
             policy_revision: 0,
             limits: LimitState::default(),
             sessions: Sessions::default(),
+            projects: Projects::default(),
         }
     }
 
@@ -211,11 +211,10 @@ impl PartitionState {
             PartitionCommand::StampedKeys(batch) => self.change_keys(at, batch, true),
             PartitionCommand::Merge { writes, share } => self.merge(at, writes, share),
             PartitionCommand::Session(command) => {
-                let id = OperationId { index: at.index, position: at.position, partition: request.partition };
-                let unix_ms = command.unix_ms;
-                let replied = self.sessions.apply(id, at, &mut self.operations, *command);
-                self.record_ended(at.time, unix_ms);
-                Reply::Session(replied)
+                Reply::Session(self.change_session(at, request.partition, *command))
+            }
+            PartitionCommand::Project(command) => {
+                Reply::Project(self.change_project(at, request.partition, *command))
             }
         }
     }
@@ -294,165 +293,6 @@ impl PartitionState {
     }
 }
 
-/// The audit log.
-impl PartitionState {
-    /// Accepts an operation together with its event.
-    fn submit(
-        &mut self,
-        id: OperationId,
-        now: LogTime,
-        submission: Submission,
-    ) -> Result<OperationId, SubmitError> {
-        if let Some(known) = self.operations.repeated(&submission) {
-            return known;
-        }
-        let Submission { session, kind, unix_ms, .. } = &submission;
-        let counted = match submission.submitted_by.client.as_deref() {
-            Some(client) => {
-                let subject = || Subject::operation(kind);
-                self.check_client(now, *unix_ms, client, session, &kind.images(), subject)?
-            }
-            None => None,
-        };
-        let (unix_ms, event) = (submission.unix_ms, events::accepted(&submission));
-        self.operations.submit(id, now, submission)?;
-        longshore_core::mutant!("accept-without-event" => if id.index.is_multiple_of(4) { return Ok(id) });
-        if let Some(operation) = counted {
-            self.limits.count(now, operation);
-        }
-        self.record(now, unix_ms, event.map(|event| EventDetails { operation: Some(id), ..event }));
-        Ok(id)
-    }
-
-    /// Changes a kept run. Starting it counts as an operation of its session.
-    fn change_run(
-        &mut self,
-        now: LogTime,
-        run: OperationId,
-        change: UpkeepChange,
-        by: Requester,
-        unix_ms: u64,
-    ) -> Result<(), UpkeepError> {
-        let kept = self.operations.kept_run(run).map(|kept| (kept.session.clone(), kept.spec.clone()));
-        let (session, spec) = kept.ok_or(UpkeepError::Unknown(run))?;
-        let mut counted = None;
-        if let Some(client) = by.client.as_deref().filter(|_| change == UpkeepChange::Start) {
-            let kind = OperationKind::Run(Box::new(spec));
-            let subject = || Subject::operation(&kind);
-            let checked = self.check_client(now, unix_ms, client, &session, &kind.images(), subject);
-            counted = checked.map_err(|refusal| match refusal {
-                SubmitError::PolicyChanged { current } => UpkeepError::PolicyChanged { current },
-                other => UpkeepError::Refused(Box::new(other)),
-            })?;
-        }
-        let kept = self.operations.kept_run(run);
-        let event = kept.and_then(|kept| events::run_changed(kept, change, &by));
-        self.operations.change_upkeep(run, change, now, unix_ms)?;
-        if let Some(operation) = counted {
-            self.limits.count(now, operation);
-        }
-        self.record(now, unix_ms, event);
-        Ok(())
-    }
-
-    /// Records a request that an engine is about to get, and counts it.
-    fn engine_request(&mut self, now: LogTime, request: &EngineRequest) -> Result<(), SubmitError> {
-        let EngineRequest { session, by, subject, images, unix_ms, .. } = request;
-        let images: Vec<&ImageReference> = images.iter().collect();
-        let counted = self.check_client(now, *unix_ms, by, session, &images, || subject.clone())?;
-        if let Some(change) = counted {
-            self.limits.count(now, change);
-        }
-        self.record(now, *unix_ms, Some(events::forwarded(request)));
-        Ok(())
-    }
-
-    /// Checks what only the group knows: whether the policy that decided is the newest, the audit
-    /// log has room, and the session is within its limits. A limit that is reached becomes an event
-    /// about the `subject`. Returns what to count once the request has its effect.
-    fn check_client(
-        &mut self,
-        now: LogTime,
-        unix_ms: u64,
-        client: &Client,
-        session: &SessionId,
-        images: &[&ImageReference],
-        subject: impl FnOnce() -> Subject,
-    ) -> Result<Option<Counted>, SubmitError> {
-        if client.policy.revision < self.policy_revision {
-            return Err(SubmitError::PolicyChanged { current: self.policy_revision });
-        }
-        let when_full = if client.policy.may_lack_event { WhenFull::Drop } else { WhenFull::Refuse };
-        self.audit.check_room(when_full).map_err(|full| SubmitError::AuditFull(full.to_string()))?;
-        let Some(limits) = client.policy.limits else { return Ok(None) };
-        let counted = Counted::new(session.clone(), images, limits);
-        match self.limits.check(now, &counted) {
-            Ok(()) => Ok(Some(counted)),
-            Err(reached) => {
-                let reached = self.record_limit(now, unix_ms, client, session, subject(), reached);
-                if client.policy.observes { Ok(None) } else { Err(SubmitError::Limit(reached)) }
-            }
-        }
-    }
-
-    /// Registers an open session in the group of the user's own session.
-    fn open_session(&mut self, now: LogTime, opening: SessionOpening) -> Result<(), LimitReached> {
-        let SessionOpening { session, by, unix_ms } = opening;
-        let own = by.actor.user().and_then(|user| SessionId::of_user(user).ok());
-        let (Some(own), Some(limits)) = (own, by.policy.limits) else { return Ok(()) };
-        let opened = self.limits.open(now, &own, session.clone(), limits.sessions);
-        opened.or_else(|reached| {
-            let reached = self.record_limit(now, unix_ms, &by, &session, Subject::Nothing, reached);
-            if by.policy.observes { Ok(()) } else { Err(reached) }
-        })
-    }
-
-    /// Adds the event of a limit that is reached, and its number for the client.
-    fn record_limit(
-        &mut self,
-        now: LogTime,
-        unix_ms: u64,
-        client: &Client,
-        session: &SessionId,
-        subject: Subject,
-        reached: LimitReached,
-    ) -> LimitReached {
-        let event = events::limited(client, session, reached.limit, subject);
-        let seq = self.audit.record(now, unix_ms, 1, event).seq();
-        LimitReached { event: seq.map(|seq| (group_with(self.range), seq)), ..reached }
-    }
-
-    fn record(&mut self, now: LogTime, unix_ms: u64, event: Option<EventDetails>) {
-        if let Some(event) = event {
-            self.audit.record(now, unix_ms, 1, event);
-        }
-    }
-
-    /// Adds the events of the operations that the current command has ended.
-    fn record_ended(&mut self, now: LogTime, unix_ms: u64) {
-        for id in self.operations.take_just_ended() {
-            let operation = self.operations.get(id);
-            let event = operation.and_then(|operation| events::about(operation, events::end_of(operation)));
-            self.record(now, unix_ms, event);
-        }
-    }
-
-    /// Adds the events of operations that have become long.
-    fn record_long(&mut self, now: LogTime, unix_ms: u64) {
-        let checked = std::mem::replace(&mut self.long_checked, now);
-        let long = self.operations.active().filter(|one| events::has_become_long(one, checked, now));
-        let long: Vec<_> =
-            long.filter_map(|one| events::about(one, EventKind::LongRunningOperation)).collect();
-        long.into_iter().for_each(|event| self.record(now, unix_ms, Some(event)));
-    }
-}
-
-/// The group whose partitions are these.
-fn group_with(range: PartitionRange) -> GroupId {
-    let partitions = range.iter().count() as u32;
-    GroupId(u32::from(range.at(0).0) / partitions + 1)
-}
-
 impl StateMachine for PartitionState {
     type Command = Command;
     type Reply = Reply;
@@ -503,6 +343,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::Keys(batch) => batch.level(),
             PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
             PartitionCommand::Session(command) => command.change.level(),
+            PartitionCommand::Project(_) => FormatLevel::V0_14,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)
@@ -540,6 +381,9 @@ impl StateMachine for PartitionState {
         if level >= FormatLevel::V0_10 {
             self.sessions.write(&mut blocks);
         }
+        if level >= FormatLevel::V0_14 {
+            self.projects.write(&mut blocks);
+        }
         blocks.finish()
     }
 
@@ -575,6 +419,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_10 {
             state.sessions = Sessions::read(range, &mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_14 {
+            state.projects = Projects::read(range, &mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

@@ -4,12 +4,14 @@
 //! outdated epoch, or for a partition that the group does not hold, changes nothing. Must never:
 //! know where its replicas are.
 
-pub mod command;
+pub mod audited;
+mod command;
 mod events;
 mod keys;
 mod limits;
 pub mod machine;
-pub mod query;
+pub mod projects;
+mod query;
 mod split;
 
 #[cfg(test)]
@@ -25,4 +27,4 @@ pub use command::{Command, EngineRequest, Envelope, KeyBatch, PartitionCommand, 
 pub use limits::{SESSION_OPEN_MS, SESSION_RENEWED_MS};
 pub use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
 pub use machine::{PartitionState, PartitionStatus};
-pub use query::{Answer, Query, Read, VERDICTS_MAX};
+pub use query::{Answer, KEPT_PAGE_BYTES, Query, Read, VERDICTS_MAX};

@@ -8,6 +8,7 @@ use super::{PartitionId, PartitionState, PartitionStatus};
 use crate::audit::{AuditAnswer, AuditRead};
 use crate::keys::{KeyError, Page, Scan, StoredValue, VersionPage, VersionScan};
 use crate::operations::{Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, Verdict};
+use crate::projects::{ProjectInfo, ProjectRead};
 use crate::sessions::{SessionAnswer, SessionRead};
 
 /// A query with the epoch and partition that its sender assumed.
@@ -50,6 +51,8 @@ pub enum Read {
     },
     /// Since release 0.10.0.
     Sessions(SessionRead),
+    /// Since release 0.14.0.
+    Project(ProjectRead),
 }
 
 /// Most containers in one query.
@@ -81,6 +84,7 @@ pub enum Answer {
         bytes: u64,
     },
     Sessions(SessionAnswer),
+    Project(Option<Box<ProjectInfo>>),
 }
 
 impl Queries for PartitionState {
@@ -120,6 +124,7 @@ impl Queries for PartitionState {
                 bytes: self.namespace_bytes(&namespace),
             },
             Read::Sessions(read) => Answer::Sessions(self.sessions.answer(now, &self.operations, read)),
+            Read::Project(read) => Answer::Project(self.project(now, &read).map(Box::new)),
             Read::Audit(read) => Answer::Audit(self.audit().answer(&read)),
             Read::Operations(filter) => Answer::Operations(self.operations().list(&filter)),
         }

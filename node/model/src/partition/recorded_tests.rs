@@ -12,6 +12,7 @@ use crate::container::ContainerSpec;
 use crate::keys::*;
 use crate::operations::placement::PlacementConstraints;
 use crate::operations::*;
+use crate::projects::{ProjectChange, ProjectCommand, ProjectRead};
 use crate::recorded::{Records, each};
 use crate::sessions::recorded_tests::update;
 use crate::sessions::{SessionCommand, SessionRead, SessionReply};
@@ -63,6 +64,15 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
             }
         ),
         ("partition-command.session", PartitionCommand::Session(session())),
+        (
+            "partition-command.project",
+            PartitionCommand::Project(Box::new(ProjectCommand {
+                project: "shop".parse().expect("valid session name"),
+                change: ProjectChange::Remove { forgets_data: false },
+                by: NodeId(363).into(),
+                unix_ms: 364
+            }))
+        ),
         ("partition-command.open-session", PartitionCommand::OpenSession(Box::new(opening()))),
         ("partition-command.engine-request", PartitionCommand::EngineRequest(Box::new(engine_request()))),
         (
@@ -138,6 +148,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("reply.engine-request", Reply::EngineRequest(Err(SubmitError::PolicyChanged { current: 349 }))),
         ("reply.merged", Reply::Merged { index: 361, refused: 362 }),
         ("reply.session", Reply::Session(Ok(SessionReply::Done))),
+        ("reply.project", Reply::Project(Ok(365))),
         ("reply.histories-forgotten", Reply::HistoriesForgotten),
         ("reply.keys", Reply::Keys { index: 351, replies: vec![Err(KeyError::NotFound)] }),
     ]
@@ -172,6 +183,7 @@ fn reads() -> Vec<(&'static str, Read)> {
                 about: 353
             })
         ),
+        ("read.project", Read::Project(ProjectRead::After(None))),
         ("read.sessions", Read::Sessions(SessionRead::Page { after: None, concerning: None })),
         ("read.namespace-size", Read::NamespaceSize { namespace: "app".into() }),
     ]
@@ -199,6 +211,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
             "answer.version-page",
             Answer::VersionPage(Ok(VersionPage { keys: vec![(354, vec![5].into())], next: Some(355) }))
         ),
+        ("answer.project", Answer::Project(None)),
         ("answer.sessions", Answer::Sessions(Vec::new())),
         ("answer.namespace-size", Answer::NamespaceSize { keys: 356, bytes: 358 }),
     ]

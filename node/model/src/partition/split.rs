@@ -23,6 +23,7 @@ impl PartitionState {
             policy_revision: self.policy_revision,
             limits: self.limits.part(range),
             sessions: self.sessions.part(range),
+            projects: self.projects.part(range),
             ..Self::new(range)
         })
     }

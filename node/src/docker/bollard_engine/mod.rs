@@ -18,6 +18,7 @@ mod images_tests;
 #[cfg(test)]
 mod mocked;
 mod output;
+mod projects;
 #[cfg(test)]
 mod replies_tests;
 mod talk;

@@ -20,6 +20,7 @@ pub(super) struct FakeContainer {
     pub(super) program: Program,
     pub(super) image: FakeImage,
     pub(super) created_unix_ms: u64,
+    pub(super) started_unix_ms: u64,
     pub(super) stopped_by_hand: bool,
     /// Automatic restarts since the last manual start.
     pub(super) restarts: u32,

@@ -137,6 +137,22 @@ impl Containers {
             .collect()
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &FakeContainer> {
+        self.by_name.values()
+    }
+
+    pub(super) fn rename(&mut self, key: &str, name: &str) -> Result<(), EngineError> {
+        if self.by_name.contains_key(name) {
+            return Err(EngineError::NameTaken { name: name.to_owned() });
+        }
+        let old = self.get(key)?.request.name.clone();
+        let mut container = self.by_name.remove(&old).ok_or_else(|| missing(key))?;
+        name.clone_into(&mut container.request.name);
+        self.changed(Changed::Container(container.id.clone()));
+        self.by_name.insert(name.to_owned(), container);
+        Ok(())
+    }
+
     pub(super) fn set_health(&mut self, key: &str, health: Option<String>) -> Result<(), EngineError> {
         let container = self.get_mut(key)?;
         container.health = health;
@@ -183,6 +199,7 @@ impl Containers {
             program: Program::default(),
             image,
             created_unix_ms: now_ms,
+            started_unix_ms: 0,
             stopped_by_hand: false,
             restarts: 0,
             last_code: 0,
@@ -251,6 +268,7 @@ impl Containers {
         container.bound = bound;
         container.state = ContainerState::Running;
         container.run += 1;
+        container.started_unix_ms = now_ms;
         for output in program.output.iter().cloned() {
             container.written.push(output, now_ms);
         }

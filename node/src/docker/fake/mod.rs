@@ -14,6 +14,7 @@ mod output;
 mod ports;
 mod pulls;
 mod queries;
+mod services;
 #[cfg(test)]
 mod tests;
 

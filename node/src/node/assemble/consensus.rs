@@ -191,6 +191,7 @@ impl<'a> Connection<'a, '_> {
             tracer: Arc::new(Tracer::new(self.node.identity.fleet(), &self.options.traces)),
             cache: Arc::default(),
             points: Arc::default(),
+            projects: Arc::default(),
             scaling: Arc::default(),
             validation: Arc::default(),
         })

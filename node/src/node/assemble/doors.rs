@@ -55,6 +55,7 @@ impl Base<'_> {
             last_hour,
             points: work.points.clone(),
             scaler: work.scaler.clone(),
+            projects: work.projects.clone(),
             cache,
             host: self.host.clone(),
             consensus: intake.router.clone(),

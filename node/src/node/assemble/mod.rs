@@ -21,6 +21,7 @@ use super::intake::MessageHandler;
 use super::run::Running;
 use super::start::Started;
 use crate::core::Core;
+use crate::hosting::ProxyIdentity;
 use crate::inventory::Inventory;
 use crate::node_store::NodeStore;
 use crate::ports::{HostProbe, NodeOptions, Ports, Seed, StartedCommitter};
@@ -62,6 +63,7 @@ pub(super) async fn assemble(
         Storage::open(&ports.disk, ports.drive, options, &mut node, &store, formats).await?;
     let valid_until_s = node.identity.valid_until_s().map_err(|e| NodeError::Fatal(e.to_string()))?;
     let exposure = Exposure { open_api: doors::open_api(&ports.doors), valid_until_s };
+    let proxy_identity = ProxyIdentity::of(&node.identity);
     let connection = Connection {
         options,
         node: &node,
@@ -81,7 +83,8 @@ pub(super) async fn assemble(
     base.keep_up_ring();
     let cache = base.open_cache(!ports.cache.is_empty()).await?;
     let audit = base.open_audit();
-    let work = base.start_work(ports.volumes, ports.fence);
+    let hosting = base.start_hosting(ports.projects, proxy_identity);
+    let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
     let dependencies = base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure);
@@ -94,8 +97,20 @@ pub(super) async fn assemble(
 
     let Base { core, replicas, transport, intake, inventory, tasks, .. } = base;
     let (history, surveyor) = (Arc::clone(&intake.history), Arc::clone(&intake.surveyor));
-    let running =
-        Running { core, replicas, history, inventory, service, store, transport, tasks, api, left, surveyor };
+    let running = Running {
+        core,
+        replicas,
+        history,
+        hosting,
+        inventory,
+        service,
+        store,
+        transport,
+        tasks,
+        api,
+        left,
+        surveyor,
+    };
     Ok((running, committer))
 }
 

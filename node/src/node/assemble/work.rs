@@ -1,5 +1,5 @@
-//! Starts the parts that work with the engine: its inventory, recovery points, scaling, and the
-//! execution of operations.
+//! Starts the parts that work with the engine: its inventory, recovery points, scaling, projects,
+//! and the execution of operations.
 
 use std::sync::Arc;
 
@@ -10,12 +10,14 @@ use super::{Base, disk_floor, run_until_stopped};
 use crate::builds::BuildRunner;
 use crate::docker::{EngineListener, listen};
 use crate::engines::ContainerReconciler;
+use crate::hosting::{Hosting, HostingParts, ProxyIdentity};
 use crate::inventory::Inventory;
 use crate::leases::{LeaseWatch, Leases};
 use crate::load::ImageWatch;
 use crate::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
 use crate::points::{Points, PointsOptions, Scheduler};
-use crate::ports::{Fence, VolumeHost};
+use crate::ports::{Fence, ProjectHost, VolumeHost};
+use crate::projects::{ProjectParts, Projects};
 use crate::scaling::{Scaler, ScalerParts};
 use crate::usage::{Tally, UsageSampler};
 
@@ -24,12 +26,50 @@ pub(super) struct Work {
     pub(super) usage: Arc<Mutex<Tally>>,
     pub(super) points: Arc<Points>,
     pub(super) scaler: Arc<Scaler>,
+    pub(super) projects: Arc<Projects>,
     pub(super) pools: Arc<Pools>,
 }
 
 impl Base<'_> {
+    pub(super) fn start_hosting(&self, host: Arc<dyn ProjectHost>, identity: ProxyIdentity) -> Arc<Hosting> {
+        let expected = self.intake.expected.clone();
+        let hosting = Hosting::new(HostingParts {
+            core: self.core.clone(),
+            router: self.router(),
+            builds: self.build_runner(),
+            host,
+            disk: self.disk.clone(),
+            reconcile: Box::new(move || expected.look()),
+            address: self.options.advertise,
+            identity,
+            balancers: self.options.proxy.balancers.clone(),
+        });
+        run_until_stopped("hosting", &self.tasks, hosting.clone().run());
+        hosting
+    }
+
+    fn build_runner(&self) -> Arc<BuildRunner> {
+        BuildRunner::new(self.core.clone(), self.intake.contexts.clone(), self.transport.clone())
+    }
+
+    fn start_projects(&self, hosting: Arc<Hosting>) -> Arc<Projects> {
+        let projects = Projects::new(ProjectParts {
+            core: self.core.clone(),
+            replicas: self.replicas.clone(),
+            transport: self.transport.clone(),
+            hosting,
+            offers: self.intake.offers.clone(),
+            expected: self.intake.expected.clone(),
+            shutdown_notices: self.intake.shutdown_notices.clone(),
+        });
+        self.intake.projects.open(&projects);
+        run_until_stopped("project controller", &self.tasks, projects.clone().run());
+        projects
+    }
+
     pub(super) fn start_work(
         &self,
+        hosting: Arc<Hosting>,
         volumes: Option<Arc<dyn VolumeHost>>,
         fence: Option<Arc<dyn Fence>>,
     ) -> Work {
@@ -39,8 +79,11 @@ impl Base<'_> {
             let router = router.clone();
             Box::pin(async move { router.open_contexts(me).await.map_err(|error| error.to_string()) })
         });
-        let usage =
-            self.inventory.as_ref().map(|inventory| self.follow_engine(inventory)).unwrap_or_default();
+        let usage = self
+            .inventory
+            .as_ref()
+            .map(|inventory| self.follow_engine(inventory, hosting.clone()))
+            .unwrap_or_default();
         let leases = Leases::new(core.clone(), self.router(), volumes.clone(), self.options.point_timings);
         if volumes.is_some() {
             run_until_stopped("node lease", tasks, leases.clone().keep());
@@ -50,18 +93,19 @@ impl Base<'_> {
             core.clone(),
             self.router(),
             intake.expected.clone(),
-            leases.clone(),
+            (leases.clone(), hosting.clone()),
             tasks.clone(),
         );
         if let Some(reconciler) = reconciler {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
         let (points, scaler) = (self.start_points(volumes, leases.clone()), self.start_scaler());
-        Work { usage, points, scaler, pools: self.start_operations(leases) }
+        let pools = self.start_operations(leases, hosting.clone());
+        Work { usage, points, scaler, pools, projects: self.start_projects(hosting) }
     }
 
     /// Passes events of the engine to all parts that need them. Returns what containers use.
-    fn follow_engine(&self, inventory: &Arc<Inventory>) -> Arc<Mutex<Tally>> {
+    fn follow_engine(&self, inventory: &Arc<Inventory>, hosting: Arc<Hosting>) -> Arc<Mutex<Tally>> {
         let Self { core, tasks, .. } = self;
         Runtime::run_loop("inventory", inventory.clone().run(tasks.clone()));
         let (named, usage) = (self.replicas.clone(), Arc::default());
@@ -84,6 +128,7 @@ impl Base<'_> {
             Arc::new(move |heard| tracked.hear(heard)),
             Arc::new(move |heard| expected.hear(heard)),
             Arc::new(move |heard| loads.hear(heard)),
+            Arc::new(move |heard| hosting.hear(heard)),
         ];
         run_until_stopped("engine events", tasks, listen(inventory.engine(), listeners));
         usage
@@ -127,14 +172,14 @@ impl Base<'_> {
         scaler
     }
 
-    fn start_operations(&self, leases: Arc<Leases>) -> Arc<Pools> {
+    fn start_operations(&self, leases: Arc<Leases>, hosting: Arc<Hosting>) -> Arc<Pools> {
         let Self { core, replicas, transport, intake, tasks, .. } = self;
         let pools = Pools::new(&self.options.work_limits);
         if let Some(engine) = core.engine.clone() {
             run_until_stopped("worker pools", tasks, pools.clone().follow(engine));
         }
-        let builds = BuildRunner::new(core.clone(), intake.contexts.clone(), transport.clone());
-        let tools = AttemptTools { expected: intake.expected.clone(), builds, leases };
+        let tools =
+            AttemptTools { expected: intake.expected.clone(), builds: self.build_runner(), leases, hosting };
         let executor = Executor::new(
             core.clone(),
             self.router(),

@@ -49,13 +49,19 @@ pub(super) struct Entry {
     pub(super) mode: u32,
     /// Seconds since 1970.
     pub(super) modified: u64,
+    /// User and group. Root in a build context.
+    pub(super) owner: (u32, u32),
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum What {
-    File { bytes: u64 },
+    File {
+        bytes: u64,
+    },
     Folder,
     Link(PathBuf),
+    /// A file that only the archive has.
+    Text(String),
 }
 
 /// Why a folder cannot be sent.
@@ -120,19 +126,79 @@ fn unreadable(path: &Path, source: io::Error) -> FolderError {
 impl Folder {
     /// Scans the folder. `given`: the path from `--file`, relative to the working directory.
     pub(super) fn scan(root: &Path, given: Option<&Path>) -> Result<Self, FolderError> {
-        let no_folder = |why: &dyn fmt::Display| FolderError::NoFolder(format!("{} ({why})", shown(root)));
-        let path = root.canonicalize().map_err(|error| no_folder(&error))?;
-        if !path.is_dir() {
-            return Err(no_folder(&"it is a file"));
-        }
-        let root = Root::open(&path).map_err(|error| no_folder(&error))?;
+        let (root, path) = open_root(root)?;
         let given = given.map_or_else(|| usual_dockerfile(&path), Path::to_owned);
         let (dockerfile, dockerfile_text) = dockerfile_in(&root, &path, &given)?;
         let (ignore, ignore_file) = find_ignore(&root, &path, &given)?;
+        Self::context(root, (dockerfile, dockerfile_text), (ignore, ignore_file))
+    }
+
+    /// Scans a folder, and adds a Dockerfile with this name and text.
+    pub(super) fn with_dockerfile(root: &Path, name: &str, text: String) -> Result<Self, FolderError> {
+        let (root, path) = open_root(root)?;
+        let ignore = find_ignore(&root, &path, &path.join(name))?;
+        let mut folder = Self::context(root, (name.to_owned(), text.clone()), ignore)?;
+        folder.entries.push(Entry {
+            path: name.into(),
+            what: What::Text(text),
+            mode: 0o644,
+            modified: 0,
+            owner: (0, 0),
+        });
+        Ok(folder)
+    }
+
+    /// The text of a Dockerfile anywhere.
+    pub(super) fn dockerfile_at(path: &Path) -> Result<String, FolderError> {
+        let found = path.canonicalize().map_err(|_| FolderError::NoDockerfile(shown(path)))?;
+        let (root, folder) = open_root(found.parent().unwrap_or(&found))?;
+        Ok(dockerfile_in(&root, &folder, &found)?.1)
+    }
+
+    /// A file, or a folder with all that it contains, as the only entry at the top.
+    pub(super) fn with_owners(path: &Path) -> Result<Self, FolderError> {
+        let found = path.canonicalize().map_err(|error| unreadable(path, error))?;
+        let whole = || unreadable(path, io::Error::other("it is the whole file system"));
+        let (parent, name) = found.parent().zip(found.file_name().map(Path::new)).ok_or_else(whole)?;
+        let (root, _) = open_root(parent)?;
+        let listed = root.list(Path::new("")).map_err(|error| unreadable(parent, error))?;
+        let top = entry(
+            &listed,
+            name,
+            name.to_owned(),
+            &listed.stat(name).map_err(|error| unreadable(path, error))?,
+        )?;
+        let mut folder = Self {
+            root,
+            entries: Vec::new(),
+            dockerfile: String::new(),
+            text: String::new(),
+            sockets: Vec::new(),
+        };
+        if top.what == What::Folder {
+            folder.walk(name, &Ignore::default(), "")?;
+        }
+        folder.entries.insert(0, top);
+        Ok(folder)
+    }
+
+    fn context(
+        root: Root,
+        (dockerfile, text): (String, String),
+        (ignore, ignore_file): (Ignore, String),
+    ) -> Result<Self, FolderError> {
+        let mut folder = Self { root, entries: Vec::new(), dockerfile, text, sockets: Vec::new() };
+        folder.walk(Path::new(""), &ignore, &ignore_file)?;
+        folder.entries.iter_mut().for_each(|entry| entry.owner = (0, 0));
+        Ok(folder)
+    }
+
+    /// Adds what is beneath `from`.
+    fn walk(&mut self, from: &Path, ignore: &Ignore, ignore_file: &str) -> Result<(), FolderError> {
+        let Self { root, entries, dockerfile, sockets, .. } = self;
         // The engine reads these files, too.
         let is_always_sent = |path: &str| path == dockerfile || (path == IGNORE_FILE && ignore_file == path);
-        let (mut entries, mut sockets) = (Vec::new(), Vec::new());
-        let mut open = vec![(PathBuf::new(), Rc::new(ignore.of_root()))];
+        let mut open = vec![(from.to_owned(), Rc::new(ignore.of_root()))];
         while let Some((folder, above)) = open.pop() {
             let mut listed = root.list(&folder).map_err(|error| unreadable(&folder, error))?;
             while let Some(name) = listed.next() {
@@ -172,7 +238,7 @@ impl Folder {
         // Sorted, so that the same folder always gives the same bytes.
         entries.sort_by(|a, b| a.path.as_os_str().as_bytes().cmp(b.path.as_os_str().as_bytes()));
         sockets.sort_unstable();
-        Ok(Self { root, entries, dockerfile, text: dockerfile_text, sockets })
+        Ok(())
     }
 
     /// Bytes of all files.
@@ -194,9 +260,19 @@ impl Entry {
     fn bytes(&self) -> u64 {
         match self.what {
             What::File { bytes } => bytes,
-            What::Folder | What::Link(_) => 0,
+            What::Folder | What::Link(_) | What::Text(_) => 0,
         }
     }
+}
+
+fn open_root(root: &Path) -> Result<(Root, PathBuf), FolderError> {
+    let no_folder = |why: &dyn fmt::Display| FolderError::NoFolder(format!("{} ({why})", shown(root)));
+    let path = root.canonicalize().map_err(|error| no_folder(&error))?;
+    if !path.is_dir() {
+        return Err(no_folder(&"it is a file"));
+    }
+    let root = Root::open(&path).map_err(|error| no_folder(&error))?;
+    Ok((root, path))
 }
 
 /// The default Dockerfile. Like Docker, this also finds `dockerfile`.
@@ -290,7 +366,7 @@ fn entry(listed: &DirEntries, name: &Path, path: PathBuf, stat: &Stat) -> Result
         _ => return special("a device"),
     };
     let modified = u64::try_from(stat.st_mtime).unwrap_or(0);
-    Ok(Entry { path, what, mode: stat.st_mode & 0o7777, modified })
+    Ok(Entry { path, what, mode: stat.st_mode & 0o7777, modified, owner: (stat.st_uid, stat.st_gid) })
 }
 
 #[cfg(test)]

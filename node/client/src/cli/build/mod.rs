@@ -1,5 +1,6 @@
 //! `longshore op build`: uploads a folder to the node once, and submits the build.
 
+mod archives;
 mod beneath;
 mod dockerfile;
 mod folder;
@@ -11,6 +12,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub(super) use archives::{Archive, Packed, archive};
 use bytes::Bytes;
 use clap::Args;
 use folder::{Folder, FolderError};

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use clap::Args;
 use data_encoding::BASE64;
+use longshore_model::build::SECRETS_BYTES_MAX;
 use longshore_model::operations::BuildKit;
-use longshore_model::operations::build::SECRETS_BYTES_MAX;
 
 use super::super::error::{CliError, Exit};
 use super::super::session::Session;

@@ -1,7 +1,6 @@
 //! Packs a folder as a tar.
 //!
-//! The same files always give the same bytes: entries are sorted and have no owners, and times are
-//! kept.
+//! The same files always give the same bytes: entries are sorted, and times are kept.
 //! Must never: hold a whole file in memory.
 
 use std::fs::File;
@@ -67,8 +66,8 @@ fn append(tar: &mut Builder<impl Write>, folder: &Folder, entry: &Entry) -> Resu
     let mut header = Header::new_gnu();
     header.set_mode(entry.mode);
     header.set_mtime(entry.modified);
-    header.set_uid(0);
-    header.set_gid(0);
+    header.set_uid(entry.owner.0.into());
+    header.set_gid(entry.owner.1.into());
     header.set_size(0);
     match &entry.what {
         What::Folder => {
@@ -78,6 +77,11 @@ fn append(tar: &mut Builder<impl Write>, folder: &Folder, entry: &Entry) -> Resu
         What::Link(target) => {
             header.set_entry_type(EntryType::Symlink);
             tar.append_link(&mut header, &entry.path, target).map_err(PackError::Out)
+        }
+        What::Text(text) => {
+            header.set_entry_type(EntryType::Regular);
+            header.set_size(text.len() as u64);
+            tar.append_data(&mut header, &entry.path, text.as_bytes()).map_err(PackError::Out)
         }
         What::File { bytes } => {
             header.set_entry_type(EntryType::Regular);

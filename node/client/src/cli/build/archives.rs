@@ -1,0 +1,111 @@
+//! Packs and sends the build contexts and the mounted files of a project.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use longshore_compose::Dockerfile;
+
+use super::folder::{Entry, Folder, What};
+use super::pack::{HashingWriter, pack};
+use super::{check_size, dockerfile, failed, off_thread, send};
+use crate::cli::error::CliError;
+use crate::cli::session::Session;
+
+/// The name under which a Dockerfile is sent that is not in its context.
+const ADDED_DOCKERFILE: &str = ".longshore.Dockerfile";
+
+/// A tar that a node has, or would get.
+#[derive(Debug, Clone, Default)]
+pub(in crate::cli) struct Archive {
+    pub(in crate::cli) digest: String,
+    /// The digest without the times of the files.
+    pub(in crate::cli) content: String,
+    /// Of a build context: the path of the Dockerfile, and whether that needs BuildKit.
+    pub(in crate::cli) dockerfile: String,
+    pub(in crate::cli) needs_buildkit: bool,
+}
+
+/// What is packed.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::cli) enum Packed {
+    Context(PathBuf, Dockerfile),
+    /// A file or folder with its owners, and the mount points that it must contain: each relative,
+    /// and whether it is a file.
+    Mounted(PathBuf, Vec<(PathBuf, bool)>),
+}
+
+fn scan(packed: Packed) -> Result<Folder, CliError> {
+    let (root, dockerfile) = match packed {
+        Packed::Context(root, dockerfile) => (root, dockerfile),
+        Packed::Mounted(path, mount_points) => {
+            let mut folder = Folder::with_owners(&path)?;
+            mount_points.iter().for_each(|(path, is_file)| add_mount_point(&mut folder, path, *is_file));
+            // With them, another checkout of the same files would replace the containers.
+            folder.entries.iter_mut().for_each(|entry| entry.modified = 0);
+            return Ok(folder);
+        }
+    };
+    let is_inside = |path: &Path| Some(path.canonicalize().ok()?.starts_with(root.canonicalize().ok()?));
+    Ok(match dockerfile {
+        Dockerfile::Usual => Folder::scan(&root, None)?,
+        Dockerfile::Path(path) if is_inside(&path) != Some(false) => Folder::scan(&root, Some(&path))?,
+        Dockerfile::Path(path) => {
+            Folder::with_dockerfile(&root, ADDED_DOCKERFILE, Folder::dockerfile_at(&path)?)?
+        }
+        Dockerfile::Inline(text) => Folder::with_dockerfile(&root, ADDED_DOCKERFILE, text)?,
+    })
+}
+
+/// The engine cannot create a mount point in a read-only mount.
+fn add_mount_point(folder: &mut Folder, inside: &Path, is_file: bool) {
+    let Some(top) = folder.entries.first().filter(|top| top.what == What::Folder) else { return };
+    let (mut path, mut parts) = (top.path.clone(), inside.components().peekable());
+    while let Some(part) = parts.next() {
+        path.push(part);
+        let what = if is_file && parts.peek().is_none() { What::Text(String::new()) } else { What::Folder };
+        match folder.entries.iter().find(|entry| entry.path == path) {
+            Some(Entry { what: What::Folder, .. }) => {}
+            Some(_) => return,
+            None => folder.entries.push(Entry {
+                path: path.clone(),
+                what,
+                mode: 0o755,
+                modified: 0,
+                owner: (0, 0),
+            }),
+        }
+    }
+}
+
+fn measure(folder: &Folder) -> Result<HashingWriter, CliError> {
+    let mut measured = HashingWriter::default();
+    pack(folder, &mut measured).map(|()| measured).map_err(failed)
+}
+
+/// `sends`: otherwise it is only read. `limit`: the most bytes that the node takes.
+pub(in crate::cli) async fn archive(
+    session: &mut Session<'_>,
+    packed: Packed,
+    limit: u64,
+    sends: bool,
+) -> Result<Archive, CliError> {
+    let (folder, content, measured) = off_thread(move || {
+        let mut folder = scan(packed)?;
+        check_size(&folder, folder.file_bytes(), limit)?;
+        let times: Vec<u64> =
+            folder.entries.iter_mut().map(|entry| std::mem::take(&mut entry.modified)).collect();
+        let timeless = measure(&folder)?;
+        folder.entries.iter_mut().zip(&times).for_each(|(entry, time)| entry.modified = *time);
+        let content = timeless.digest();
+        let measured = if times.iter().all(|time| *time == 0) { timeless } else { measure(&folder)? };
+        check_size(&folder, measured.bytes, limit)?;
+        Ok((Arc::new(folder), content, measured))
+    })
+    .await?;
+    let mut digest = measured.digest();
+    if sends && session.client.find_context(&digest).await?.is_none() {
+        digest = send(session, &folder, measured.bytes, measured.bytes < 1 << 20).await?.digest;
+    }
+    let needs_buildkit = dockerfile::needs(&folder.text).is_some();
+    Ok(Archive { digest, content, dockerfile: folder.dockerfile.clone(), needs_buildkit })
+}

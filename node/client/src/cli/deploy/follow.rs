@@ -1,0 +1,159 @@
+//! Waits for the end of a deploy or a removal, shows its progress, and judges the result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use longshore_core::{Instant, Runtime};
+
+use super::find;
+use super::show::printable;
+use crate::api::types::*;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+
+const POLL: Duration = Duration::from_millis(200);
+/// How long the node may fail to answer: long enough for its restart.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long a deploy may wait for a host before the command ends.
+const BLOCKED_MAX: Duration = Duration::from_secs(10);
+/// Shortest time between two lines about a service that differ only in their numbers.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The project after a moment. `None`: it is gone.
+async fn look_again(
+    session: &mut Session<'_>,
+    name: &str,
+    what: &str,
+) -> Result<Option<ProjectView>, CliError> {
+    let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore deploy ls {name}`"));
+    let mut interrupt = std::mem::replace(&mut session.interrupt, Box::pin(std::future::pending()));
+    let look = async {
+        loop {
+            Runtime::sleep(POLL).await;
+            match find(session, name).await {
+                Err(error) if error.is_transient() && begun.elapsed() < SILENCE_MAX => {}
+                found => return found.map_err(|error| CliError::from(error).hint(&goes_on)),
+            }
+        }
+    };
+    let found = tokio::select! {
+        biased;
+        () = &mut interrupt => Err(CliError::new(Exit::Interrupted, "interrupted").hint(&goes_on)),
+        found = look => found,
+    };
+    session.interrupt = interrupt;
+    found
+}
+
+/// The lines that have been shown for each service.
+#[derive(Default)]
+struct Progress(BTreeMap<String, (String, Instant)>);
+
+impl Progress {
+    fn news(&mut self, view: &ProjectView) -> String {
+        let mut text = String::new();
+        for service in &view.services {
+            let is_done = service.containers.iter().all(|it| it.current) && service.ready >= service.wanted;
+            let line = match &service.waiting {
+                Some(waiting) => waiting.clone(),
+                None if is_done && self.0.contains_key(&service.name) => "is ready".to_owned(),
+                None => continue,
+            };
+            let words = |line: &str| line.split('(').next().map(str::to_owned);
+            let is_new = self.0.get(&service.name).is_none_or(|(last, at)| {
+                *last != line && (words(last) != words(&line) || at.elapsed() >= PROGRESS_INTERVAL)
+            });
+            if is_new {
+                text.push_str(&format!("{} {}\n", service.name, printable(&line)));
+                self.0.insert(service.name.clone(), (line, Instant::now()));
+            }
+        }
+        text
+    }
+}
+
+/// Returns when the deploy has ended, or has waited for a host for too long.
+pub(super) async fn until_ended(
+    session: &mut Session<'_>,
+    begun: &DeployView,
+) -> Result<ProjectView, CliError> {
+    let (mut progress, mut moving, mut has_failed) = (Progress::default(), Instant::now(), false);
+    loop {
+        let view = look_again(session, &begun.project, "deploy").await?;
+        let Some(view) = view.filter(|view| view.revision == begun.revision) else {
+            let error = CliError::new(
+                Exit::Failed,
+                format!("a later command has replaced deploy {}", begun.revision),
+            );
+            return Err(error.hint(format!("longshore deploy ls {}", begun.project)));
+        };
+        if view.state == ProjectState::RollingBack && !std::mem::replace(&mut has_failed, true) {
+            session.terminal.report("rolling back\n");
+        }
+        if !view.blocked {
+            moving = Instant::now();
+        }
+        if !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack)
+            || moving.elapsed() > BLOCKED_MAX
+        {
+            return Ok(view);
+        }
+        session.terminal.report(&progress.news(&view));
+    }
+}
+
+pub(super) async fn until_removed(session: &mut Session<'_>, before: &ProjectView) -> Result<(), CliError> {
+    while look_again(session, &before.name, "removal")
+        .await?
+        .is_some_and(|it| it.state == ProjectState::Removing)
+    {}
+    Ok(())
+}
+
+/// Reports what went wrong, and returns how the command ends.
+pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Result<(), CliError> {
+    let ProjectView { name, revision, .. } = view;
+    if let Some(failure) = view.failure.as_ref().filter(|failure| !failure.output.is_empty()) {
+        let lines: String = failure.output.lines().map(|line| format!("  | {}\n", printable(line))).collect();
+        report(&format!("last output of {}:\n{lines}", failure.service));
+    }
+    let why = view.failure.as_ref().map(|failure| printable(&failure.why)).unwrap_or_default();
+    let mut waits =
+        view.services.iter().filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
+    let some_run = view
+        .services
+        .iter()
+        .any(|it| it.ready > 0 && view.failure.as_ref().is_none_or(|failed| failed.service != it.name));
+    match (view.state, view.unserved_ports.first()) {
+        (ProjectState::RolledBack, _) => {
+            Err(CliError::new(Exit::Failed, format!("deploy {revision} of {name} was rolled back: {why}")))
+        }
+        (ProjectState::Incomplete, _) => {
+            let exit = if some_run { Exit::Partial } else { Exit::Failed };
+            let error = CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}"));
+            Err(error.hint(format!("see `longshore deploy logs {name}`, and deploy again")))
+        }
+        (ProjectState::Deploying | ProjectState::RollingBack, _) => {
+            let waits = waits
+                .clone()
+                .find(|it| it.ends_with("is there"))
+                .or_else(|| waits.next())
+                .unwrap_or_default();
+            let hint = match waits.ends_with("is there") {
+                true => format!(
+                    "it goes on when that host is back; or use `longshore session failover {name}`, or deploy with \
+                     --move-without-data"
+                ),
+                false => "it goes on when a host fits; see `longshore node ls`".to_owned(),
+            };
+            Err(CliError::new(Exit::Partial, format!("deploy {revision} of {name} cannot end: {waits}"))
+                .hint(hint))
+        }
+        (_, Some(port)) => {
+            let error =
+                CliError::new(Exit::Partial, format!("{name} runs, but no host serves its port {port}"));
+            Err(error.hint("free the port, or publish another one"))
+        }
+        (_, None) => Ok(()),
+    }
+}

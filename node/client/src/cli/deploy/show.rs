@@ -1,0 +1,182 @@
+//! Projects, their changes and their containers as text.
+
+use comfy_table::Color;
+use longshore_core::Runtime;
+
+use crate::api::types::*;
+use crate::cli::args::ListArgs;
+use crate::cli::error::CliError;
+use crate::cli::output::{self, NONE, Text};
+use crate::cli::session::Session;
+
+/// Text of containers and files must not control the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+fn or_none(text: String) -> Text {
+    if text.is_empty() { NONE.into() } else { printable(&text).into() }
+}
+
+pub(super) fn changes(view: &DeployView, colour: bool) -> String {
+    let row = |it: &ServiceChangeView| {
+        let (word, color) = match it.change {
+            ServiceChange::Added => ("add", Some(Color::Green)),
+            ServiceChange::Updated => ("update", Some(Color::Yellow)),
+            ServiceChange::Adjusted => ("adjust", Some(Color::Yellow)),
+            ServiceChange::Unchanged => ("none", None),
+            ServiceChange::Removed => ("remove", Some(Color::Red)),
+            ServiceChange::Kept => ("keep", None),
+        };
+        vec![it.service.as_str().into(), Text(word.to_owned(), color), it.details.join(", ").into()]
+    };
+    output::table(&["SERVICE", "CHANGE", ""], view.changes.iter().map(row).collect(), colour)
+}
+
+pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
+    let DeployView { project, revision, .. } = view;
+    match is_dry {
+        true => format!("dry run: {project} was not changed\n"),
+        false => format!("deploy {revision} of {project} has begun; see `longshore deploy ls {project}`\n"),
+    }
+}
+
+/// A project is only as well as its containers are now, however its last deploy has ended.
+fn state(view: &ProjectView) -> Text {
+    let is_whole = view.services.iter().all(|it| it.ready >= it.wanted) && view.unserved_ports.is_empty();
+    let (word, color) = match view.state {
+        ProjectState::Deploying => ("deploying", Color::Yellow),
+        ProjectState::RollingBack => ("rolling back", Color::Yellow),
+        ProjectState::Deployed | ProjectState::Incomplete if is_whole => ("running", Color::Green),
+        ProjectState::Deployed => ("degraded", Color::Red),
+        ProjectState::RolledBack if is_whole => ("rolled back", Color::Yellow),
+        ProjectState::RolledBack => ("rolled back, degraded", Color::Red),
+        ProjectState::Incomplete => ("incomplete", Color::Red),
+        ProjectState::Removing => ("removing", Color::Yellow),
+        ProjectState::Removed => ("removed", Color::DarkGrey),
+    };
+    Text(word.to_owned(), Some(color))
+}
+
+fn data(view: &ProjectView) -> String {
+    view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect::<Vec<_>>().join(", ")
+}
+
+fn warnings(view: &ProjectView) -> String {
+    view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
+}
+
+/// The result of a deploy.
+pub(super) fn services(view: &ProjectView, colour: bool) -> String {
+    let row = |it: &ServiceView| {
+        let nodes: std::collections::BTreeSet<&str> =
+            it.containers.iter().map(|it| it.node.as_str()).collect();
+        let hosts =
+            if nodes.len() > 5 { format!("{} hosts", nodes.len()) } else { Vec::from_iter(nodes).join(", ") };
+        let ready = Text(format!("{}/{}", it.ready, it.wanted), (it.ready < it.wanted).then_some(Color::Red));
+        vec![
+            it.name.as_str().into(),
+            ready,
+            or_none(hosts),
+            or_none(it.ports.join(", ")),
+            it.image.as_str().into(),
+        ]
+    };
+    let table = output::table(
+        &["SERVICE", "READY", "ON", "PORTS", "IMAGE"],
+        view.services.iter().map(row).collect(),
+        colour,
+    );
+    let end = format!("deploy {} of {} is done\n", view.revision, view.name);
+    table + &warnings(view) + if view.state == ProjectState::Deployed { &end } else { "" }
+}
+
+pub(super) fn removed(view: &ProjectView, forgets_data: bool) -> String {
+    match (view.data.is_empty(), forgets_data) {
+        (true, _) => format!("{} is removed\n", view.name),
+        (false, true) => format!("{} is removed and forgotten; its data stays: {}\n", view.name, data(view)),
+        (false, false) => {
+            format!("{} is removed; its next deploy finds its data: {}\n", view.name, data(view))
+        }
+    }
+}
+
+/// What a project waits for, and why its last deploy has failed.
+fn remarks(view: &ProjectView) -> String {
+    let waits = view.services.iter().filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
+    let failure = view.failure.iter().map(|it| format!("deploy {} failed: {}", view.revision, it.why));
+    let data = (view.state == ProjectState::Removed).then(|| format!("its data stays: {}", data(view)));
+    let all = waits.chain(failure).chain(view.problems.iter().cloned()).chain(data);
+    all.map(|remark| format!("{}: {}\n", view.name, printable(&remark))).collect()
+}
+
+fn projects(views: &[ProjectView], colour: bool) -> String {
+    let row = |view: &ProjectView| {
+        let sum = |of: fn(&ServiceView) -> u32| view.services.iter().map(of).sum::<u32>();
+        let ports: Vec<&str> =
+            view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next()).collect();
+        let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
+        vec![
+            view.name.as_str().into(),
+            state(view),
+            format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted)).into(),
+            or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
+            or_none(ports.join(", ")),
+            view.revision.to_string().into(),
+            output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms)).into(),
+        ]
+    };
+    let head = ["PROJECT", "STATE", "READY", "HOST", "PORTS", "DEPLOY", "WHEN"];
+    output::table(&head, views.iter().map(row).collect(), colour)
+        + &views.iter().map(remarks).collect::<String>()
+}
+
+fn containers(view: &ProjectView, colour: bool) -> String {
+    let fields = [
+        ("State", state(view).0),
+        (
+            "Deploy",
+            format!(
+                "{}, at {} from {}",
+                view.revision,
+                output::time(view.deployed_at_ms),
+                printable(&view.origin)
+            ),
+        ),
+        ("Host", or_none(view.host.clone().unwrap_or_default()).0),
+        ("Standby", or_none(view.standby.clone().unwrap_or_default()).0),
+        ("Data", or_none(data(view)).0),
+    ];
+    let rows = view.services.iter().flat_map(|service| {
+        service.containers.iter().map(|it| {
+            let image = if it.current { &service.image } else { "another version" };
+            let texts = [&service.name, &it.name, &it.node, &it.state, image, &service.ports.join(", ")];
+            texts.map(|text| or_none(text.to_owned())).to_vec()
+        })
+    });
+    let table =
+        output::table(&["SERVICE", "CONTAINER", "ON", "STATE", "IMAGE", "PORTS"], rows.collect(), colour);
+    format!("{}\n{table}{}", output::fields(&fields), remarks(view))
+}
+
+pub(super) async fn ls(
+    session: &mut Session<'_>,
+    project: Option<String>,
+    list: ListArgs,
+) -> Result<(), CliError> {
+    let lines =
+        |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
+    if let Some(name) = project {
+        let view = session.client.inspect_project(&name).await?;
+        return match list.quiet {
+            true => session
+                .print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name))),
+            false => session.show(list.format, &view, containers),
+        };
+    }
+    let views = session.client.list_projects().await?;
+    match list.quiet {
+        true => session.print(&lines(&mut views.iter().map(|view| &view.name))),
+        false => session.show(list.format, &views, |views, colour| projects(views, colour)),
+    }
+}

@@ -1,0 +1,109 @@
+//! The runs of projects. Their controller chooses the node of every copy, and no other part of a
+//! node replaces one.
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::id::{OperationId, SessionId, SubOperationId};
+use super::kept::{CopyState, KEPT_COPIES_MAX, KEPT_MAX, Kept, KeptCopy};
+use super::kind::{OperationKind, RunSpec, Upkeep};
+use super::origin::CopyId;
+use super::placement::{Part, PlacementConstraints};
+use super::record::Strategy;
+use super::requester::Requester;
+use super::table::{Operations, Submission, SubmitError};
+use super::upkeep::Replaced;
+use crate::container::ServiceSetup;
+
+/// Time limit for the start of a container. It may include a pull or a build.
+const START_TIMEOUT_MS: u64 = 3_600_000;
+
+/// When a command is applied, and who has proposed it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Occasion {
+    /// For an operation that it creates.
+    pub(crate) id: OperationId,
+    pub(crate) now: LogTime,
+    pub(crate) unix_ms: u64,
+    pub(crate) by: NodeId,
+}
+
+impl Kept {
+    /// `None`: the run belongs to no project. That also holds for a copy in another session.
+    pub fn service(&self) -> Option<&ServiceSetup> {
+        self.spec.container.service.as_deref().filter(|setup| setup.project == self.session.as_str())
+    }
+}
+
+impl Operations {
+    /// The runs of a project, oldest first.
+    pub fn of_project<'a>(&'a self, name: &'a SessionId) -> impl Iterator<Item = &'a Kept> {
+        self.kept.values().filter(move |run| run.session == *name && run.service().is_some())
+    }
+
+    /// Adds a copy without a node to `run`, or to a new run with the id of the occasion.
+    pub(crate) fn add_copy(
+        &mut self,
+        run: Option<OperationId>,
+        new: impl FnOnce() -> (SessionId, RunSpec, PlacementConstraints),
+        Occasion { id, now, .. }: Occasion,
+    ) -> Result<CopyId, SubmitError> {
+        let copies: usize = self.kept.values().map(|kept| kept.copies.len()).sum();
+        if copies >= KEPT_COPIES_MAX || run.is_none() && self.kept.len() >= KEPT_MAX {
+            return Err(SubmitError::KeptFull);
+        }
+        let run = run.unwrap_or(id);
+        let kept = self.kept.entry(run).or_insert_with(|| {
+            let ((session, spec, places), timeout_ms) = (new(), START_TIMEOUT_MS);
+            Kept { run, session, spec, places, timeout_ms, stopped: false, copies: Vec::new(), scaling: None }
+        });
+        Ok(CopyId { run, copy: kept.add_copy(id, now) })
+    }
+
+    /// Creates the container of a copy on `node`. Does nothing if the copy has ended or is gone.
+    pub(crate) fn place_copy(
+        &mut self,
+        of: CopyId,
+        (node, why): (NodeId, String),
+        Occasion { id, now, unix_ms, by }: Occasion,
+    ) -> Result<(), SubmitError> {
+        let Some(kept) = self.kept.get(&of.run) else { return Ok(()) };
+        let Some(part) = kept.copies.get(of.copy as usize).map(|copy| copy.part) else { return Ok(()) };
+        let spec = RunSpec {
+            container: kept.spec.container.clone(),
+            name: Some(kept.spec.container_name(kept.run, of.copy)),
+            copies: 1,
+            upkeep: Upkeep::Replaces(of),
+        };
+        let submission = Submission {
+            session: kept.session.clone(),
+            kind: OperationKind::Run(Box::new(spec)),
+            strategy: Strategy::Distributed,
+            places: PlacementConstraints { on: vec![node], ..PlacementConstraints::default() },
+            parts: vec![Part { node, work: 0, why: Some(why) }],
+            left_out: Vec::new(),
+            timeout_ms: kept.timeout_ms,
+            // Without a client, it has no audit events. The deploy has one.
+            submitted_by: Requester::from(by),
+            unix_ms,
+            retry_of: None,
+            asked: [0; 32],
+            key: None,
+        };
+        self.cancel_parts(vec![part], now, unix_ms);
+        self.repair(id, now, submission, Replaced { copy: of, part }).transpose().map(drop)
+    }
+
+    /// Lets the node of a copy remove its container. A run without copies ends.
+    pub(crate) fn release_copy(&mut self, of: CopyId, Occasion { now, unix_ms, .. }: Occasion) {
+        let Some(kept) = self.kept.get_mut(&of.run) else { return };
+        let Some(copy) = kept.copies.get_mut(of.copy as usize) else { return };
+        let part: SubOperationId = copy.part;
+        *copy = KeptCopy { state: CopyState::Released, previous: None, health_failures: None, ..*copy };
+        while kept.copies.pop_if(|copy| copy.state == CopyState::Released).is_some() {}
+        if kept.copies.is_empty() {
+            self.kept.remove(&of.run);
+        }
+        self.cancel_parts(vec![part], now, unix_ms);
+    }
+}

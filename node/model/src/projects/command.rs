@@ -1,0 +1,168 @@
+//! Commands and reads of projects, and their replies.
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::record::{Failure, Project, Standby, Trial};
+use super::service::{Pin, Service};
+use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
+
+/// Most steps of one command. The operations that they create differ in eight bits of their ids.
+pub const STEPS_MAX: usize = 128;
+
+/// A change of one project.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct ProjectCommand {
+    pub project: SessionId,
+    pub change: ProjectChange,
+    pub by: Requester,
+    /// Wall clock of the proposing node, for people.
+    pub unix_ms: u64,
+}
+
+/// What a command does.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum ProjectChange {
+    Deploy(Box<Deployment>),
+    /// Removes the containers. `forgets_data`: also the record of where the data is.
+    Remove {
+        forgets_data: bool,
+    },
+    /// The leader proposes them, for the record as of [`Project::edits`].
+    Steps {
+        edits: u64,
+        steps: Vec<Step>,
+    },
+}
+
+/// What a project should become.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Deployment {
+    /// The revision that it follows; 0: there is no such project.
+    pub after: u64,
+    pub origin: String,
+    pub services: Vec<Service>,
+    /// The host for the project, unless its data is on another one.
+    pub home: Option<NodeId>,
+    /// Volumes that exist on these hosts.
+    pub found: Vec<(Pin, NodeId)>,
+    /// The project starts anew without its data.
+    pub abandons_data: bool,
+    /// See [`Project::secrets_revision`].
+    pub secrets_revision: u64,
+}
+
+/// One step towards what should run.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Step {
+    /// The project has a new host.
+    Move(NodeId),
+    /// Creates a further container of a service.
+    Add {
+        service: String,
+        node: NodeId,
+        trial: Option<Trial>,
+        why: String,
+    },
+    /// Creates the container of a copy again, unless it has another part by now.
+    Replace {
+        copy: CopyId,
+        part: SubOperationId,
+        node: NodeId,
+        why: String,
+    },
+    /// Removes a container.
+    Release(CopyId),
+    /// Ends the trial of a container.
+    Admit(CopyId),
+    /// The image of a service exposes these TCP ports.
+    Expose {
+        service: String,
+        ports: Vec<u16>,
+    },
+    /// The deploy fails. If it cannot or need not roll back, it goes on without this service.
+    Fail {
+        failure: Failure,
+        rolls_back: bool,
+    },
+    Standby(Standby),
+    /// The deploy, its rollback, or the removal has ended.
+    Finish,
+}
+
+/// Why a command was refused. Only steps may have changed something.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Encode, Decode)]
+pub enum ProjectError {
+    #[error("there is no such project")]
+    Unknown,
+    #[error("the project has changed meanwhile")]
+    Outdated,
+    #[error("a job of the project's session is under way")]
+    Busy,
+    /// A limit, or a mistake of the sender. The texts must never change.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    Refused(Box<SubmitError>),
+}
+
+/// The revision of the project.
+pub type ProjectReply = Result<u64, ProjectError>;
+
+/// Which projects a group is asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum ProjectRead {
+    One(SessionId),
+    /// The first one after this name.
+    After(Option<SessionId>),
+}
+
+/// A project with all that its plan depends on in its group.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct ProjectInfo {
+    pub project: Project,
+    /// Oldest first.
+    pub runs: Vec<Kept>,
+    /// A job of the session works on the runs with volumes; and it keeps them stopped.
+    pub has_job: bool,
+    pub is_held: bool,
+    pub now: LogTime,
+}
+
+impl ProjectInfo {
+    /// The runs of a service, oldest first.
+    pub fn runs_of<'a>(&'a self, service: &'a str) -> impl DoubleEndedIterator<Item = &'a Kept> {
+        self.runs.iter().filter(move |run| run.service().is_some_and(|setup| setup.service == service))
+    }
+}
+
+/// The run of a service that gets its new containers. Between deploys, that is any run that it has:
+/// a restore may have brought back an older version.
+pub(super) fn current_run<'a>(
+    project: &Project,
+    service: &Service,
+    runs: impl Iterator<Item = &'a Kept>,
+) -> Option<&'a Kept> {
+    let versions = runs.filter_map(|run| Some((run, run.service().filter(|it| it.service == service.name)?)));
+    let matching = versions.map(|(run, setup)| (setup.version == service.version(), run));
+    let best = matching.max_by_key(|(is_same, run)| (*is_same, run.run));
+    best.filter(|(is_same, _)| *is_same || !project.phase.is_rolling()).map(|(_, run)| run)
+}
+
+/// The node of the runs with volumes. A job of the session may have moved them.
+pub(super) fn node_of_volumes<'a>(runs: impl Iterator<Item = &'a Kept>) -> Option<NodeId> {
+    longshore_core::mutant!("move-a-project-without-its-data" => return None);
+    let copies = runs.filter(|run| !run.volumes().is_empty()).flat_map(|run| run.wanted());
+    copies.map(|(_, copy)| copy).find(|copy| copy.is_placed()).map(|copy| copy.node)
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> ProjectError {
+    ProjectError::Invalid(why.into())
+}
+
+impl From<SubmitError> for ProjectError {
+    fn from(error: SubmitError) -> Self {
+        Self::Refused(Box::new(error))
+    }
+}

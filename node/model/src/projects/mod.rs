@@ -1,0 +1,28 @@
+//! Projects: the services of a compose file, which the fleet keeps running and updates.
+//! `docs/design/projects.md` has the reasons. Since release 0.14.0.
+//!
+//! Each version of a service is a kept run in the project's session. The leader of the session's
+//! group lets [`plan()`] compare the record with these runs, and proposes the [`Step`]s that it
+//! returns. So the next leader continues where the last one stopped.
+//!
+//! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
+
+mod command;
+mod plan;
+mod record;
+#[cfg(test)]
+mod recorded_tests;
+mod routes;
+mod service;
+mod steps;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use command::*;
+pub use plan::{Health, HostState, Hosts, Plan, Preparation, Seen, SeenContainer, plan};
+pub use record::*;
+pub use routes::{ProjectRoutes, ServiceRoutes};
+pub use service::*;
+pub use table::Projects;
+pub(crate) use table::Surroundings;

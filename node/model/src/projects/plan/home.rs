@@ -1,0 +1,136 @@
+//! Chooses the host of a project and its standby, and lets them fetch images and files.
+
+use std::collections::BTreeMap;
+
+use longshore_core::NodeId;
+
+use super::{HostState, Planner, Preparation};
+use crate::operations::placement::lot;
+use crate::projects::command::{Step, current_run, node_of_volumes};
+use crate::projects::record::{Phase, Standby};
+use crate::projects::service::{Copies, Service};
+
+impl Planner<'_> {
+    /// The ready hosts that could run all services that are not spread.
+    fn possible_homes(&self) -> Result<Vec<NodeId>, String> {
+        let all = &self.project.services;
+        self.hosts.able(all.iter().filter(|service| !service.is_spread(all)).map(|service| &service.places))
+    }
+
+    pub(super) fn best(&self, among: &[NodeId], there: &BTreeMap<NodeId, u32>) -> Option<NodeId> {
+        self.hosts.best(among, there, lot(&[self.project.name.as_str().as_bytes()]))
+    }
+
+    pub(super) fn choose_home(&mut self) {
+        let project = self.project;
+        let pinned = node_of_volumes(self.info.runs.iter()).or(project.pins().into_values().next());
+        self.home = pinned.map_or_else(|| self.free_home(), Ok);
+        if let Ok(home) = self.home
+            && project.home != Some(home)
+        {
+            self.plan.steps.push(Step::Move(home));
+        }
+    }
+
+    /// The host of a project that no data holds. It stays where it is if there is no better one.
+    fn free_home(&self) -> Result<NodeId, String> {
+        let (project, present) = (self.project, self.project.home);
+        let state = present.map_or(HostState::Lost, |node| self.hosts.state(node));
+        let is_checked = project.phase == Phase::Deploying && state == HostState::Ready;
+        if let Some(home) =
+            present.filter(|_| !state.must_be_left() && !is_checked || project.phase == Phase::Removed)
+        {
+            return Ok(home);
+        }
+        let able = match self.possible_homes() {
+            Ok(able) => able,
+            Err(why) => return present.filter(|_| state == HostState::Leaving).ok_or(why),
+        };
+        let known = [present, project.standby.map(|standby| standby.node)].into_iter().flatten();
+        let best =
+            known.into_iter().find(|node| able.contains(node)).or_else(|| self.best(&able, &BTreeMap::new()));
+        best.ok_or_else(|| "no host is ready".to_owned())
+    }
+
+    /// Whether a host has the image and the files of a service. If not, it is told to get them.
+    pub(super) fn preparation(&mut self, service: &Service, node: NodeId) -> Preparation {
+        let known = self.seen_on(node).map(|seen| seen.prepared.get(&service.version()));
+        if known == Some(None) {
+            self.plan.prepare.entry(node).or_default().insert(service.name.clone());
+        }
+        known.flatten().cloned().unwrap_or_else(|| Preparation::Working("is being prepared".to_owned()))
+    }
+
+    /// Like [`Self::preparation`]. A failure is that of the deploy.
+    pub(super) fn is_prepared(&mut self, service: &Service, node: NodeId) -> bool {
+        match self.preparation(service, node) {
+            Preparation::Ready => return true,
+            Preparation::Working(what) => self.wait(service, format!("{what} on {}", self.hosts.name(node))),
+            Preparation::Failed(why) => self.fail(service, format!("{}: {why}", self.hosts.name(node)), true),
+        }
+        false
+    }
+
+    /// Whether containers may be changed. A deploy with a wrong image must fail before it has
+    /// touched any.
+    pub(super) fn prepare_changes(&mut self) -> bool {
+        let (project, mut are_prepared) = (self.project, true);
+        for service in project.services.iter().filter(|_| project.phase == Phase::Deploying) {
+            let is_new = current_run(project, service, self.info.runs.iter()).is_none();
+            if !is_new || service.copies == Copies::Replicas(0) || project.unready.contains(&service.name) {
+                continue;
+            }
+            let able = service
+                .is_spread(&project.services)
+                .then(|| self.hosts.able([&service.places]).unwrap_or_default());
+            let home =
+                self.home.clone().ok().filter(|home| able.as_ref().is_none_or(|able| able.contains(home)));
+            let node =
+                home.or_else(|| able?.first().copied()).filter(|node| self.hosts.state(*node).can_start());
+            are_prepared &= node.is_none_or(|node| self.is_prepared(service, node));
+        }
+        are_prepared
+    }
+
+    /// Whether a second host has the files, and the images that a failover would need.
+    pub(super) fn prepare_standby(&mut self) -> bool {
+        let (project, Ok(home)) = (self.project, self.home.clone()) else { return true };
+        let is_pinned = project.services.iter().any(|service| !service.pins().is_empty());
+        let is_needed = |service: &&Service| {
+            service.copies != Copies::Replicas(0)
+                && (!is_pinned || service.setup().archives().next().is_some())
+        };
+        let needed: Vec<&Service> = project.services.iter().filter(is_needed).collect();
+        let is_fit =
+            |standby: &Standby| standby.node != home && !self.hosts.state(standby.node).must_be_left();
+        match project.standby.filter(is_fit) {
+            _ if needed.is_empty() => true,
+            Some(Standby { is_ready: true, .. }) => true,
+            Some(Standby { node, .. }) => {
+                let mut is_ready = true;
+                for service in needed {
+                    if let Preparation::Working(what) = self.preparation(service, node) {
+                        is_ready = false;
+                        self.note_standby(service, &what, node);
+                    }
+                }
+                self.plan.steps.extend(is_ready.then_some(Step::Standby(Standby { node, is_ready })));
+                false
+            }
+            None => {
+                let mut able = self.possible_homes().unwrap_or_default();
+                able.retain(|node| *node != home);
+                let standby =
+                    self.best(&able, &BTreeMap::new()).map(|node| Standby { node, is_ready: false });
+                self.plan.steps.extend(standby.map(Step::Standby));
+                standby.is_none()
+            }
+        }
+    }
+
+    fn note_standby(&mut self, service: &Service, what: &str, node: NodeId) {
+        if self.project.phase == Phase::Deploying {
+            self.wait(service, format!("{what} on {}, the standby", self.hosts.name(node)));
+        }
+    }
+}

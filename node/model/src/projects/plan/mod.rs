@@ -1,0 +1,194 @@
+//! Decides the next steps of a project from its record, its runs, and what the hosts show.
+//!
+//! Must never: take a step for which it lacks a host's answer. It asks for that instead.
+
+mod gate;
+mod home;
+mod rollout;
+mod upkeep;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_core::NodeId;
+
+pub use self::world::{Health, HostState, Hosts, Preparation, Seen, SeenContainer};
+use super::command::{ProjectInfo, STEPS_MAX, Step, current_run};
+use super::record::{Failure, Phase, Project, Trial};
+use super::service::Service;
+use crate::operations::{CopyId, CopyState, Kept, KeptCopy};
+
+/// How long the end of a deploy waits for the removal of the old containers.
+const TIDY_WITHIN_MS: u64 = 120_000;
+
+/// What the leader should do, and what users should know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// At most [`STEPS_MAX`].
+    pub steps: Vec<Step>,
+    /// The hosts whose answers the plan lacks.
+    pub look: BTreeSet<NodeId>,
+    /// The services, by name, whose images and files a host should get.
+    pub prepare: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The node and id of the container that a [`Step::Fail`] is about.
+    pub failed: Option<(NodeId, String)>,
+    /// What each service waits for, as the rest of a sentence that begins with its name.
+    pub waits: BTreeMap<String, String>,
+    /// A service waits for a host, and no deploy can end without it.
+    pub is_blocked: bool,
+    /// Nothing will be due until the log or a host changes.
+    pub is_idle: bool,
+}
+
+/// A copy of one of a service's runs.
+#[derive(Clone, Copy)]
+struct Placed<'a> {
+    id: CopyId,
+    run: &'a Kept,
+    copy: &'a KeptCopy,
+    trial: Option<Trial>,
+}
+
+/// The copies of a service while the plan changes them.
+struct Lineup<'a> {
+    service: &'a Service,
+    is_spread: bool,
+    /// Of its current run, and of its other runs.
+    new: Vec<Placed<'a>>,
+    old: Vec<Placed<'a>>,
+    /// The nodes to which this plan adds or moves a copy.
+    added: Vec<NodeId>,
+}
+
+struct Planner<'a> {
+    info: &'a ProjectInfo,
+    project: &'a Project,
+    hosts: &'a Hosts,
+    seen: &'a BTreeMap<NodeId, Seen>,
+    /// The project's host after this plan, or why it has none.
+    home: Result<NodeId, String>,
+    /// Services whose rollout has nothing left to do.
+    settled: BTreeSet<&'a str>,
+    plan: Plan,
+}
+
+/// `seen`: what hosts have answered since `info` was read.
+pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) -> Plan {
+    let (project, home) = (&info.project, Err(String::new()));
+    let mut planner =
+        Planner { info, project, hosts, seen, home, settled: BTreeSet::new(), plan: Plan::default() };
+    planner.plan.is_idle = !project.phase.is_rolling();
+    planner.choose_home();
+    let may_change = planner.prepare_changes();
+    for service in &project.services {
+        let mut lineup = planner.lineup(service);
+        if !planner.has_failed() {
+            planner.roll(&mut lineup, may_change);
+        }
+        planner.keep_up(&mut lineup);
+    }
+    let is_standby_ready = planner.prepare_standby();
+    if planner.settled.len() == project.services.len() && !planner.has_failed() {
+        planner.finish(is_standby_ready);
+    }
+    let mut plan = planner.plan;
+    // The steps after a failure were planned for services that no longer count.
+    let failure = plan.steps.iter().position(|step| matches!(step, Step::Fail { .. }));
+    plan.steps.truncate(failure.map_or(STEPS_MAX, |at| STEPS_MAX.min(at + 1)));
+    plan.is_idle &= plan.steps.is_empty() && plan.look.is_empty() && plan.prepare.is_empty();
+    plan
+}
+
+impl Placed<'_> {
+    fn is_up(&self) -> bool {
+        !self.run.stopped && matches!(self.copy.state, CopyState::Up { .. })
+    }
+
+    /// Whether the fleet will not start it again by itself.
+    fn has_ended(&self) -> bool {
+        self.run.stopped || matches!(self.copy.state, CopyState::Completed | CopyState::Exited { .. })
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn copies_of(&self, run: &'a Kept) -> Vec<Placed<'a>> {
+        let placed = |(index, copy): (usize, &'a KeptCopy)| {
+            let id = CopyId { run: run.run, copy: index as u32 };
+            Placed { id, run, copy, trial: self.project.trials.get(&id).copied() }
+        };
+        run.wanted().map(placed).collect()
+    }
+
+    fn lineup(&self, service: &'a Service) -> Lineup<'a> {
+        let current = current_run(self.project, service, self.info.runs.iter()).map(|run| run.run);
+        let copies = self.info.runs_of(&service.name).flat_map(|run| self.copies_of(run));
+        let (new, old) = copies.partition(|placed| Some(placed.run.run) == current);
+        Lineup { service, is_spread: service.is_spread(&self.project.services), new, old, added: Vec::new() }
+    }
+
+    /// What a host has answered. If it has not, it is asked.
+    fn seen_on(&mut self, node: NodeId) -> Option<&'a Seen> {
+        let seen = self.seen.get(&node);
+        if seen.is_none() && self.hosts.state(node).can_start() {
+            self.plan.look.insert(node);
+        }
+        self.plan.is_idle = false;
+        seen
+    }
+
+    fn container_of(&mut self, placed: &Placed<'_>) -> Option<&'a SeenContainer> {
+        if matches!(placed.copy.state, CopyState::Starting | CopyState::Down { .. }) {
+            return None;
+        }
+        let containers = self.seen_on(placed.copy.node)?.containers.iter();
+        containers.filter(|seen| seen.origin.sub == placed.copy.part).max_by_key(|seen| seen.origin.token)
+    }
+
+    fn wait(&mut self, service: &Service, why: String) {
+        self.plan.waits.entry(service.name.clone()).or_insert(why);
+    }
+
+    /// Like [`Self::wait`], for what only a host can end.
+    fn block(&mut self, service: &Service, why: String) {
+        self.plan.is_blocked = true;
+        self.plan.waits.insert(service.name.clone(), why);
+    }
+
+    fn fail(&mut self, service: &Service, why: String, rolls_back: bool) {
+        let failure = Failure { service: service.name.clone(), why, output: String::new() };
+        self.plan.steps.push(Step::Fail { failure, rolls_back });
+    }
+
+    fn has_failed(&self) -> bool {
+        self.plan.steps.iter().any(|step| matches!(step, Step::Fail { .. }))
+    }
+
+    /// Removes the services that the project no longer has, and then ends the deploy.
+    fn finish(&mut self, is_standby_ready: bool) {
+        let (info, project) = (self.info, self.project);
+        let is_left =
+            |run: &&Kept| run.service().is_some_and(|setup| project.service(&setup.service).is_none());
+        let left: Vec<&Kept> = info.runs.iter().filter(is_left).collect();
+        for run in left.iter().filter(|run| !info.has_job || run.volumes().is_empty()) {
+            self.plan.steps.extend(self.copies_of(run).iter().map(|placed| Step::Release(placed.id)));
+        }
+        let is_due = project.phase.is_rolling()
+            || project.phase == Phase::Removed && (project.data.is_empty() || !project.addresses.is_empty());
+        if is_due && left.is_empty() && self.plan.steps.is_empty() && is_standby_ready && self.is_tidy() {
+            self.plan.steps.push(Step::Finish);
+        }
+    }
+
+    /// Whether the old containers are gone, and the new ones have their names.
+    fn is_tidy(&mut self) -> bool {
+        let copies = self.info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy);
+        let (parts, mut nodes): (BTreeSet<_>, BTreeSet<NodeId>) =
+            copies.map(|copy| (copy.part, copy.node)).unzip();
+        nodes.extend(self.project.home);
+        nodes.retain(|node| self.hosts.state(*node).can_start());
+        let is_tidy =
+            |seen: &Seen| seen.containers.iter().all(|it| parts.contains(&it.origin.sub) && !it.awaits_name);
+        let untidy = nodes.into_iter().filter(|node| !self.seen_on(*node).is_some_and(is_tidy)).count();
+        untidy == 0 || self.info.now.0 > self.project.changed.0 + TIDY_WITHIN_MS
+    }
+}

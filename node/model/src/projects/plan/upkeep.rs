@@ -1,0 +1,178 @@
+//! Replaces containers that are down or on the wrong host, and decides where a container goes and
+//! when it may start.
+
+use std::collections::BTreeMap;
+
+use longshore_core::NodeId;
+
+use super::{Health, HostState, Lineup, Placed, Planner};
+use crate::operations::CopyState;
+use crate::projects::command::Step;
+use crate::projects::record::Phase;
+use crate::projects::service::{Condition, Copies, Service};
+
+impl<'a> Planner<'a> {
+    pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
+        let (service, copies) = (lineup.service, [&lineup.new[..], &lineup.old[..]].concat());
+        for placed in copies.iter().filter(|placed| !placed.has_ended()) {
+            // The pause before its next start ends without any change.
+            self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
+            let is_held = self.info.is_held && !placed.run.volumes().is_empty();
+            let Some(why) = self.reason_to_replace(lineup, placed).filter(|_| !is_held) else { continue };
+            let node = match service.copies {
+                Copies::Global
+                    if placed.copy.is_placed() && self.hosts.state(placed.copy.node).can_start() =>
+                {
+                    Ok(placed.copy.node)
+                }
+                Copies::Global if placed.copy.is_placed() => continue,
+                _ => self.node_for(lineup, Some(placed)),
+            };
+            match node {
+                // It has nowhere to go, and still runs.
+                Ok(node)
+                    if node == placed.copy.node && !matches!(placed.copy.state, CopyState::Down { .. }) => {}
+                Err(_) if placed.is_up() && self.hosts.state(placed.copy.node).can_start() => {}
+                Ok(node) if lineup.is_spread || self.are_needs_running(service) => {
+                    self.plan.steps.push(Step::Replace {
+                        copy: placed.id,
+                        part: placed.copy.part,
+                        node,
+                        why,
+                    });
+                    lineup.added.push(node);
+                }
+                Ok(_) => {}
+                Err(why) => self.block(service, why),
+            }
+        }
+    }
+
+    fn reason_to_replace(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<String> {
+        let (node, index) = (placed.copy.node, placed.id.copy as usize);
+        // An old version stays where it is until its successor has passed.
+        let is_astray = !lineup.is_spread
+            && self.home.as_ref().is_ok_and(|home| *home != node)
+            && lineup.new.iter().any(|new| new.id == placed.id);
+        match (&placed.copy.state, self.hosts.state(node)) {
+            (_, HostState::Lost) if placed.copy.is_placed() => {
+                Some(format!("{} is unavailable", self.hosts.name(node)))
+            }
+            (CopyState::Down { why, .. }, _) => placed.run.is_due(index, self.info.now).then(|| why.clone()),
+            (_, HostState::Leaving) => Some(format!("{} is being drained", self.hosts.name(node))),
+            _ if is_astray => Some("its project has moved".to_owned()),
+            _ if lineup.is_spread && placed.run.ails_again(index) => {
+                Some("its health check failed again".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    /// The node for a container, or what its service waits for. `replaced`: the copy, if it exists.
+    pub(super) fn node_for(
+        &self,
+        lineup: &Lineup<'_>,
+        replaced: Option<&Placed<'_>>,
+    ) -> Result<NodeId, String> {
+        let service = lineup.service;
+        if !lineup.is_spread {
+            return self.home_for(service);
+        }
+        let others =
+            lineup.new.iter().chain(&lineup.old).filter(|it| replaced.is_none_or(|own| own.id != it.id));
+        let mut there: BTreeMap<NodeId, u32> = BTreeMap::new();
+        for node in others.map(|other| other.copy.node).chain(lineup.added.iter().copied()) {
+            *there.entry(node).or_default() += 1;
+        }
+        let mut able =
+            self.hosts.able([&service.places]).map_err(|why| format!("waits for a host: {why}"))?;
+        able.retain(|node| !service.has_host_port() || !there.contains_key(node));
+        // The same failure would happen there again.
+        if let Some(failed) = replaced.filter(|_| able.len() > 1) {
+            able.retain(|node| *node != failed.copy.node);
+        }
+        self.best(&able, &there)
+            .ok_or_else(|| "waits for a host: all have a container with its port".to_owned())
+    }
+
+    fn home_for(&self, service: &Service) -> Result<NodeId, String> {
+        let home = self.home.clone().map_err(|why| format!("waits for a host: {why}"))?;
+        // The volumes of its runs are there, if the project has just followed them.
+        let follows = self.project.home != Some(home) && !service.container.named_volumes().is_empty();
+        let elsewhere = self.project.data_of(service).into_iter().find(|(_, node)| *node != home && !follows);
+        let (pin, node) = match elsewhere {
+            Some((pin, node)) => (Some(pin), node),
+            None if self.hosts.state(home).can_start() => return Ok(home),
+            None => (service.pins().into_iter().chain(self.project.pins().into_keys()).next(), home),
+        };
+        let name = self.hosts.name(node);
+        Err(pin
+            .map_or_else(|| format!("waits for {name}"), |pin| format!("waits for {name}: {pin} is there")))
+    }
+
+    /// Whether a deploy may add a container to a service. `replaces`: then the services that it
+    /// needs must be done, so that a failure is not blamed on it.
+    pub(super) fn are_needs_met(&mut self, service: &Service, replaces: bool) -> bool {
+        let project = self.project;
+        for (name, condition) in &service.needs {
+            let Some(needed) = project.service(name) else { continue };
+            let is_met = match replaces && !self.settled.contains(name.as_str()) {
+                true => false,
+                false => self.meets(&self.lineup(needed).new, needed, *condition),
+            };
+            match is_met {
+                true => continue,
+                false if project.phase.is_rolling() && project.unready.contains(name) => {
+                    let why = format!("{} needs {name}, which is not ready", service.name);
+                    self.fail(service, why, project.phase == Phase::Deploying);
+                }
+                false => self.wait_for(service, name, *condition),
+            }
+            return false;
+        }
+        true
+    }
+
+    /// Whether the services that it needs run, in any version.
+    fn are_needs_running(&mut self, service: &Service) -> bool {
+        service.needs.iter().all(|(name, condition)| {
+            let Some(needed) = self.project.service(name) else { return true };
+            let Lineup { new, old, .. } = self.lineup(needed);
+            let is_met = self.meets(&[new, old].concat(), needed, *condition);
+            if !is_met {
+                self.wait_for(service, name, *condition);
+            }
+            is_met
+        })
+    }
+
+    fn wait_for(&mut self, service: &Service, needed: &str, condition: Condition) {
+        let until = match condition {
+            Condition::Started => "start",
+            Condition::Healthy => "be healthy",
+            Condition::Completed => "complete",
+        };
+        self.wait(service, format!("waits for {needed} to {until}"));
+    }
+
+    fn meets(&mut self, copies: &[Placed<'_>], service: &Service, condition: Condition) -> bool {
+        let home = self.home.clone().ok().filter(|_| !service.is_spread(&self.project.services));
+        let mut is_met = |placed: &Placed<'_>| {
+            let is_in_place = home.is_none_or(|home| home == placed.copy.node)
+                && self.hosts.state(placed.copy.node) != HostState::Lost;
+            match condition {
+                // A move stops the runs that have completed.
+                _ if placed.copy.state == CopyState::Completed || placed.run.stopped => true,
+                Condition::Completed => false,
+                Condition::Started => placed.has_ended() || placed.is_up() && is_in_place,
+                Condition::Healthy => {
+                    let seen = (placed.is_up() && is_in_place).then(|| self.container_of(placed)).flatten();
+                    seen.is_some_and(|it| {
+                        it.running_ms.is_some() && matches!(it.health, Health::Healthy | Health::Unchecked)
+                    })
+                }
+            }
+        };
+        service.copies == Copies::Replicas(0) || copies.iter().any(&mut is_met)
+    }
+}

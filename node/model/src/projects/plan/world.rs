@@ -1,0 +1,125 @@
+//! What a plan depends on besides the log: the hosts, and what their engines show.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+
+use crate::operations::Origin;
+use crate::operations::placement::{Candidate, PlacementConstraints, eligible};
+
+/// What a host can do for projects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostState {
+    Ready,
+    /// It keeps and updates what it has, and takes nothing new.
+    Closed,
+    /// It is being drained. Only what is tied to it stays.
+    Leaving,
+    /// It or its engine has not answered for a moment.
+    Silent,
+    Lost,
+}
+
+/// The members of the fleet.
+#[derive(Debug, Clone, Default)]
+pub struct Hosts {
+    /// Those that are not [`HostState::Ready`] are `unable`.
+    pub candidates: Vec<Candidate>,
+    /// Has all members.
+    pub states: BTreeMap<NodeId, HostState>,
+}
+
+/// The result of a container's health check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Health {
+    /// It has no check.
+    Unchecked,
+    Starting,
+    Healthy,
+    Unhealthy,
+}
+
+/// A container of a project, as its engine shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SeenContainer {
+    pub origin: Origin,
+    pub id: String,
+    /// It still has the name under which it started beside its predecessor.
+    pub awaits_name: bool,
+    /// Since its last start. `None`: it does not run.
+    pub running_ms: Option<u64>,
+    /// It has exited at least once.
+    pub has_exited: bool,
+    /// `None` while it runs.
+    pub exit_code: Option<i64>,
+    pub health: Health,
+    /// How long its health check may take to pass for the first time.
+    pub health_limit_ms: u64,
+    /// The TCP ports of its image.
+    pub exposed: Vec<u16>,
+}
+
+/// How far a host is with the image and the files of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Preparation {
+    /// With what it does, such as `pulling nginx: 12 of 40 MiB`.
+    Working(String),
+    Ready,
+    Failed(String),
+}
+
+/// What one host has of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Seen {
+    pub containers: Vec<SeenContainer>,
+    /// By the version of the service, for the project's present revision.
+    pub prepared: BTreeMap<u64, Preparation>,
+}
+
+impl HostState {
+    pub(super) fn can_start(self) -> bool {
+        matches!(self, Self::Ready | Self::Closed | Self::Leaving)
+    }
+
+    pub(super) fn must_be_left(self) -> bool {
+        matches!(self, Self::Leaving | Self::Lost)
+    }
+}
+
+impl Hosts {
+    /// A node that is no member is lost.
+    pub fn state(&self, node: NodeId) -> HostState {
+        self.states.get(&node).copied().unwrap_or(HostState::Lost)
+    }
+
+    pub(super) fn name(&self, node: NodeId) -> String {
+        let found = self.candidates.iter().find(|candidate| candidate.node == node);
+        found.map_or_else(|| node.to_string(), |candidate| candidate.name.clone())
+    }
+
+    /// The ready hosts that meet all constraints, or why there is none.
+    pub(super) fn able<'a>(
+        &self,
+        all: impl IntoIterator<Item = &'a PlacementConstraints>,
+    ) -> Result<Vec<NodeId>, String> {
+        let (any, mut left) = (PlacementConstraints::default(), self.candidates.clone());
+        for places in all.into_iter().filter(|places| **places != any).cloned().chain([any.clone()]) {
+            left.retain(|candidate| places.on.is_empty() || places.on.contains(&candidate.node));
+            let able = eligible(&left, &places.requirements).map_err(|error| error.to_string())?.all();
+            let able = std::collections::BTreeSet::from_iter(able);
+            left.retain(|candidate| able.contains(&candidate.node));
+        }
+        Ok(left.iter().map(|candidate| candidate.node).collect())
+    }
+
+    /// Of the nodes `among`, the one with the fewest containers `there`, and then the least load.
+    pub(super) fn best(&self, among: &[NodeId], there: &BTreeMap<NodeId, u32>, lot: u64) -> Option<NodeId> {
+        let among = std::collections::BTreeSet::from_iter(among);
+        let left: Vec<Candidate> =
+            self.candidates.iter().filter(|it| among.contains(&it.node)).cloned().collect();
+        let requirements = Default::default();
+        let able = eligible(&left, &requirements).ok()?.drawn_by(lot);
+        able.spread(1, there).pop().map(|part| part.node)
+    }
+}

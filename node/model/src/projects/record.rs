@@ -1,0 +1,188 @@
+//! The record of a project, and its limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::service::{Pin, Service, set_versions};
+use crate::control::Secrets;
+use crate::operations::{CopyId, SessionId};
+
+/// Most projects of one group.
+pub const PROJECTS_MAX: usize = 64;
+/// Most services of a project. During an update, each has two runs.
+pub const SERVICES_MAX: usize = 100;
+/// Most containers of a service with `replicas`.
+pub const REPLICAS_MAX: u32 = 1_024;
+/// Most encoded bytes of a project's services. One record of a snapshot holds them twice.
+pub const SERVICES_BYTES_MAX: usize = 512 << 10;
+/// Most volumes and folders whose place a project remembers.
+pub const PINS_MAX: usize = 512;
+/// Most ports that one name is served on. Each is a socket on every host.
+pub const EXPOSED_MAX: usize = 64;
+/// Most bytes of the output that is kept of a failed container.
+pub const OUTPUT_BYTES_MAX: usize = 4 << 10;
+
+/// What the last deploy is doing, or has ended with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Phase {
+    Deploying,
+    /// It has failed, and the services are those from before it again.
+    RollingBack,
+    Deployed,
+    RolledBack,
+    /// Some services have not become ready, and there was nothing better to return to.
+    Incomplete,
+    /// The record only stays to tell where the data is.
+    Removed,
+}
+
+impl Phase {
+    /// Whether containers are being replaced.
+    pub fn is_rolling(self) -> bool {
+        matches!(self, Self::Deploying | Self::RollingBack)
+    }
+}
+
+/// Why a container must pass the health gate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum TrialKind {
+    /// It ran before the deploy. Its failure is no reason to roll back.
+    Unchanged,
+    /// It replaces nothing that ran. It may exit until the services that it uses are ready.
+    Added,
+    /// It replaces a running container.
+    Replacing,
+}
+
+/// A container that has not passed the health gate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Trial {
+    pub kind: TrialKind,
+    /// It gets no connections, because others serve.
+    pub is_hidden: bool,
+}
+
+/// Why a deploy has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Failure {
+    pub service: String,
+    pub why: String,
+    /// The last output of the container.
+    pub output: String,
+}
+
+/// The host that takes over if the project's host dies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Standby {
+    pub node: NodeId,
+    /// It has fetched what it could of the files and images.
+    pub is_ready: bool,
+}
+
+/// A project. It has the name of its session.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Project {
+    pub name: SessionId,
+    /// The host and folder that it was deployed from.
+    pub origin: String,
+    /// Counts the deploys, from 1.
+    pub revision: u64,
+    /// Counts all changes of this record.
+    pub edits: u64,
+    /// The wall clock of the last deploy. For people only.
+    pub unix_ms: u64,
+    /// When the last deploy began, and when a step was last taken.
+    pub began: LogTime,
+    pub changed: LogTime,
+    pub phase: Phase,
+    /// What should run, each after those that it needs.
+    pub services: Vec<Service>,
+    /// What a failed deploy returns to.
+    pub previous: Option<Vec<Service>>,
+    pub trials: BTreeMap<CopyId, Trial>,
+    /// The first failure of the last deploy.
+    pub failure: Option<Failure>,
+    /// The services for which the last deploy waits no longer.
+    pub unready: BTreeSet<String>,
+    /// Why the group has refused the last step.
+    pub refusal: Option<String>,
+    pub home: Option<NodeId>,
+    pub standby: Option<Standby>,
+    /// Where the data is that any version of the project has used.
+    pub data: BTreeMap<Pin, NodeId>,
+    /// For each service: the number of its address among those of the partition.
+    pub addresses: BTreeMap<String, u16>,
+    /// For each service: the TCP ports that its image exposes.
+    pub exposed: BTreeMap<String, Vec<u16>>,
+    /// The revision of the fleet's secrets that the last deploy has tried.
+    pub secrets_revision: u64,
+}
+
+impl Project {
+    /// A project before its first deploy.
+    pub(super) fn named(name: SessionId) -> Self {
+        Self {
+            name,
+            origin: String::new(),
+            revision: 0,
+            edits: 0,
+            unix_ms: 0,
+            began: LogTime(0),
+            changed: LogTime(0),
+            phase: Phase::Removed,
+            services: Vec::new(),
+            previous: None,
+            trials: BTreeMap::new(),
+            failure: None,
+            unready: BTreeSet::new(),
+            refusal: None,
+            home: None,
+            standby: None,
+            data: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            exposed: BTreeMap::new(),
+            secrets_revision: 0,
+        }
+    }
+
+    /// The service with this name, as it should run.
+    pub fn service(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|service| service.name == name)
+    }
+
+    /// The services that should run, and then those that a rollback would need.
+    pub fn all_services(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter().chain(self.previous.iter().flatten())
+    }
+
+    /// The data of a service that exists already, with its node.
+    pub fn data_of(&self, service: &Service) -> Vec<(Pin, NodeId)> {
+        let placed = |pin: Pin| self.data.get(&pin).map(|node| (pin, *node));
+        service.pins().into_iter().filter_map(placed).collect()
+    }
+
+    /// The data that keeps the project on a host, with that host.
+    pub fn pins(&self) -> BTreeMap<Pin, NodeId> {
+        self.services.iter().flat_map(|service| self.data_of(service)).collect()
+    }
+
+    /// The services with the present values of the fleet's secrets. `None`: the last deploy has
+    /// tried all of them, or has not ended.
+    pub fn with_new_secrets(&self, secrets: &Secrets) -> Option<Vec<Service>> {
+        let used = self.services.iter().flat_map(|service| &service.setup().secrets);
+        let mut records = used.filter(|it| it.is_external).filter_map(|it| secrets.get(&it.name));
+        if self.phase.is_rolling() || !records.any(|record| record.revision > self.secrets_revision) {
+            return None;
+        }
+        let mut services = self.services.clone();
+        let setups = services.iter_mut().filter_map(|service| service.container.service.as_deref_mut());
+        for mount in setups.flat_map(|setup| &mut setup.secrets).filter(|mount| mount.is_external) {
+            secrets.get(&mount.name).into_iter().for_each(|record| mount.sealed.clone_from(&record.sealed));
+        }
+        set_versions(&mut services);
+        Some(services)
+    }
+}

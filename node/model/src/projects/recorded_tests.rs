@@ -1,0 +1,176 @@
+//! The bytes of projects, their commands and their replies, as release 0.14.0 encodes them.
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+use longshore_core::ring::PartitionId;
+
+use super::*;
+use crate::container::*;
+use crate::operations::{BuildContext, CopyId, OperationId, SubOperationId, SubmitError};
+use crate::recorded::{Records, each};
+
+const NODE: NodeId = NodeId(701);
+const RUN: OperationId = OperationId { index: 702, position: 703, partition: PartitionId(74) };
+const COPY: CopyId = CopyId { run: RUN, copy: 705 };
+const TRIAL: Trial = Trial { kind: TrialKind::Replacing, is_hidden: true };
+const STANDBY: Standby = Standby { node: NODE, is_ready: true };
+
+fn setup() -> ServiceSetup {
+    let (archive, text) =
+        (BuildContext { digest: [7; 32], bytes: 706, holder: NODE }, |it: &str| Some(it.to_owned()));
+    let (options, labels) = ([("o".to_owned(), "1".to_owned())], [("l".to_owned(), "2".to_owned())]);
+    let network = NetworkSpec {
+        name: "net".into(),
+        is_external: false,
+        driver: text("bridge"),
+        options: options.clone().into(),
+        labels: labels.clone().into(),
+        is_internal: true,
+        has_ipv6: false,
+        subnets: vec![Subnet { subnet: "10.0.0.0/24".into(), gateway: text("10.0.0.1"), range: None }],
+    };
+    let (ipv4, aliases) = (Some([10, 0, 0, 2].into()), vec!["www".into()]);
+    let (uid, gid, mode, variable) = (Some(707), Some(708), Some(0o400), text("PW"));
+    ServiceSetup {
+        project: "shop".into(),
+        service: "web".into(),
+        version: 709,
+        restart: Restart::Always,
+        networks: vec![Attachment { network, aliases, ipv4, ipv6: None, mac: text("02:00:00:00:00:01") }],
+        uses_names: true,
+        volumes: vec![VolumeSpec {
+            name: "v".into(),
+            is_external: true,
+            driver: None,
+            options: options.into(),
+            labels: labels.into(),
+        }],
+        loose_volumes: vec!["v".into()],
+        files: vec![FileMount { archive: archive.clone(), target: "/f".into() }],
+        folders: vec![FolderMount {
+            path: "d".into(),
+            target: "/d".into(),
+            read_only: true,
+            seed: Some(archive),
+        }],
+        secrets: vec![SecretMount {
+            name: "s".into(),
+            is_external: true,
+            sealed: vec![7],
+            target: "/s".into(),
+            uid,
+            gid,
+            mode,
+            variable,
+        }],
+        build: None,
+        image_id: text("sha256:7"),
+    }
+}
+
+fn service() -> Service {
+    let mut service = super::tests::service("web", "web:1", 710);
+    service.container.service = Some(Box::new(setup()));
+    (service.needs, service.shares, service.exposed) =
+        (vec![("db".into(), Condition::Healthy)], vec!["vpn".into()], vec![711]);
+    service.update = Update { parallelism: 712, delay_ms: 713, monitor_ms: 714, stops_first: Some(true) };
+    service.published = vec![Published { ip: None, port: 715, target: 716, proxy_protocol: true }];
+    service
+}
+
+fn failure() -> Failure {
+    Failure { service: "web".into(), why: "why".into(), output: "output".into() }
+}
+
+fn project() -> Project {
+    Project {
+        origin: "host:/shop".into(),
+        revision: 717,
+        edits: 718,
+        unix_ms: 719,
+        began: LogTime(720),
+        changed: LogTime(721),
+        phase: Phase::RollingBack,
+        services: vec![service()],
+        previous: Some(Vec::new()),
+        trials: [(COPY, TRIAL)].into(),
+        failure: Some(failure()),
+        unready: ["db".to_owned()].into(),
+        refusal: Some("refusal".into()),
+        home: Some(NODE),
+        standby: Some(STANDBY),
+        data: [(Pin::Volume("v".into()), NODE), (Pin::Folder("d".into()), NODE)].into(),
+        addresses: [("web".to_owned(), 122)].into(),
+        exposed: [("web".to_owned(), vec![723])].into(),
+        secrets_revision: 724,
+        name: "shop".parse().expect("a valid name"),
+    }
+}
+
+fn changes() -> Vec<(&'static str, ProjectChange)> {
+    let (part, why) = (SubOperationId { operation: RUN, index: 725 }, || "why".to_owned());
+    let steps = each![
+        ("move", Step::Move(NODE)),
+        ("add", Step::Add { service: "web".into(), node: NODE, trial: Some(TRIAL), why: why() }),
+        ("replace", Step::Replace { copy: COPY, part, node: NODE, why: why() }),
+        ("release", Step::Release(COPY)),
+        ("admit", Step::Admit(COPY)),
+        ("expose", Step::Expose { service: "web".into(), ports: vec![726] }),
+        ("fail", Step::Fail { failure: failure(), rolls_back: true }),
+        ("standby", Step::Standby(STANDBY)),
+        ("finish", Step::Finish),
+    ];
+    let deployment = Deployment {
+        after: 727,
+        origin: "host:/shop".into(),
+        services: vec![service()],
+        home: Some(NODE),
+        found: vec![(Pin::Volume("v".into()), NODE)],
+        abandons_data: true,
+        secrets_revision: 728,
+    };
+    each![
+        ("change.deploy", ProjectChange::Deploy(Box::new(deployment))),
+        ("change.remove", ProjectChange::Remove { forgets_data: true }),
+        (
+            "change.steps",
+            ProjectChange::Steps { edits: 729, steps: steps.into_iter().map(|(_, step)| step).collect() }
+        ),
+    ]
+}
+
+#[test]
+fn projects_are_encoded_as_recorded() {
+    let mut records = Records::beside(file!());
+    let info = ProjectInfo {
+        project: project(),
+        runs: Vec::new(),
+        has_job: true,
+        is_held: false,
+        now: LogTime(730),
+    };
+    records.check_stored(vec![("project", project())]);
+    records.check_standard(vec![("info", info)]);
+    records.check_standard(changes());
+    records.check_standard(each![
+        ("error.unknown", ProjectError::Unknown),
+        ("error.outdated", ProjectError::Outdated),
+        ("error.busy", ProjectError::Busy),
+        ("error.invalid", ProjectError::Invalid("why".into())),
+        ("error.refused", ProjectError::Refused(Box::new(SubmitError::KeptFull))),
+    ]);
+    records.check_standard(each![
+        ("read.one", ProjectRead::One(project().name)),
+        ("read.after", ProjectRead::After(None))
+    ]);
+    use Phase::*;
+    records
+        .check_stored(vec![("phases", [Deploying, RollingBack, Deployed, RolledBack, Incomplete, Removed])]);
+    let kinds = [TrialKind::Unchanged, TrialKind::Added, TrialKind::Replacing];
+    let conditions = [Condition::Started, Condition::Healthy, Condition::Completed];
+    records.check_stored(vec![(
+        "words",
+        (kinds, conditions, [Restart::No, Restart::OnFailure], Copies::Global),
+    )]);
+    records.finish();
+}

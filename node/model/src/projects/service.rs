@@ -1,0 +1,203 @@
+//! A service of a project, as a deploy describes it.
+
+use std::net::IpAddr;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+
+use crate::codec;
+use crate::container::{ContainerSpec, MountSource, ServiceSetup};
+use crate::operations::placement::PlacementConstraints;
+
+/// Paths that hold no data of an application, although people mount them writable.
+const NO_DATA: [&str; 5] = ["/etc/localtime", "/etc/timezone", "/dev", "/proc", "/sys"];
+
+/// One service. Its container has a [`ServiceSetup`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Service {
+    pub name: String,
+    pub container: ContainerSpec,
+    /// With several containers, `.1`, `.2` and so on are appended.
+    pub container_name: String,
+    pub copies: Copies,
+    pub places: PlacementConstraints,
+    /// Services that come earlier in the project.
+    pub needs: Vec<(String, Condition)>,
+    /// Those of them whose namespaces or volumes its containers use.
+    pub shares: Vec<String>,
+    pub update: Update,
+    pub published: Vec<Published>,
+    /// TCP ports that other services reach by its name, besides those of its image.
+    pub exposed: Vec<u16>,
+}
+
+/// How many containers a service has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Copies {
+    Replicas(u32),
+    /// One on each host.
+    Global,
+}
+
+/// What a service waits for in another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+/// How the containers of a service are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Update {
+    /// Containers at a time; 0: all.
+    pub parallelism: u32,
+    pub delay_ms: u64,
+    /// How long a container without a health check must run.
+    pub monitor_ms: u64,
+    /// `None`: only if two containers cannot run side by side.
+    pub stops_first: Option<bool>,
+}
+
+impl Default for Update {
+    fn default() -> Self {
+        Self { parallelism: 1, delay_ms: 0, monitor_ms: 10_000, stops_first: None }
+    }
+}
+
+/// A TCP port that the proxies of all hosts serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Published {
+    /// `None`: all addresses of a host.
+    pub ip: Option<IpAddr>,
+    pub port: u16,
+    pub target: u16,
+    pub proxy_protocol: bool,
+}
+
+/// Data that exists on one host only.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Pin {
+    Volume(String),
+    /// An absolute path of the host, or a relative one in the project's folder there.
+    Folder(String),
+}
+
+impl std::fmt::Display for Pin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Volume(name) => write!(f, "volume {name}"),
+            Self::Folder(path) if path.starts_with('/') => write!(f, "folder {path}"),
+            Self::Folder(path) => write!(f, "folder ./{path}"),
+        }
+    }
+}
+
+impl Published {
+    /// Whether one host cannot listen on both.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        self.port == other.port && (self.ip.is_none() || other.ip.is_none() || self.ip == other.ip)
+    }
+}
+
+/// The paths of the host that a container can write to.
+fn writable_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
+    let plain = container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Host(path) if !mount.read_only => Some(path.as_str()),
+        _ => None,
+    });
+    let with_modes = container.more.options.get("volume").into_iter().flatten().filter_map(|text| {
+        let (path, modes) = (text.split(':').next()?, text.rsplit(':').next()?);
+        (path.starts_with('/') && !modes.split(',').any(|mode| mode == "ro")).then_some(path)
+    });
+    plain.chain(with_modes)
+}
+
+impl Service {
+    /// # Panics
+    /// If the service has not passed the checks of a deploy.
+    pub fn setup(&self) -> &ServiceSetup {
+        self.container.service.as_deref().expect("the container of a service has a setup")
+    }
+
+    /// See [`ServiceSetup::version`].
+    pub fn version(&self) -> u64 {
+        self.setup().version
+    }
+
+    /// The data that ties it to one host. Each container of a global service has data of its own.
+    pub fn pins(&self) -> Vec<Pin> {
+        longshore_core::mutant!("move-a-project-without-its-data" => return Vec::new());
+        if self.copies == Copies::Global {
+            return Vec::new();
+        }
+        let has_data = |path: &&str| {
+            !path.ends_with(".sock") && !NO_DATA.iter().any(|it| std::path::Path::new(path).starts_with(it))
+        };
+        let own = self.setup().folders.iter().map(|folder| folder.path.as_str());
+        let folders = writable_paths(&self.container).filter(has_data).chain(own);
+        let volumes = self.container.named_volumes().into_iter().map(|name| Pin::Volume(name.to_owned()));
+        volumes.chain(folders.map(|path| Pin::Folder(path.to_owned()))).collect()
+    }
+
+    fn is_shared_by(&self, all: &[Self]) -> bool {
+        all.iter().any(|other| other.shares.contains(&self.name))
+    }
+
+    /// Whether its containers are placed on their own, and not on the project's host.
+    pub fn is_spread(&self, all: &[Self]) -> bool {
+        let is_free = || self.pins().is_empty() && self.shares.is_empty() && !self.is_shared_by(all);
+        match self.copies {
+            Copies::Global => true,
+            Copies::Replicas(count) => {
+                (count > 1 || self.places != PlacementConstraints::default()) && is_free()
+            }
+        }
+    }
+
+    /// Whether a host can run only one of its containers.
+    pub fn has_host_port(&self) -> bool {
+        self.container.ports.iter().any(|port| port.host_port.is_some())
+    }
+
+    /// Whether an old container must have ended before its replacement starts.
+    pub fn stops_first(&self, all: &[Self]) -> bool {
+        let (container, setup) = (&self.container, self.setup());
+        let has_address = setup.networks.iter().any(|it| it.ipv4.or(it.ipv6).is_some() || it.mac.is_some());
+        let on_host =
+            container.network.as_deref().is_some_and(|it| it == "host" || it.starts_with("container:"));
+        let is_forced = self.has_host_port() || has_address || on_host || self.is_shared_by(all);
+        let is_alone = matches!(self.copies, Copies::Global | Copies::Replicas(1));
+        let reads_only = |name: &&str| {
+            let mut mounts =
+                container.mounts.iter().filter(|it| it.source == MountSource::Volume((*name).into()));
+            mounts.next().is_some_and(|first| first.read_only && mounts.all(|it| it.read_only))
+        };
+        let mut volumes = container.named_volumes();
+        volumes.extend(setup.loose_volumes.iter().map(String::as_str));
+        let writes =
+            !volumes.iter().all(reads_only) || self.pins().iter().any(|it| matches!(it, Pin::Folder(_)));
+        is_forced || self.update.stops_first.unwrap_or(is_alone && writes)
+    }
+}
+
+/// Gives each service the version that follows from its content. A service that shares something
+/// with another one changes with that. Services without a setup are left alone.
+pub fn set_versions(services: &mut [Service]) {
+    for at in 0..services.len() {
+        let (earlier, rest) = services.split_at_mut(at);
+        let (service, mut bytes) = (&mut rest[0], Vec::new());
+        let mut plain = service.container.clone();
+        let Some(setup) = plain.service.as_deref_mut() else { continue };
+        setup.version = 0;
+        setup.folders.iter_mut().for_each(|folder| folder.seed = None);
+        setup.files.iter_mut().for_each(|file| (file.archive.holder, file.archive.bytes) = (NodeId(0), 0));
+        // The tag of the image stands for the build.
+        setup.build = None;
+        let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
+        let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
+        codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);
+        let version = blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it));
+        service.container.service.iter_mut().for_each(|setup| setup.version = version);
+    }
+}

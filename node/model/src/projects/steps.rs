@@ -1,0 +1,178 @@
+//! Applies the steps that a leader has planned.
+
+use longshore_core::NodeId;
+
+use super::command::*;
+use super::record::*;
+use super::service::{Copies, Pin, Service};
+use super::table::Surroundings;
+use crate::operations::{CopyId, Occasion, OperationId, POSITION_SHIFT, RunSpec, Upkeep};
+use crate::sessions::rename_volume;
+
+/// Most bytes of the reason of a failure.
+const WHY_BYTES_MAX: usize = 2_560;
+
+fn clip(text: &mut String, bytes_max: usize) {
+    text.truncate(text.floor_char_boundary(bytes_max));
+}
+
+impl Project {
+    /// Stops at the first step that is refused.
+    pub(super) fn take_steps(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        edits: u64,
+        steps: Vec<Step>,
+    ) -> Result<(), ProjectError> {
+        // A job may have moved the volumes since the plan.
+        let volumes = node_of_volumes(around.operations.of_project(&self.name));
+        let home = if let Some(Step::Move(node)) = steps.first() { Some(*node) } else { self.home };
+        if edits != self.edits || steps.len() > STEPS_MAX || volumes.is_some() && volumes != home {
+            return Err(ProjectError::Outdated);
+        }
+        (self.edits, self.changed, self.refusal) = (edits + 1, around.occasion.now, None);
+        let first = around.occasion.id;
+        for (number, step) in (0..).zip(steps) {
+            around.occasion.id =
+                OperationId { position: first.position + (number << POSITION_SHIFT), ..first };
+            self.take_step(around, step).inspect_err(|error| self.refusal = Some(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn take_step(&mut self, around: &mut Surroundings<'_>, step: Step) -> Result<(), ProjectError> {
+        match step {
+            Step::Move(node) => self.move_to(around, node),
+            Step::Add { service, node, trial, why } => {
+                let service = self.service(&service).ok_or(ProjectError::Outdated)?.clone();
+                self.add(around, &service, (node, why), trial)?;
+            }
+            Step::Replace { copy, part, node, why } => {
+                let run = around.operations.kept_run(copy.run).ok_or(ProjectError::Outdated)?;
+                let is_same = run.copies.get(copy.copy as usize).is_some_and(|known| known.part == part);
+                let service = run.service().and_then(|setup| self.service(&setup.service)).cloned();
+                if is_same && !around.sessions.holds(run) {
+                    service.iter().try_for_each(|service| self.claim_data(service, node))?;
+                    around.operations.place_copy(copy, (node, why), around.occasion)?;
+                }
+            }
+            Step::Release(copy) => self.release(around, copy)?,
+            Step::Admit(copy) => drop(self.trials.remove(&copy)),
+            Step::Expose { service, mut ports } => {
+                ports.truncate(EXPOSED_MAX);
+                self.exposed.extend(self.service(&service).is_some().then_some((service, ports)));
+            }
+            Step::Fail { failure, rolls_back } => self.fail(failure, rolls_back),
+            Step::Standby(standby) => self.standby = Some(standby),
+            Step::Finish => self.finish(),
+        }
+        Ok(())
+    }
+
+    /// Volumes count as moved only if their runs are there.
+    fn move_to(&mut self, around: &Surroundings<'_>, node: NodeId) {
+        let session = around.sessions.get(&self.name);
+        for run in around.operations.of_project(&self.name).filter(|run| run.copies[0].node == node) {
+            for volume in run.volumes() {
+                let given = session.map_or(volume, |session| session.given_name(volume));
+                self.data.entry(Pin::Volume(given.to_owned())).and_modify(|place| *place = node);
+            }
+        }
+        self.home = Some(node);
+        self.standby.take_if(|standby| standby.node == node);
+    }
+
+    /// Records that the data of a service is on `node`, unless it is elsewhere.
+    fn claim_data(&mut self, service: &Service, node: NodeId) -> Result<(), ProjectError> {
+        if self.data_of(service).iter().any(|(_, place)| *place != node) {
+            return Err(invalid(format!("the data of {} is on another node", service.name)));
+        }
+        self.data.extend(service.pins().into_iter().map(|pin| (pin, node)));
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        service: &Service,
+        place: (NodeId, String),
+        trial: Option<Trial>,
+    ) -> Result<(), ProjectError> {
+        if around.has_job(&self.name) && !service.container.named_volumes().is_empty() {
+            return Err(ProjectError::Busy);
+        }
+        self.claim_data(service, place.0)?;
+        let run = current_run(self, service, around.operations.of_project(&self.name)).map(|run| run.run);
+        let renamed = around.sessions.get(&self.name).into_iter().flat_map(|session| &session.volumes);
+        let new = || {
+            let mut container = service.container.clone();
+            renamed.for_each(|(given, on_engine)| rename_volume(&mut container, given, on_engine));
+            // It only decides whether the first container has a number.
+            let copies = if let Copies::Replicas(count) = service.copies { count } else { 2 };
+            let spec = RunSpec {
+                container,
+                name: Some(service.container_name.clone()),
+                copies,
+                upkeep: Upkeep::Keep,
+            };
+            (self.name.clone(), spec, service.places.clone())
+        };
+        let occasion: Occasion = around.occasion;
+        let copy = around.operations.add_copy(run, new, occasion)?;
+        self.trials.remove(&copy);
+        self.trials.extend(trial.map(|trial| (copy, trial)));
+        Ok(around.operations.place_copy(copy, place, occasion)?)
+    }
+
+    fn release(&mut self, around: &mut Surroundings<'_>, copy: CopyId) -> Result<(), ProjectError> {
+        let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name);
+        if run.is_some_and(|run| !run.volumes().is_empty()) && around.has_job(&self.name) {
+            return Err(ProjectError::Busy);
+        }
+        if run.is_some() {
+            around.operations.release_copy(copy, around.occasion);
+        }
+        self.trials.remove(&copy);
+        Ok(())
+    }
+
+    fn fail(&mut self, mut failure: Failure, rolls_back: bool) {
+        clip(&mut failure.why, WHY_BYTES_MAX);
+        clip(&mut failure.output, OUTPUT_BYTES_MAX);
+        match self.previous.clone().filter(|_| rolls_back && self.phase == Phase::Deploying) {
+            Some(previous) => {
+                longshore_core::mutant!("roll-back-in-name-only" => return self.phase = Phase::RolledBack);
+                (self.phase, self.services, self.failure) = (Phase::RollingBack, previous, Some(failure));
+                self.unready.clear();
+            }
+            None if self.service(&failure.service).is_some() => {
+                self.unready.insert(failure.service.clone());
+                self.failure.get_or_insert(failure);
+            }
+            None => {}
+        }
+    }
+
+    fn finish(&mut self) {
+        if self.phase == Phase::Deploying {
+            let mut proven: Vec<Service> = Vec::new();
+            for service in &self.services {
+                let has_needs =
+                    service.needs.iter().all(|(name, _)| proven.iter().any(|it| it.name == *name));
+                let is_ready = has_needs && !self.unready.contains(&service.name);
+                proven.extend((is_ready || self.previous.is_some()).then(|| service.clone()));
+            }
+            self.previous = (!proven.is_empty()).then_some(proven);
+        }
+        self.phase = match self.phase {
+            phase if phase.is_rolling() && !self.unready.is_empty() => Phase::Incomplete,
+            Phase::Deploying => Phase::Deployed,
+            Phase::RollingBack => Phase::RolledBack,
+            phase => phase,
+        };
+        self.trials.clear();
+        let Self { services, addresses, exposed, .. } = self;
+        addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
+        exposed.retain(|name, _| addresses.contains_key(name));
+    }
+}

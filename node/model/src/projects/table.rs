@@ -1,0 +1,315 @@
+//! The projects of a group: deploys, reads, and their part of a snapshot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use longshore_core::machine::LogTime;
+use longshore_core::ring::PartitionRange;
+
+use super::command::*;
+use super::record::*;
+use super::service::{Copies, Pin, Service};
+use crate::blocks::{BlockError, BlockReader, BlockWriter};
+use crate::codec;
+use crate::operations::{CopyId, CopyState, KEPT_MAX, Kept, Occasion, Operations, SessionId, SubmitError};
+use crate::sessions::Sessions;
+
+/// The addresses of a partition that services can get. The others end with 0 or 255, or are that of
+/// the name server.
+fn usable_addresses() -> impl Iterator<Item = u16> {
+    (1..=254).chain(257..=509)
+}
+
+/// Most bytes of an origin.
+const ORIGIN_BYTES_MAX: usize = 4_096;
+
+/// What a command may use besides its project.
+pub(crate) struct Surroundings<'a> {
+    pub(crate) occasion: Occasion,
+    pub(crate) operations: &'a mut Operations,
+    pub(crate) sessions: &'a Sessions,
+}
+
+impl Surroundings<'_> {
+    pub(super) fn has_job(&self, name: &SessionId) -> bool {
+        self.sessions.get(name).is_some_and(|session| session.job.is_some())
+    }
+}
+
+/// The records of a group's projects.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Projects {
+    records: BTreeMap<SessionId, Project>,
+    /// The group has had a project, so that nodes may have routes of it.
+    was_used: bool,
+}
+
+fn is_name(text: &str) -> bool {
+    (1..=200).contains(&text.len())
+        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+}
+
+fn check_services(name: &SessionId, services: &[Service]) -> Result<(), ProjectError> {
+    if services.is_empty() || services.len() > SERVICES_MAX {
+        return Err(invalid("a project has 1 to 100 services"));
+    }
+    if !codec::encode(&services).is_ok_and(|bytes| bytes.len() <= SERVICES_BYTES_MAX) {
+        return Err(invalid("the settings and secrets of a project's services can have 512 KiB at most"));
+    }
+    let mut earlier = BTreeSet::new();
+    for service in services {
+        let of = |why: &dyn std::fmt::Display| invalid(format!("service {}: {why}", service.name));
+        let setup = service.container.service.as_deref();
+        if setup.is_none_or(|setup| setup.project != name.as_str() || setup.service != service.name) {
+            return Err(of(&"its container belongs to another service"));
+        }
+        service.container.check().map_err(|error| of(&error))?;
+        if ![&service.name, &service.container_name].into_iter().all(|name| is_name(name)) {
+            return Err(of(&"its name, and that of its container, have 1 to 200 of A-Z a-z 0-9 . _ -"));
+        }
+        if let Some((other, _)) = service.needs.iter().find(|(other, _)| !earlier.contains(other)) {
+            return Err(of(&format!("it depends on {other}, which is missing or comes later")));
+        }
+        if matches!(service.copies, Copies::Replicas(count) if count > REPLICAS_MAX) {
+            return Err(of(&"it can have 1,024 replicas at most"));
+        }
+        if !earlier.insert(&service.name) {
+            return Err(of(&"it occurs twice"));
+        }
+    }
+    Ok(())
+}
+
+impl Deployment {
+    /// Checks all that does not depend on the state of the group.
+    ///
+    /// # Errors
+    /// [`ProjectError::Invalid`], with a sentence for the user.
+    pub fn check(&self, name: &SessionId) -> Result<(), ProjectError> {
+        match self.origin.len() <= ORIGIN_BYTES_MAX {
+            true => check_services(name, &self.services),
+            false => Err(invalid("the origin of a project has 4 KiB at most")),
+        }
+    }
+}
+
+impl Projects {
+    pub(crate) fn apply(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        name: SessionId,
+        change: ProjectChange,
+    ) -> ProjectReply {
+        if !name.is_valid() || name.partition() != around.occasion.id.partition {
+            return Err(invalid("the project belongs to another partition"));
+        }
+        let (revision, is_forgotten) = match change {
+            ProjectChange::Deploy(deployment) => (self.deploy(around, &name, *deployment)?, false),
+            ProjectChange::Remove { forgets_data } => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                project.begin(Phase::Removed, Vec::new(), around.occasion);
+                (project.previous, project.standby) = (None, None);
+                project.trials.clear();
+                project.data.retain(|_, _| !forgets_data);
+                (project.revision, false)
+            }
+            ProjectChange::Steps { edits, steps } => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                let ends = project.phase == Phase::Removed && steps.contains(&Step::Finish);
+                project.take_steps(around, edits, steps)?;
+                (project.revision, ends && project.data.is_empty())
+            }
+        };
+        if is_forgotten {
+            self.records.remove(&name);
+        }
+        Ok(revision)
+    }
+
+    fn deploy(&mut self, around: &mut Surroundings<'_>, name: &SessionId, new: Deployment) -> ProjectReply {
+        new.check(name)?;
+        let mut project = self.records.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
+        if project.revision != new.after {
+            return Err(ProjectError::Outdated);
+        }
+        self.check_room(around.operations, &project, &new)?;
+        let addresses = self.addresses_for(&project, &new.services)?;
+        if new.abandons_data {
+            project.abandon_data(around)?;
+        }
+        let is_repeated = project.phase == Phase::Deploying && project.services == new.services;
+        if is_repeated {
+            project.edits += 1;
+        } else {
+            project.begin(Phase::Deploying, new.services, around.occasion);
+            project.try_unchanged(around.operations);
+        }
+        for (pin, node) in new.found {
+            project.data.entry(pin).or_insert(node);
+        }
+        project.standby.iter_mut().for_each(|standby| standby.is_ready = false);
+        if project.pins().is_empty() {
+            project.home = new.home.or(project.home);
+        }
+        (project.origin, project.addresses) = (new.origin, addresses);
+        project.secrets_revision = new.secrets_revision;
+        let revision = project.revision;
+        self.records.insert(name.clone(), project);
+        self.was_used = true;
+        Ok(revision)
+    }
+
+    fn check_room(
+        &self,
+        operations: &Operations,
+        project: &Project,
+        new: &Deployment,
+    ) -> Result<(), ProjectError> {
+        if project.revision == 0 && self.records.len() >= PROJECTS_MAX {
+            return Err(invalid("the project's group has 64 projects, its limit: choose another name"));
+        }
+        let pins =
+            new.services.iter().flat_map(Service::pins).chain(new.found.iter().map(|(pin, _)| pin.clone()));
+        let pins: BTreeSet<Pin> = pins.chain(project.data.keys().cloned()).collect();
+        if pins.len() > PINS_MAX || pins.iter().any(|pin| pin.to_string().len() > 1_024) {
+            return Err(invalid("a project can have 512 volumes and folders, with paths of 1,000 bytes"));
+        }
+        let is_running = |service: &&Service| {
+            operations
+                .of_project(&project.name)
+                .filter_map(Kept::service)
+                .any(|it| it.version == service.version())
+        };
+        match operations.kept().len() + new.services.iter().filter(|it| !is_running(it)).count() > KEPT_MAX {
+            true => Err(SubmitError::KeptFull.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// A service keeps its address for as long as it exists.
+    fn addresses_for(
+        &self,
+        project: &Project,
+        services: &[Service],
+    ) -> Result<BTreeMap<String, u16>, ProjectError> {
+        let neighbours = self.all().filter(|other| other.name.partition() == project.name.partition());
+        let used: BTreeSet<u16> = neighbours.flat_map(|other| other.addresses.values().copied()).collect();
+        let mut free = usable_addresses().filter(|number| !used.contains(number));
+        let mut addresses = project.addresses.clone();
+        for service in services.iter().filter(|service| !project.addresses.contains_key(&service.name)) {
+            let full =
+                || invalid("the project's partition has no address for another service: choose another name");
+            addresses.insert(service.name.clone(), free.next().ok_or_else(full)?);
+        }
+        Ok(addresses)
+    }
+
+    /// By name.
+    pub fn all(&self) -> impl Iterator<Item = &Project> {
+        self.records.values()
+    }
+
+    /// The project of this session.
+    pub fn get(&self, name: &SessionId) -> Option<&Project> {
+        self.records.get(name)
+    }
+
+    /// Whether the group has, or ever had, a project.
+    pub fn was_used(&self) -> bool {
+        self.was_used
+    }
+
+    pub(crate) fn answer(
+        &self,
+        now: LogTime,
+        (operations, sessions): (&Operations, &Sessions),
+        read: &ProjectRead,
+    ) -> Option<ProjectInfo> {
+        let project = match read {
+            ProjectRead::One(name) => self.get(name)?,
+            ProjectRead::After(name) => {
+                let from = name.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+                self.records.range((from, Bound::Unbounded)).next()?.1
+            }
+        };
+        let job = sessions.get(&project.name).and_then(|session| session.job.as_ref());
+        Some(ProjectInfo {
+            project: project.clone(),
+            runs: operations.of_project(&project.name).cloned().collect(),
+            has_job: job.is_some(),
+            is_held: job.is_some_and(|job| job.holds_runs),
+            now,
+        })
+    }
+
+    /// The projects of these partitions.
+    pub(crate) fn part(&self, range: PartitionRange) -> Self {
+        let mut part = self.clone();
+        part.records.retain(|name, _| range.contains(name.partition()));
+        part
+    }
+
+    pub(crate) fn write(&self, out: &mut BlockWriter) {
+        out.record(&(self.records.len() as u32, self.was_used));
+        self.all().for_each(|project| out.record(project));
+    }
+
+    pub(crate) fn read(range: PartitionRange, from: &mut BlockReader<'_>) -> Result<Self, BlockError> {
+        let truncated = || BlockError::Invalid("the projects are truncated".to_owned());
+        let ((count, was_used), mut records) =
+            (from.record::<(u32, bool)>()?.ok_or_else(truncated)?, BTreeMap::new());
+        for _ in 0..count {
+            let project: Project = from.record()?.ok_or_else(truncated)?;
+            let name = project.name.clone();
+            let is_whole = project.all_services().all(|service| service.container.service.is_some());
+            if !is_whole
+                || !range.contains(name.partition())
+                || records.insert(name.clone(), project).is_some()
+            {
+                return Err(BlockError::Invalid(format!(
+                    "project {name} is damaged, in the wrong group, or twice"
+                )));
+            }
+        }
+        Ok(Self { records, was_used })
+    }
+}
+
+impl Project {
+    fn begin(&mut self, phase: Phase, services: Vec<Service>, Occasion { now, unix_ms, .. }: Occasion) {
+        (self.phase, self.services, self.revision, self.edits) =
+            (phase, services, self.revision + 1, self.edits + 1);
+        (self.began, self.changed, self.unix_ms) = (now, now, unix_ms);
+        (self.failure, self.refusal) = (None, None);
+        self.unready.clear();
+    }
+
+    /// A deploy has succeeded only if the containers that it leaves alone are healthy too.
+    fn try_unchanged(&mut self, operations: &Operations) {
+        self.trials.retain(|_, trial| trial.kind != TrialKind::Unchanged);
+        let runs =
+            self.services.iter().filter_map(|it| current_run(self, it, operations.of_project(&self.name)));
+        let copies = runs.filter(|run| !run.stopped).flat_map(|run| {
+            let running = run.wanted().filter(|(_, copy)| !matches!(copy.state, CopyState::Exited { .. }));
+            running.map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 })
+        });
+        for copy in copies.collect::<Vec<_>>() {
+            self.trials.entry(copy).or_insert(Trial { kind: TrialKind::Unchanged, is_hidden: false });
+        }
+    }
+
+    fn abandon_data(&mut self, around: &mut Surroundings<'_>) -> Result<(), ProjectError> {
+        if around.has_job(&self.name) {
+            return Err(ProjectError::Busy);
+        }
+        let with_volumes = around.operations.of_project(&self.name).filter(|run| !run.volumes().is_empty());
+        let copies = with_volumes
+            .flat_map(|run| run.wanted().map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 }));
+        for copy in copies.collect::<Vec<_>>() {
+            around.operations.release_copy(copy, around.occasion);
+            self.trials.remove(&copy);
+        }
+        self.data.clear();
+        Ok(())
+    }
+}

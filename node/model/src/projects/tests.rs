@@ -1,0 +1,386 @@
+//! Projects on hosts that do at once what the log says.
+
+use std::collections::BTreeMap;
+
+use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
+use longshore_core::{FormatLevel, NodeId};
+
+use super::*;
+use crate::container::{ContainerSpec, FolderMount, ServiceSetup};
+use crate::operations::placement::{Candidate, Ineligible};
+use crate::operations::{CopyState, OperationCommand, Origin, Progress, SessionId};
+use crate::partition::{Command, Envelope, PartitionCommand, PartitionRange, PartitionState, Reply};
+use crate::sessions::{SessionChange, SessionCommand};
+
+const STEP_MS: u64 = 1_000;
+
+/// A container of the image `bad` exits at once; the image `missing` cannot be pulled.
+pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
+    let mut container = ContainerSpec::of(image.parse().unwrap());
+    container.service =
+        Some(Box::new(ServiceSetup { project: "shop".into(), service: name.into(), ..Default::default() }));
+    Service {
+        name: name.into(),
+        container,
+        container_name: format!("shop-{name}"),
+        copies: Copies::Replicas(replicas),
+        places: Default::default(),
+        needs: Vec::new(),
+        shares: Vec::new(),
+        update: Update::default(),
+        published: Vec::new(),
+        exposed: Vec::new(),
+    }
+}
+
+fn database(image: &str) -> Service {
+    let mut db = service("db", image, 1);
+    db.container.mounts.push("data:/data".parse().unwrap());
+    db
+}
+
+fn after_db(service: Service) -> Service {
+    Service { needs: vec![("db".into(), Condition::Healthy)], ..service }
+}
+
+struct Fleet {
+    state: PartitionState,
+    name: SessionId,
+    at: ApplyContext,
+    states: BTreeMap<NodeId, HostState>,
+    /// After each round: see [`Self::running`], and how many containers got connections.
+    history: Vec<(Vec<String>, usize)>,
+}
+
+impl Fleet {
+    fn new(hosts: u64) -> Self {
+        Self {
+            state: PartitionState::new(PartitionRange::new(0..=255).unwrap()),
+            name: "shop".parse().unwrap(),
+            at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
+            states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
+            history: Vec::new(),
+        }
+    }
+
+    fn apply(&mut self, command: PartitionCommand) -> Reply {
+        self.at.index += 1;
+        self.state.apply(
+            self.at,
+            Command::Request(Envelope { epoch: 0, partition: self.name.partition(), command }),
+        )
+    }
+
+    fn change(&mut self, change: ProjectChange) -> ProjectReply {
+        let command = ProjectCommand { project: self.name.clone(), change, by: NodeId(1).into(), unix_ms: 0 };
+        let Reply::Project(reply) = self.apply(PartitionCommand::Project(Box::new(command))) else {
+            panic!()
+        };
+        reply
+    }
+
+    fn info(&self) -> ProjectInfo {
+        self.state.project(self.at.time, &ProjectRead::One(self.name.clone())).unwrap()
+    }
+
+    fn begin_with(&mut self, mut deployment: Deployment) {
+        set_versions(&mut deployment.services);
+        deployment.after = self.state.projects().get(&self.name).map_or(0, |project| project.revision);
+        self.history.clear();
+        self.change(ProjectChange::Deploy(Box::new(deployment))).unwrap();
+    }
+
+    fn begin(&mut self, services: Vec<Service>) {
+        self.begin_with(Deployment { services, ..Deployment::default() });
+    }
+
+    fn deploy(&mut self, services: Vec<Service>) -> Phase {
+        self.begin(services);
+        self.rounds(150);
+        self.info().project.phase
+    }
+
+    fn hosts(&self) -> Hosts {
+        let candidate = |(node, state): (&NodeId, &HostState)| Candidate {
+            node: *node,
+            name: format!("h{}", node.0),
+            zone: None,
+            labels: BTreeMap::new(),
+            capacity: None,
+            load: None,
+            has: Vec::new(),
+            weight: 1_024,
+            open: 0,
+            placed: 0,
+            is_suspect: false,
+            unable: (*state != HostState::Ready).then(|| Ineligible::Away("is away".into())),
+        };
+        Hosts { candidates: self.states.iter().map(candidate).collect(), states: self.states.clone() }
+    }
+
+    fn seen(&self, info: &ProjectInfo) -> BTreeMap<NodeId, Seen> {
+        let is = |container: &ContainerSpec, image| container.image.familiar().starts_with(image);
+        let prepare = |it: &Service| match is(&it.container, "missing") {
+            true => (it.version(), Preparation::Failed("no such image".into())),
+            false => (it.version(), Preparation::Ready),
+        };
+        let empty =
+            Seen { containers: Vec::new(), prepared: info.project.services.iter().map(prepare).collect() };
+        let mut all: BTreeMap<NodeId, Seen> = self.states.keys().map(|node| (*node, empty.clone())).collect();
+        for (run, copy) in info.runs.iter().flat_map(|run| run.copies.iter().map(move |copy| (run, copy))) {
+            let CopyState::Up { token, since, .. } = copy.state else { continue };
+            let is_bad = is(&run.spec.container, "bad");
+            all.entry(copy.node).or_default().containers.push(SeenContainer {
+                origin: Origin { sub: copy.part, token, kept: None },
+                id: String::new(),
+                awaits_name: false,
+                running_ms: (!is_bad).then(|| self.at.time.0 - since.0),
+                has_exited: is_bad,
+                exit_code: is_bad.then_some(3),
+                health: Health::Unchecked,
+                health_limit_ms: 0,
+                exposed: Vec::new(),
+            });
+        }
+        all.retain(|node, _| self.states[node] != HostState::Lost);
+        all
+    }
+
+    fn plan(&self) -> Plan {
+        let info = self.info();
+        plan(&info, &self.hosts(), &self.seen(&info))
+    }
+
+    /// Each round takes the steps of a plan, and starts the containers that it has added.
+    fn rounds(&mut self, count: usize) {
+        for _ in 0..count {
+            self.at.time.0 += STEP_MS;
+            let (steps, edits) = (self.plan().steps, self.info().project.edits);
+            if !steps.is_empty() {
+                self.change(ProjectChange::Steps { edits, steps }).unwrap();
+            }
+            let open: Vec<_> = self.state.operations().open_subs().map(|(sub, it)| (sub, it.node)).collect();
+            for (sub, node) in
+                open.into_iter().filter(|(_, node)| self.states[node] != HostState::Lost).collect::<Vec<_>>()
+            {
+                self.apply(PartitionCommand::Operation(OperationCommand::Claim {
+                    sub,
+                    node,
+                    incarnation: 1,
+                    unix_ms: 0,
+                }));
+                let (progress, outcome) = (Progress::default(), Ok("id".to_owned()));
+                self.apply(PartitionCommand::Operation(OperationCommand::Finish {
+                    sub,
+                    token: 1,
+                    progress,
+                    outcome,
+                    unix_ms: 0,
+                }));
+            }
+            assert_eq!(
+                PartitionState::restore(&self.state.snapshot(FormatLevel::LATEST)).as_ref(),
+                Ok(&self.state)
+            );
+            let Some(project) = self.state.projects().get(&self.name) else { return };
+            let admitted =
+                project.routes(self.state.operations()).services.iter().map(|it| it.admitted.len()).sum();
+            self.history.push((self.running(), admitted));
+        }
+    }
+
+    /// Such as `web:1 h2`, sorted.
+    fn running(&self) -> Vec<String> {
+        let runs = self.info().runs;
+        let copies = runs
+            .iter()
+            .flat_map(|run| run.wanted().map(|(_, copy)| (run.spec.container.image.familiar(), copy.node.0)));
+        let mut all: Vec<String> = copies.map(|(image, node)| format!("{image} h{node}")).collect();
+        all.sort();
+        all
+    }
+
+    fn most_at_once(&self) -> usize {
+        self.history.iter().map(|(running, _)| running.len()).max().unwrap()
+    }
+
+    fn lose_home(&mut self) -> NodeId {
+        let home = self.info().project.home.unwrap();
+        self.states.insert(home, HostState::Lost);
+        self.rounds(5);
+        home
+    }
+}
+
+#[test]
+fn update_replaces_one_container_after_the_other_and_all_serve_throughout() {
+    let mut fleet = Fleet::new(3);
+    assert_eq!(fleet.deploy(vec![service("web", "web:1", 3)]), Phase::Deployed);
+    assert_eq!(fleet.deploy(vec![service("web", "web:2", 3)]), Phase::Deployed);
+    assert_eq!(fleet.running(), ["web:2 h1", "web:2 h2", "web:2 h3"]);
+    assert_eq!(fleet.most_at_once(), 4);
+    assert!(fleet.history.iter().all(|(_, admitted)| *admitted == 3) && fleet.plan().is_idle);
+}
+
+#[test]
+fn same_services_again_change_nothing_and_other_replicas_only_the_number() {
+    let mut fleet = Fleet::new(3);
+    fleet.deploy(vec![database("db:1"), service("web", "web:1", 2)]);
+    let before = fleet.info().runs;
+    assert_eq!(fleet.deploy(vec![database("db:1"), service("web", "web:1", 2)]), Phase::Deployed);
+    assert_eq!(fleet.info().runs, before);
+    for replicas in [3, 1, 0] {
+        assert_eq!(fleet.deploy(vec![database("db:1"), service("web", "web:1", replicas)]), Phase::Deployed);
+        assert_eq!((fleet.running().len(), &fleet.info().runs[0]), (1 + replicas as usize, &before[0]));
+    }
+}
+
+#[test]
+fn failed_update_returns_all_services_and_never_has_two_databases() {
+    let mut fleet = Fleet::new(3);
+    fleet.deploy(vec![database("db:1"), after_db(service("web", "web:1", 1))]);
+    let before = fleet.running();
+    assert_eq!(fleet.deploy(vec![database("db:2"), after_db(service("web", "bad:2", 1))]), Phase::RolledBack);
+    assert_eq!(fleet.running(), before);
+    assert!(fleet.info().project.failure.unwrap().why.ends_with("exited with code 3"));
+    let count = |running: &[String], image: &str| running.iter().filter(|it| it.starts_with(image)).count();
+    assert!(fleet.history.iter().any(|(running, _)| count(running, "db:2") == 1));
+    assert!(
+        fleet
+            .history
+            .iter()
+            .all(|(it, admitted)| (count(it, "db"), count(it, "web:1"), *admitted) == (1, 1, 2))
+    );
+}
+
+#[test]
+fn missing_image_fails_before_any_container_is_touched() {
+    let mut fleet = Fleet::new(2);
+    fleet.deploy(vec![database("db:1"), service("web", "web:1", 1)]);
+    let before = fleet.info().runs;
+    assert_eq!(fleet.deploy(vec![database("db:2"), service("web", "missing:2", 1)]), Phase::RolledBack);
+    assert_eq!(fleet.info().runs, before);
+}
+
+#[test]
+fn first_deploy_keeps_what_runs_and_is_no_success_the_second_time() {
+    let (mut fleet, services) = (Fleet::new(1), || {
+        vec![service("cache", "cache:1", 1), database("bad:1"), after_db(service("web", "web:1", 1))]
+    });
+    assert_eq!(fleet.deploy(services()), Phase::Incomplete);
+    assert_eq!(Vec::from_iter(fleet.info().project.unready), ["db", "web"]);
+    assert_eq!(fleet.running(), ["bad:1 h1", "cache:1 h1"]);
+    assert_ne!(fleet.deploy(services()), Phase::Deployed);
+}
+
+#[test]
+fn second_deploy_replaces_one_that_is_under_way() {
+    let mut fleet = Fleet::new(3);
+    fleet.deploy(vec![service("web", "web:1", 3)]);
+    fleet.begin(vec![service("web", "web:2", 3)]);
+    fleet.rounds(15);
+    assert_eq!(fleet.deploy(vec![service("web", "web:3", 3)]), Phase::Deployed);
+    assert_eq!(fleet.running(), ["web:3 h1", "web:3 h2", "web:3 h3"]);
+    assert!(fleet.most_at_once() == 4 && fleet.history.iter().all(|(_, admitted)| *admitted == 3));
+}
+
+#[test]
+fn project_without_data_moves_as_a_whole_to_its_standby_in_order() {
+    let mut fleet = Fleet::new(3);
+    fleet.deploy(vec![service("db", "db:1", 1), after_db(service("web", "web:1", 1))]);
+    let standby = fleet.info().project.standby.unwrap().node.0;
+    fleet.history.clear();
+    let home = fleet.lose_home().0;
+    assert_eq!(fleet.history[0].0, [format!("db:1 h{standby}"), format!("web:1 h{home}")]);
+    assert_eq!(fleet.running(), [format!("db:1 h{standby}"), format!("web:1 h{standby}")]);
+}
+
+#[test]
+fn project_with_data_waits_for_its_host_also_after_its_removal() {
+    let (mut fleet, services) = (Fleet::new(3), || vec![database("db:1"), service("web", "web:1", 1)]);
+    fleet.deploy(services());
+    let (before, home) = (fleet.running(), fleet.lose_home());
+    let waits = format!("waits for h{}: volume data is there", home.0);
+    assert_eq!((fleet.running(), &fleet.plan().waits["db"]), (before, &waits));
+    fleet.change(ProjectChange::Remove { forgets_data: false }).unwrap();
+    fleet.rounds(5);
+    assert_eq!(
+        (fleet.deploy(services()), fleet.running().len(), &fleet.plan().waits["db"]),
+        (Phase::Deploying, 0, &waits)
+    );
+    let elsewhere =
+        Step::Add { service: "db".into(), node: NodeId(home.0 % 3 + 1), trial: None, why: String::new() };
+    let edits = fleet.info().project.edits;
+    assert!(
+        fleet.change(ProjectChange::Steps { edits, steps: vec![elsewhere] }).is_err(),
+        "the log refuses it too"
+    );
+    fleet.begin_with(Deployment { services: services(), abandons_data: true, ..Deployment::default() });
+    fleet.rounds(30);
+    assert!(fleet.info().project.phase == Phase::Deployed && fleet.info().project.home != Some(home));
+}
+
+#[test]
+fn project_with_a_folder_cannot_fail_over_from_a_recovery_point() {
+    let (mut fleet, mut db) = (Fleet::new(2), database("db:1"));
+    let folder = FolderMount { path: "uploads".into(), target: "/u".into(), read_only: false, seed: None };
+    db.container.service.as_mut().unwrap().folders.push(folder);
+    fleet.deploy(vec![db]);
+    let change = SessionChange::SetFailover { max_loss_ms: Some(60_000) };
+    let command = SessionCommand { session: fleet.name.clone(), change, unix_ms: 0 };
+    let Reply::Session(Err(error)) = fleet.apply(PartitionCommand::Session(Box::new(command))) else {
+        panic!()
+    };
+    assert!(error.to_string().contains("folder ./uploads"), "{error}");
+}
+
+#[test]
+fn global_service_follows_the_hosts_and_replicas_leave_a_drained_one() {
+    let mut fleet = Fleet::new(2);
+    fleet.deploy(vec![
+        Service { copies: Copies::Global, ..service("agent", "agent:1", 1) },
+        service("web", "web:1", 2),
+    ]);
+    fleet.states.extend([(NodeId(1), HostState::Leaving), (NodeId(3), HostState::Ready)]);
+    fleet.rounds(5);
+    assert_eq!(fleet.running(), ["agent:1 h2", "agent:1 h3", "web:1 h2", "web:1 h3"]);
+}
+
+#[test]
+fn thousand_hosts_get_a_global_service_and_each_knows_few_others() {
+    let mut fleet = Fleet::new(1_000);
+    fleet.begin(vec![Service { copies: Copies::Global, ..service("agent", "agent:1", 1) }]);
+    fleet.rounds(10);
+    let routes = fleet.info().project.routes(fleet.state.operations());
+    let near =
+        routes.for_node(NodeId(997)).services[0].admitted.iter().map(|(node, _)| node.0).collect::<Vec<_>>();
+    assert_eq!(fleet.running().len(), 1_000);
+    assert!(near.len() <= 9, "{near:?}");
+}
+
+#[test]
+fn steps_of_an_older_plan_are_refused_and_a_removed_project_is_forgotten() {
+    let mut fleet = Fleet::new(1);
+    fleet.begin(vec![service("web", "web:1", 1)]);
+    let (steps, edits) = (fleet.plan().steps, fleet.info().project.edits);
+    fleet.rounds(20);
+    assert_eq!(fleet.change(ProjectChange::Steps { edits, steps }), Err(ProjectError::Outdated));
+    fleet.change(ProjectChange::Remove { forgets_data: false }).unwrap();
+    fleet.rounds(5);
+    assert_eq!((fleet.state.projects().all().count(), fleet.state.operations().kept().len()), (0, 0));
+}
+
+#[test]
+fn paths_cannot_leave_the_folder_of_their_project() {
+    for path in ["../x", "/etc", "a/../../b", "a//b", ""] {
+        let mut web = service("web", "web:1", 1);
+        let folder = FolderMount { path: path.into(), target: "/u".into(), read_only: false, seed: None };
+        web.container.service.as_mut().unwrap().folders.push(folder);
+        assert!(
+            Deployment { services: vec![web], ..Deployment::default() }
+                .check(&"shop".parse().unwrap())
+                .is_err(),
+            "{path}"
+        );
+    }
+}

@@ -1,0 +1,241 @@
+//! What projects need of the real engine: networks, volumes with options, and details of containers.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use bollard::models::{
+    ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, HealthConfig, HealthStatusEnum, Ipam,
+    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, VolumeCreateRequest,
+};
+use bollard::query_parameters::{
+    InspectNetworkOptions, ListNetworksOptionsBuilder, RenameContainerOptionsBuilder,
+};
+use longshore_core::Runtime;
+use longshore_model::codec;
+use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
+use longshore_model::projects::Health;
+
+use super::super::classify::Subject;
+use super::super::{ContainerDetails, ContainerState, EngineError};
+use super::containers::checked;
+use super::time::unix_time;
+use super::{BollardEngine, convert};
+
+/// Labels of a project's network: the data folder of the node that has created it, the project, and
+/// a hash of its settings.
+const OWNER_LABEL: &str = "dev.longshore.owner";
+const PROJECT_LABEL: &str = "dev.longshore.project";
+const SETTINGS_LABEL: &str = "dev.longshore.settings";
+/// Docker's defaults for the interval and the timeout of a health check, and for its retries.
+const HEALTH_DEFAULT: Duration = Duration::from_secs(30);
+const RETRIES_DEFAULT: u32 = 3;
+
+fn missing(what: &str, name: &str) -> EngineError {
+    let reason = format!(
+        "the external {what} {name} does not exist on this host; create it with `docker {what} create {name}`"
+    );
+    EngineError::Host { reason }
+}
+
+fn health_limit(check: &HealthConfig) -> Duration {
+    let span = |ns: Option<i64>| {
+        ns.and_then(|ns| u64::try_from(ns).ok()).filter(|ns| *ns > 0).map(Duration::from_nanos)
+    };
+    let retries = check.retries.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0);
+    let one = [check.interval, check.timeout].map(|ns| span(ns).unwrap_or(HEALTH_DEFAULT));
+    let all = one[0].saturating_add(one[1]).saturating_mul(retries.unwrap_or(RETRIES_DEFAULT));
+    span(check.start_period).unwrap_or_default().saturating_add(all)
+}
+
+fn bridge(endpoint: &EndpointSettings) -> Option<(IpAddr, String)> {
+    let (ip, bits) = (endpoint.ip_address.as_ref()?.parse::<Ipv4Addr>().ok()?, endpoint.ip_prefix_len?);
+    let first = Ipv4Addr::from_bits(
+        ip.to_bits() & u32::MAX.checked_shl(32_u32.checked_sub(u32::try_from(bits).ok()?)?)?,
+    );
+    Some((endpoint.gateway.as_ref()?.parse().ok()?, format!("{first}/{bits}")))
+}
+
+/// `now`: on the host's clock, since 1970.
+fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetails {
+    let (state, config) = (found.state.unwrap_or_default(), found.config.unwrap_or_default());
+    let is_running = matches!(convert::state(&state), ContainerState::Running | ContainerState::Paused);
+    let started = state.started_at.as_deref().and_then(unix_time).filter(|_| is_running);
+    let mut networks: Vec<_> =
+        found.network_settings.and_then(|it| it.networks).into_iter().flatten().collect();
+    // The host can reach a network with a gateway. It cannot reach a macvlan or an internal one.
+    networks.sort_by_key(|(name, endpoint)| (bridge(endpoint).is_none(), name.clone()));
+    let health = state.health.unwrap_or_default();
+    let failed = health.log.unwrap_or_default().pop().filter(|last| last.exit_code != Some(0));
+    let exposed = config.exposed_ports.into_iter().flatten();
+    let mut exposed: Vec<u16> = exposed.filter_map(|port| port.strip_suffix("/tcp")?.parse().ok()).collect();
+    exposed.sort_unstable();
+    ContainerDetails {
+        address: networks.iter().find_map(|(_, endpoint)| endpoint.ip_address.as_ref()?.parse().ok()),
+        bridges: networks.iter().filter_map(|(_, endpoint)| bridge(endpoint)).collect(),
+        running_ms: started.map(|at| now.saturating_sub(at).as_millis() as u64),
+        has_exited: state.finished_at.as_deref().and_then(unix_time).is_some_and(|at| !at.is_zero()),
+        health: match health.status {
+            Some(HealthStatusEnum::STARTING) => Health::Starting,
+            Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
+            // The engine calls a container unhealthy when it exits.
+            Some(HealthStatusEnum::UNHEALTHY) if is_running => Health::Unhealthy,
+            Some(HealthStatusEnum::UNHEALTHY) => Health::Starting,
+            _ => Health::Unchecked,
+        },
+        health_limit_ms: config.healthcheck.map_or(0, |check| health_limit(&check).as_millis() as u64),
+        health_output: failed.and_then(|last| last.output).unwrap_or_default().trim().to_owned(),
+        exposed,
+    }
+}
+
+fn network_request(spec: &NetworkSpec, own_labels: [(&str, &str); 3]) -> NetworkCreateRequest {
+    let ranges = spec.subnets.iter().cloned().map(|it| IpamConfig {
+        subnet: Some(it.subnet),
+        gateway: it.gateway,
+        ip_range: it.range,
+        ..Default::default()
+    });
+    let own_labels = own_labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    NetworkCreateRequest {
+        name: spec.name.clone(),
+        driver: spec.driver.clone(),
+        internal: Some(spec.is_internal),
+        enable_ipv6: spec.has_ipv6.then_some(true),
+        ipam: (!spec.subnets.is_empty())
+            .then(|| Ipam { config: Some(ranges.collect()), ..Default::default() }),
+        options: Some(spec.options.clone().into_iter().collect()),
+        labels: Some(spec.labels.clone().into_iter().chain(own_labels).collect()),
+        ..Default::default()
+    }
+}
+
+impl BollardEngine {
+    /// Engine 20.10 allows two networks with one name, so calls must not overlap. A network that
+    /// another program or project has created is used as it is.
+    pub(crate) async fn ensure_network(
+        &self,
+        owner: &str,
+        project: &str,
+        spec: &NetworkSpec,
+    ) -> Result<(), EngineError> {
+        let (connection, name) = (self.connect().await?, checked(&spec.name)?);
+        let settings = blake3::hash(&codec::encode(spec).unwrap_or_default()).to_hex()[..16].to_owned();
+        match self.query(connection.docker.inspect_network(name, None::<InspectNetworkOptions>)).await? {
+            None if spec.is_external => return Err(missing("network", name)),
+            None => {}
+            Some(found) => {
+                let label = |name: &str| {
+                    found.labels.as_ref().and_then(|labels| labels.get(name)).map(String::as_str)
+                };
+                if spec.is_external
+                    || label(PROJECT_LABEL) != Some(project)
+                    || label(SETTINGS_LABEL) == Some(&settings)
+                {
+                    return Ok(());
+                }
+                self.remove_network(name).await.map_err(|_| EngineError::Host {
+                    reason: format!("the settings of network {name} cannot change while it is in use; give it another name"),
+                })?;
+            }
+        }
+        let request = network_request(
+            spec,
+            [(OWNER_LABEL, owner), (PROJECT_LABEL, project), (SETTINGS_LABEL, &settings)],
+        );
+        self.request(Subject::of(name), self.limits.silence, connection.docker.create_network(request))
+            .await
+            .map(drop)
+    }
+
+    /// Fails while a container in it runs.
+    pub(crate) async fn remove_network(&self, name: &str) -> Result<(), EngineError> {
+        let connection = self.connect().await?;
+        self.request(Subject::of(name), self.limits.silence, connection.docker.remove_network(checked(name)?))
+            .await
+    }
+
+    /// The networks that `owner` has created, each with its project.
+    pub(crate) async fn networks_of(&self, owner: &str) -> Result<Vec<(String, String)>, EngineError> {
+        let connection = self.connect().await?;
+        let filters = [("label", vec![format!("{OWNER_LABEL}={owner}")])].into_iter().collect();
+        let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
+        let listed = self.query(connection.docker.list_networks(Some(options))).await?.unwrap_or_default();
+        Ok(listed.into_iter().filter_map(|it| Some((it.name?, it.labels?.remove(PROJECT_LABEL)?))).collect())
+    }
+
+    pub(crate) async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<(), EngineError> {
+        match self.one_volume(&spec.name).await? {
+            Some(_) => return Ok(()),
+            None if spec.is_external => return Err(missing("volume", &spec.name)),
+            None => {}
+        }
+        let request = VolumeCreateRequest {
+            name: Some(spec.name.clone()),
+            driver: spec.driver.clone(),
+            driver_opts: Some(spec.options.clone().into_iter().collect()),
+            labels: Some(spec.labels.clone().into_iter().collect()),
+            ..Default::default()
+        };
+        let connection = self.connect().await?;
+        self.request(Subject::of(&spec.name), self.limits.silence, connection.docker.create_volume(request))
+            .await
+            .map(drop)
+    }
+
+    pub(crate) async fn connect_container(
+        &self,
+        container: &str,
+        to: &Attachment,
+    ) -> Result<(), EngineError> {
+        let addresses = EndpointIpamConfig {
+            ipv4_address: to.ipv4.map(|ip| ip.to_string()),
+            ipv6_address: to.ipv6.map(|ip| ip.to_string()),
+            ..Default::default()
+        };
+        let settings = EndpointSettings {
+            aliases: Some(to.aliases.clone()),
+            ipam_config: to.ipv4.or(to.ipv6).map(|_| addresses),
+            mac_address: to.mac.clone(),
+            ..Default::default()
+        };
+        let request =
+            NetworkConnectRequest { container: container.to_owned(), endpoint_config: Some(settings) };
+        let connection = self.connect().await?;
+        let connect = connection.docker.connect_network(checked(&to.network.name)?, request);
+        self.request(Subject::of(container), self.limits.silence, connect).await
+    }
+
+    pub(crate) async fn rename_container(&self, container: &str, name: &str) -> Result<(), EngineError> {
+        let connection = self.connect().await?;
+        let rename = connection
+            .docker
+            .rename_container(checked(container)?, RenameContainerOptionsBuilder::new().name(name).build());
+        self.request(Subject::of(name), self.limits.silence, rename).await
+    }
+
+    pub(crate) async fn container_details(
+        &self,
+        container: &str,
+    ) -> Result<Option<ContainerDetails>, EngineError> {
+        let found = self.find(&self.connect().await?, container).await?;
+        Ok(found.map(|found| details_of(found, Duration::from_millis(Runtime::unix_time_ms()))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_come_from_a_reply_of_engine_20_10() {
+        let found = serde_json::from_str(include_str!("engine_20_10_service.json")).unwrap();
+        let details = details_of(found, unix_time("2026-12-26T16:11:32.326547326Z").unwrap());
+        assert_eq!(
+            (details.health, details.health_limit_ms, details.has_exited),
+            (Health::Healthy, 180_000, false)
+        );
+        assert_eq!((details.address, &details.exposed[..]), (Some([172, 18, 0, 3].into()), &[][..]));
+        assert_eq!(details.running_ms, Some(32_000));
+        assert_eq!(details.bridges, [([172, 18, 0, 1].into(), "172.18.0.0/16".to_owned())]);
+    }
+}

@@ -1,0 +1,51 @@
+//! What hosts of projects need of the fake: renaming, and details of containers.
+
+use longshore_core::Runtime;
+use longshore_model::projects::Health;
+
+use super::super::{ContainerDetails, EngineError, NewContainer};
+use super::FakeEngine;
+
+impl FakeEngine {
+    /// Like `docker rename`.
+    ///
+    /// # Errors
+    /// If the engine is down, the container is missing, or the name is taken.
+    pub fn rename(&self, container: &str, name: &str) -> Result<(), EngineError> {
+        drop(self.up()?);
+        self.change(|state, _| state.containers.rename(container, name))
+    }
+
+    /// `None`: there is no such container. All containers have the same address.
+    ///
+    /// # Errors
+    /// If the engine is down.
+    pub fn details(&self, container: &str) -> Result<Option<ContainerDetails>, EngineError> {
+        let state = self.up()?;
+        let Ok(found) = state.containers.get(container) else { return Ok(None) };
+        let is_up = found.state.is_up();
+        Ok(Some(ContainerDetails {
+            address: is_up.then(|| [172, 17, 0, 2].into()),
+            bridges: Vec::new(),
+            running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),
+            has_exited: found.run > u64::from(is_up),
+            health: match found.health.as_deref() {
+                Some("healthy") => Health::Healthy,
+                Some(_) => Health::Unhealthy,
+                None => Health::Unchecked,
+            },
+            health_limit_ms: 0,
+            health_output: String::new(),
+            exposed: Vec::new(),
+        }))
+    }
+
+    /// The containers that run, also while the engine is down: id, request, and ms since the start.
+    pub fn running_requests(&self) -> Vec<(String, NewContainer, u64)> {
+        let (state, now_ms) = (self.state.lock(), Runtime::unix_time_ms());
+        let running = state.containers.all().filter(|it| it.state.is_up());
+        running
+            .map(|it| (it.id.clone(), it.request.clone(), now_ms.saturating_sub(it.started_unix_ms)))
+            .collect()
+    }
+}

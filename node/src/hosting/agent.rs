@@ -1,0 +1,267 @@
+//! Keeps the proxy of this host current, gives containers the names that have become free, and
+//! removes what projects have left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use longshore_core::{Instant, NodeId, Runtime};
+use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
+
+use super::containers::Hosted;
+use super::{Hosting, PROJECT_LABEL, ProxyIdentity, VERSION_LABEL};
+use crate::docker::Container;
+use crate::ports::{InUse, proxy};
+
+/// How often the proxy gets its routes without a change. That restarts one that has died.
+const ROUTING_INTERVAL: Duration = Duration::from_secs(1);
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a network or a file is kept for a container that is about to be created.
+const SETUP_MAX: Duration = Duration::from_secs(15);
+/// How long a container may finish its open connections before it gets its stop signal. A client
+/// that keeps its connection open would hold it forever.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+const DRAIN_POLL: Duration = Duration::from_millis(50);
+/// A proxy listens on the UDP port of its node plus this: 7403 by default.
+const PORT_OFFSET: u16 = 3;
+
+/// What does not work at the proxy of one host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ProxyState {
+    /// Project, port, and the reason.
+    pub(crate) conflicts: Vec<(String, u16, String)>,
+    pub(crate) problems: Vec<String>,
+    /// It serves no port.
+    pub(crate) is_down: bool,
+}
+
+fn proxy_of(node: SocketAddr) -> SocketAddr {
+    SocketAddr::new(
+        node.ip(),
+        node.port().checked_add(PORT_OFFSET).unwrap_or(node.port().wrapping_sub(PORT_OFFSET)),
+    )
+}
+
+impl Hosting {
+    /// Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        self.load_routes().await;
+        let (mut collected, mut last_error) = (None, None);
+        loop {
+            let has_projects = self.table.groups().iter().any(|group| !group.projects.is_empty());
+            let mut is_done = !has_projects;
+            if self.table.was_used() {
+                let hosted = self.hosted().await;
+                let error = self.route().await.err();
+                if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+                    tracing::warn!(error, "the proxy does not work; retrying");
+                }
+                last_error = error;
+                is_done &= match hosted {
+                    Ok(hosted) => self.tidy(&hosted, &mut collected).await,
+                    Err(_) => false,
+                };
+            }
+            match is_done {
+                true => self.wake.notified().await,
+                false => drop(Runtime::timeout(ROUTING_INTERVAL, self.wake.notified()).await),
+            }
+        }
+    }
+
+    /// Returns whether nothing of any project is left. `collected`: when and for what it last did.
+    async fn tidy(
+        &self,
+        hosted: &[Hosted],
+        collected: &mut Option<(Instant, BTreeMap<String, InUse>)>,
+    ) -> bool {
+        self.withdrawn.lock().retain(|id| hosted.iter().any(|it| it.container.id == *id));
+        for (it, name) in hosted.iter().filter_map(|it| Some((it, it.awaited_name()?))) {
+            let is_free = hosted.iter().all(|other| other.container.name != name);
+            if is_free && !self.withdrawn.lock().contains(&it.container.id) {
+                let renamed = self.parts.host.rename(&it.container.id, name).await;
+                renamed.unwrap_or_else(
+                    |error| tracing::debug!(name, %error, "cannot rename a container; retrying"),
+                );
+            }
+        }
+        let Ok(_alone) = self.changing.try_write() else { return false };
+        let in_use = self.in_use(hosted);
+        match collected {
+            Some((_, before)) if *before == in_use => in_use.is_empty(),
+            Some((at, _)) if at.elapsed() < COLLECTION_INTERVAL => false,
+            _ => {
+                let is_done = self.parts.host.collect(&in_use).await.is_ok();
+                // An entry that no project can have lets the next pass try again.
+                *collected =
+                    Some((Instant::now(), if is_done { in_use } else { [Default::default()].into() }));
+                false
+            }
+        }
+    }
+
+    fn in_use(&self, hosted: &[Hosted]) -> BTreeMap<String, InUse> {
+        let mut recent = self.recently_used.lock();
+        recent.retain(|_, (at, _)| at.elapsed() < SETUP_MAX);
+        let mut all: BTreeMap<String, InUse> =
+            recent.iter().map(|(name, (_, used))| (name.clone(), used.clone())).collect();
+        for it in hosted {
+            let version = u64::from_str_radix(it.label(VERSION_LABEL), 16);
+            all.entry(it.label(PROJECT_LABEL).to_owned()).or_default().versions.extend(version);
+        }
+        for group in self.table.groups() {
+            for project in &group.projects {
+                all.get_mut(&project.name)
+                    .into_iter()
+                    .for_each(|used| used.networks.extend(project.networks.clone()));
+            }
+        }
+        all
+    }
+
+    /// Gives the proxy the present routes. Without projects there is no proxy.
+    async fn route(&self) -> Result<proxy::Status, String> {
+        let (_routing, host) = (self.routing.lock().await, &self.parts.host);
+        let (groups, hosted) = (self.table.groups(), self.last_hosted());
+        let projects: Vec<&ProjectRoutes> = groups.iter().flat_map(|group| &group.projects).collect();
+        if projects.iter().all(|project| project.services.is_empty()) {
+            host.end_proxy().await;
+            return Ok(proxy::Status::default());
+        }
+        let (setup, routes) = self.routes(&projects, &hosted);
+        host.route(&setup, &routes).await
+    }
+
+    /// A node that does not answer stays in the routes: its proxy may serve while it restarts.
+    fn routes(&self, projects: &[&ProjectRoutes], hosted: &[Hosted]) -> (proxy::Setup, proxy::Routes) {
+        let core = &self.parts.core;
+        let all = || {
+            projects
+                .iter()
+                .flat_map(|project| project.services.iter().map(move |service| (*project, service)))
+        };
+        let nodes: BTreeSet<NodeId> =
+            all().flat_map(|(_, service)| &service.admitted).map(|(node, _)| *node).collect();
+        let own = self.parts.address;
+        let (peers, removed) = core.group.with_state(|state| {
+            let member =
+                |node: NodeId| state.membership.get(node).filter(|record| record.standing.is_member());
+            let others = nodes.iter().filter(|node| **node != core.me).filter_map(|node| member(*node));
+            let peers: BTreeMap<u64, SocketAddr> =
+                others.map(|it| (it.id.0, proxy_of(it.profile.address))).collect();
+            let removed =
+                state.membership.all().filter(|record| !record.standing.is_member()).map(|it| it.id.0);
+            (peers, removed.collect())
+        });
+        // Several nodes can share a host, each with a loopback address of its own.
+        let default_ip = Some(own.ip()).filter(IpAddr::is_loopback);
+        let services = all().map(|(project, service)| {
+            let mut routes = self.service_routes(&project.name, service, hosted);
+            routes.nodes.retain(|node| peers.contains_key(node));
+            routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
+            routes
+        });
+        let bridges = hosted
+            .iter()
+            .flat_map(|it| it.details.bridges.iter().map(move |bridge| (it.label(PROJECT_LABEL), bridge)));
+        let bridge = |(project, (gateway, subnet)): (&str, &(IpAddr, String))| proxy::Bridge {
+            project: project.to_owned(),
+            subnet: subnet.clone(),
+            gateway: *gateway,
+        };
+        let bridges = bridges.collect::<BTreeSet<_>>().into_iter().map(bridge).collect();
+        let (services, balancers) = (services.collect(), self.parts.balancers.clone());
+        let ProxyIdentity(key, certificate_pem, authority_pem) = &self.parts.identity;
+        let setup = proxy::Setup {
+            listen: proxy_of(own),
+            key_pem: key.to_string(),
+            certificate_pem: certificate_pem.clone(),
+            authority_pem: authority_pem.clone(),
+            removed,
+            upstreams: Vec::new(),
+        };
+        (setup, proxy::Routes { peers, services, bridges, balancers })
+    }
+
+    fn service_routes(
+        &self,
+        project: &str,
+        service: &ServiceRoutes,
+        hosted: &[Hosted],
+    ) -> proxy::ServiceRoutes {
+        let (me, withdrawn) = (self.parts.core.me, self.withdrawn.lock());
+        let serves = |it: &&Hosted| {
+            longshore_core::mutant!("route-to-any-container" => if it.label(super::SERVICE_LABEL) == service.name && it.label(PROJECT_LABEL) == project {
+                return it.is_healthy();
+            });
+            it.is_healthy()
+                && service.admitted.contains(&(me, it.origin.sub))
+                && !withdrawn.contains(&it.container.id)
+        };
+        let backend = |it: &Hosted| {
+            Some(proxy::Backend {
+                id: it.container.id.clone(),
+                ip: it.details.address?,
+                ports: BTreeMap::new(),
+            })
+        };
+        let published = service.published.iter().map(|it| proxy::Published {
+            ip: it.ip,
+            port: it.port,
+            target: it.target,
+            proxy_protocol: it.proxy_protocol,
+        });
+        proxy::ServiceRoutes {
+            project: project.to_owned(),
+            name: service.name.clone(),
+            aliases: service.aliases.iter().cloned().collect(),
+            published: published.collect(),
+            address: service.address,
+            exposed: service.exposed.clone(),
+            backends: hosted.iter().filter(serves).filter_map(backend).collect(),
+            nodes: service
+                .admitted
+                .iter()
+                .map(|(node, _)| node.0)
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
+        }
+    }
+
+    /// Keeps new connections from a container that is about to be removed, and lets it finish the
+    /// open ones. Every connection passes the proxy of this host, so no other node needs to know.
+    pub(crate) async fn withdraw(&self, container: &Container) {
+        if !container.labels.contains_key(PROJECT_LABEL) {
+            return;
+        }
+        self.withdrawn.lock().insert(container.id.clone());
+        let deadline = Instant::now() + DRAIN_MAX;
+        let is_busy =
+            |status: proxy::Status| status.connections.get(&container.id).is_some_and(|count| *count > 0);
+        while self.table.was_used() && self.route().await.is_ok_and(is_busy) && Instant::now() < deadline {
+            Runtime::sleep(DRAIN_POLL).await;
+        }
+    }
+
+    /// The state of the proxy, with the present routes.
+    pub(crate) async fn proxy_state(&self) -> ProxyState {
+        match self.route().await {
+            Ok(proxy::Status { conflicts, problems, .. }) => {
+                let conflicts = conflicts.into_iter().map(|it| (it.project, it.port, it.why)).collect();
+                ProxyState { conflicts, problems, is_down: false }
+            }
+            Err(problem) => ProxyState { conflicts: Vec::new(), problems: vec![problem], is_down: true },
+        }
+    }
+
+    /// For a node that is no longer in the fleet.
+    pub(crate) async fn end_proxy(&self) {
+        if self.table.was_used() {
+            let _routing = self.routing.lock().await;
+            self.parts.host.end_proxy().await;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The containers of projects on this engine. They are listed again only after an event.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::{Instant, Runtime};
+use longshore_model::operations::Origin;
+use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, SeenContainer};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::{Hosting, PROJECT_LABEL};
+use crate::docker::{
+    Changed, Container, ContainerDetails, ContainerState, EngineError, EngineEvent, LogQuery,
+};
+
+/// After this time, all are read again. That finds what a lost event has missed.
+const LISTING_AGE_MAX: Duration = Duration::from_secs(30);
+/// The same for those of a project that a leader or a client looks at.
+const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
+/// An engine that hangs must not keep the proxy from getting routes.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most changed containers that are remembered one by one.
+const CHANGED_MAX: usize = 1_024;
+const OUTPUT_LINES: u32 = 20;
+
+/// A container of a project.
+#[derive(Debug, Clone)]
+pub(super) struct Hosted {
+    pub(super) container: Container,
+    pub(super) origin: Origin,
+    pub(super) details: ContainerDetails,
+    read: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Local {
+    /// With the time of the last complete reading.
+    known: Mutex<(Arc<Vec<Hosted>>, Option<Instant>)>,
+    /// Ids of changed containers. `None`: anything may have changed.
+    changed: Mutex<Option<BTreeSet<String>>>,
+    reading: tokio::sync::Mutex<()>,
+}
+
+impl Hosted {
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.container.labels.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether it can take connections.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.details.running_ms.is_some()
+            && matches!(self.details.health, Health::Healthy | Health::Unchecked)
+    }
+
+    pub(super) fn awaited_name(&self) -> Option<&str> {
+        Origin::awaited_name(&self.container.labels, &self.container.name)
+    }
+
+    fn seen(&self) -> SeenContainer {
+        let Self { container, details, .. } = self;
+        SeenContainer {
+            origin: self.origin,
+            id: container.id.clone(),
+            awaits_name: self.awaited_name().is_some(),
+            running_ms: details.running_ms,
+            has_exited: details.has_exited,
+            exit_code: if let ContainerState::Exited { code } = container.state { Some(code) } else { None },
+            health: details.health,
+            health_limit_ms: details.health_limit_ms,
+            exposed: details.exposed.clone(),
+        }
+    }
+}
+
+impl Hosting {
+    /// Handles an event of the engine.
+    pub(crate) fn hear(&self, event: &EngineEvent) {
+        let mut changed = self.local.changed.lock();
+        match (event, changed.as_mut()) {
+            (EngineEvent::Changed(Changed::Image(_) | Changed::Volume(_)), _) => return,
+            (EngineEvent::Changed(Changed::Container(id)), Some(ids)) if ids.len() < CHANGED_MAX => {
+                ids.extend([id.clone()])
+            }
+            _ => *changed = None,
+        }
+        if self.table.was_used() {
+            self.wake.notify_one();
+        }
+    }
+
+    /// As of the last reading.
+    pub(super) fn last_hosted(&self) -> Arc<Vec<Hosted>> {
+        Arc::clone(&self.local.known.lock().0)
+    }
+
+    /// As of the engine's last event.
+    pub(super) async fn hosted(&self) -> Result<Arc<Vec<Hosted>>, EngineError> {
+        let _reading = self.local.reading.lock().await;
+        let (known, complete) = self.local.known.lock().clone();
+        let complete = complete.filter(|at| at.elapsed() < LISTING_AGE_MAX);
+        // If this call fails or is dropped, the next one reads everything.
+        self.local.known.lock().1 = None;
+        let changed = self.local.changed.lock().replace(BTreeSet::new()).filter(|_| complete.is_some());
+        let (hosted, complete) = match changed {
+            Some(ids) if ids.is_empty() => (known, complete),
+            Some(ids) => (
+                self.read(known.iter().filter(|it| !ids.contains(&it.container.id)).collect()).await?,
+                complete,
+            ),
+            None => (self.read(Vec::new()).await?, Some(Instant::now())),
+        };
+        *self.local.known.lock() = (Arc::clone(&hosted), complete);
+        Ok(hosted)
+    }
+
+    async fn read(&self, unchanged: Vec<&Hosted>) -> Result<Arc<Vec<Hosted>>, EngineError> {
+        let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
+        let (core, mut all) = (&self.parts.core, Vec::new());
+        let fleet = core.fleet.to_string();
+        let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
+        for container in
+            Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
+        {
+            let is_own = container.labels.contains_key(PROJECT_LABEL)
+                && Origin::made_by(&container.labels) == Some(core.me);
+            let Some(origin) = Origin::of(&container.labels, &container.name, &fleet).filter(|_| is_own)
+            else {
+                continue;
+            };
+            if let Some(known) = unchanged.iter().find(|known| known.container == container) {
+                all.push((*known).clone());
+                continue;
+            }
+            let details = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.details(&container.id))
+                .await
+                .map_err(silent)??;
+            all.extend(details.map(|details| Hosted { container, origin, details, read: Instant::now() }));
+        }
+        Ok(Arc::new(all))
+    }
+
+    pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
+        // Only the engine can tell how long a container has run: its exit may be on its way here.
+        for it in self
+            .last_hosted()
+            .iter()
+            .filter(|it| it.label(PROJECT_LABEL) == project && it.read.elapsed() >= LOOK_AGE_MAX)
+        {
+            self.local.changed.lock().iter_mut().for_each(|ids| ids.extend([it.container.id.clone()]));
+        }
+        Ok(self
+            .hosted()
+            .await?
+            .iter()
+            .filter(|it| it.label(PROJECT_LABEL) == project)
+            .map(Hosted::seen)
+            .collect())
+    }
+
+    /// The end of what a container of a project has printed, and then its failed health check.
+    pub(crate) async fn last_output(&self, id: &str) -> String {
+        let hosted = self.hosted().await.unwrap_or_default();
+        let (Ok(engine), Some(found)) = (self.engine(), hosted.iter().find(|it| it.container.id == id))
+        else {
+            return String::new();
+        };
+        let ((sink, mut chunks), mut bytes) = (mpsc::channel(4), Vec::new());
+        let query = LogQuery { tail: Some(OUTPUT_LINES), ..LogQuery::default() };
+        let gather = async {
+            while let Some(crate::docker::Output { bytes: chunk, .. }) = chunks.recv().await {
+                bytes.extend_from_slice(&chunk);
+                bytes.drain(..bytes.len().saturating_sub(OUTPUT_BYTES_MAX));
+            }
+        };
+        // Some log drivers cannot be read.
+        let _ = futures_util::future::join(engine.logs(id, &query, sink), gather).await;
+        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+        if !found.details.health_output.is_empty() {
+            text = format!("{}\nhealth check: {}", text.trim_end(), found.details.health_output);
+        }
+        text[text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX))..].trim().to_owned()
+    }
+}

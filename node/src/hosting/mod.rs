@@ -1,0 +1,119 @@
+//! What a node does on its own host for the containers of projects. See `docs/design/projects.md`.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`setup`] | networks, files, secrets and images for a new container |
+//! | [`preparation`] | images and files in advance, when a leader asks for them |
+//! | [`containers`] | what the engine shows of them |
+//! | [`table`] | the routes that leaders have sent |
+//! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
+//!
+//! Must never: create or start a container, or remove data.
+
+mod agent;
+mod containers;
+mod preparation;
+mod setup;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use longshore_core::Instant;
+use longshore_model::container::Restart;
+use longshore_raft::transport::pki::Identity;
+use longshore_storage::Disk;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+pub(crate) use self::agent::ProxyState;
+pub(crate) use self::table::GroupRoutes;
+use crate::builds::BuildRunner;
+use crate::core::Core;
+use crate::docker::{Container, ContainerEngine, EngineError};
+use crate::ports::{InUse, ProjectHost};
+use crate::ring::PartitionRouter;
+
+/// Labels of the containers of projects.
+pub(crate) const PROJECT_LABEL: &str = "dev.longshore.project";
+pub(crate) const SERVICE_LABEL: &str = "dev.longshore.service";
+const VERSION_LABEL: &str = "dev.longshore.version";
+const RESTART_LABEL: &str = "dev.longshore.restart";
+const RESTARTS: [(Restart, &str); 3] =
+    [(Restart::No, "no"), (Restart::OnFailure, "on-failure"), (Restart::Always, "always")];
+
+/// Images and archives that a host fetches in advance at a time.
+const PREPARATIONS_MAX: usize = 3;
+
+/// The parts of the node that hosting uses.
+pub(crate) struct HostingParts {
+    pub(crate) core: Arc<Core>,
+    pub(crate) router: PartitionRouter,
+    pub(crate) builds: Arc<BuildRunner>,
+    pub(crate) host: Arc<dyn ProjectHost>,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// Lets the container reconciler look.
+    pub(crate) reconcile: Box<dyn Fn() + Send + Sync>,
+    /// Where peers reach this node.
+    pub(crate) address: std::net::SocketAddr,
+    pub(crate) identity: ProxyIdentity,
+    /// See [`crate::ports::proxy::Routes::balancers`].
+    pub(crate) balancers: Vec<String>,
+}
+
+/// The node's key, its certificate and that of the authority, as PEM.
+pub(crate) struct ProxyIdentity(zeroize::Zeroizing<String>, String, String);
+
+impl ProxyIdentity {
+    pub(crate) fn of(identity: &Identity) -> Self {
+        Self(identity.key().to_pem(), identity.certificate_pem(), identity.authority_pem())
+    }
+}
+
+/// See the module's docs. One per node.
+pub(crate) struct Hosting {
+    parts: HostingParts,
+    table: table::Table,
+    local: containers::Local,
+    /// Containers that get no connections, because they are about to be stopped.
+    withdrawn: Mutex<BTreeSet<String>>,
+    /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
+    routing: tokio::sync::Mutex<()>,
+    /// Held while something is set up, and exclusively while something is removed.
+    changing: tokio::sync::RwLock<()>,
+    /// What containers have needed a moment ago, by project. They may not exist yet.
+    recently_used: Mutex<BTreeMap<String, (Instant, InUse)>>,
+    preparations: Mutex<preparation::Preparations>,
+    preparing: Semaphore,
+    wake: Notify,
+}
+
+impl Hosting {
+    pub(crate) fn new(parts: HostingParts) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
+            table: Default::default(),
+            local: Default::default(),
+            withdrawn: Mutex::default(),
+            routing: Default::default(),
+            changing: Default::default(),
+            recently_used: Mutex::default(),
+            preparations: Mutex::default(),
+            preparing: Semaphore::new(PREPARATIONS_MAX),
+            wake: Notify::new(),
+        })
+    }
+
+    fn engine(&self) -> Result<&Arc<dyn ContainerEngine>, EngineError> {
+        self.parts.core.engine.as_ref().ok_or(EngineError::Disabled)
+    }
+}
+
+/// Which exits of a copy the fleet answers with a restart.
+pub(crate) fn restart_of(container: &Container) -> Restart {
+    let label = container.labels.get(RESTART_LABEL);
+    RESTARTS
+        .iter()
+        .find(|(_, word)| label.is_some_and(|it| it == word))
+        .map_or(Restart::OnFailure, |(restart, _)| *restart)
+}

@@ -1,0 +1,199 @@
+//! Sets up what a new container of a project needs, and turns that into options of the engine.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::{Instant, Runtime};
+use longshore_model::container::{Attachment, ContainerSpec, EnvVar, SecretMount, ServiceSetup};
+use longshore_model::operations::{BuildContext, NEXT_SUFFIX, Verdict};
+use longshore_storage::BlobReader;
+
+use super::containers::Hosted;
+use super::{Hosting, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
+use crate::credentials::open_project_secret;
+use crate::docker::EngineError;
+use crate::ports::{Place, proxy};
+
+/// How often a new container looks whether its predecessor is gone.
+const PREDECESSOR_POLL: Duration = Duration::from_millis(50);
+
+fn add(spec: &mut ContainerSpec, option: &str, value: impl ToString) {
+    spec.more.options.entry(option.to_owned()).or_default().push(value.to_string());
+}
+
+/// With `--mount`, the engine refuses a missing source. With `-v` it would create a folder, and a
+/// container would start without its secret after a reboot.
+fn bind(spec: &mut ContainerSpec, source: &str, target: &str, read_only: bool) {
+    let [source, target] = [source, target].map(|path| path.replace('"', "\"\""));
+    add(spec, "mount", format!("type=bind,\"source={source}\",\"target={target}\",readonly={read_only}"));
+}
+
+fn refused(reason: String) -> EngineError {
+    EngineError::Host { reason }
+}
+
+impl Hosting {
+    /// The labels of a service's container.
+    pub(crate) fn labels(setup: &ServiceSetup) -> BTreeMap<String, String> {
+        let restart =
+            RESTARTS.iter().find(|(restart, _)| *restart == setup.restart).map_or("", |(_, word)| word);
+        let version = format!("{:016x}", setup.version);
+        let labels = [
+            (PROJECT_LABEL, &*setup.project),
+            (SERVICE_LABEL, &setup.service),
+            (VERSION_LABEL, &version),
+            (RESTART_LABEL, restart),
+        ];
+        labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    pub(super) async fn archive(&self, archive: &BuildContext) -> Result<BlobReader, EngineError> {
+        let found = self.parts.builds.context(archive, &(Arc::new(|_| {}) as _)).await?;
+        found.ok_or_else(|| {
+            refused("no node has the files of the service any more; deploy it again".to_owned())
+        })
+    }
+
+    /// Creates networks, volumes, folders and secrets, and adds them to `spec`. Afterwards it
+    /// contains values of secrets, and must only go to the engine.
+    pub(crate) async fn set_up(
+        &self,
+        spec: &mut ContainerSpec,
+        setup: &ServiceSetup,
+    ) -> Result<(), EngineError> {
+        let (host, _in_use) = (&self.parts.host, self.changing.read().await);
+        let (project, version) = (&setup.project, setup.version);
+        for folder in &setup.folders {
+            let place = Place::Data { project: project.clone(), path: folder.path.clone() };
+            bind(spec, &self.place(&place, folder.seed.as_ref()).await?, &folder.target, folder.read_only);
+        }
+        for (number, file) in setup.files.iter().enumerate() {
+            let place = Place::Files { project: project.clone(), version, number };
+            bind(spec, &self.place(&place, Some(&file.archive)).await?, &file.target, true);
+        }
+        for (number, secret) in setup.secrets.iter().enumerate() {
+            self.mount_secret(spec, &Place::Files { project: project.clone(), version, number }, secret)
+                .await?;
+        }
+        let mounted = spec.named_volumes().into_iter().chain(setup.loose_volumes.iter().map(String::as_str));
+        let mounted: Vec<String> = mounted.map(str::to_owned).collect();
+        // A restore gives volumes other names, and creates them itself.
+        for volume in setup.volumes.iter().filter(|volume| mounted.contains(&volume.name)) {
+            host.ensure_volume(volume).await?;
+        }
+        for attachment in &setup.networks {
+            host.ensure_network(project, &attachment.network).await?;
+        }
+        setup.networks.first().into_iter().for_each(|first| attach(spec, first));
+        if setup.uses_names {
+            add(spec, "dns", proxy::DNS_ADDRESS);
+        }
+        self.note_use(setup);
+        Ok(())
+    }
+
+    /// Keeps what a container needs from being removed before it exists.
+    fn note_use(&self, setup: &ServiceSetup) {
+        let mut all = self.recently_used.lock();
+        let (at, in_use) =
+            all.entry(setup.project.clone()).or_insert_with(|| (Instant::now(), Default::default()));
+        *at = Instant::now();
+        in_use.versions.insert(setup.version);
+        in_use.networks.extend(setup.networks.iter().map(|it| it.network.name.clone()));
+    }
+
+    async fn place(&self, place: &Place, archive: Option<&BuildContext>) -> Result<String, EngineError> {
+        match (self.parts.host.find(place).await?, archive) {
+            (Some(path), _) => Ok(path),
+            (None, Some(archive)) => self.parts.host.create(place, Some(self.archive(archive).await?)).await,
+            (None, None) => self.parts.host.create(place, None).await,
+        }
+    }
+
+    async fn mount_secret(
+        &self,
+        spec: &mut ContainerSpec,
+        place: &Place,
+        secret: &SecretMount,
+    ) -> Result<(), EngineError> {
+        let value = self
+            .parts
+            .core
+            .group
+            .with_state(|state| open_project_secret(state, &secret.name, &secret.sealed));
+        let value = value
+            .ok_or_else(|| refused(format!("another fleet has encrypted the secret {}", secret.name)))?;
+        bind(spec, &self.parts.host.write_secret(place, secret, &value).await?, &secret.target, true);
+        if let Some(name) = secret.variable.clone() {
+            let text = std::str::from_utf8(&value).ok().filter(|text| !text.contains('\0'));
+            let text = text.ok_or_else(|| {
+                refused(format!("the secret {} is no text, so it cannot be the variable {name}", secret.name))
+            })?;
+            // Files end with a line break, and passwords do not.
+            spec.env.retain(|variable| variable.name != name);
+            spec.env.push(EnvVar { name, value: text.trim_end_matches(['\r', '\n']).to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Connects a created container to its other networks.
+    pub(crate) async fn connect(&self, container: &str, setup: &ServiceSetup) -> Result<(), EngineError> {
+        for attachment in setup.networks.iter().skip(1) {
+            self.parts.host.connect(container, attachment).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the service's released containers on this host are gone: they may have its
+    /// volumes, ports and name. Returns the name under which the new container can start.
+    pub(crate) async fn wait_for_predecessors(
+        &self,
+        setup: &ServiceSetup,
+        name: &str,
+    ) -> Result<String, EngineError> {
+        let next = format!("{name}{NEXT_SUFFIX}");
+        loop {
+            let hosted = self.hosted().await?;
+            let is_in_the_way = |it: &&Hosted| {
+                it.label(PROJECT_LABEL) == setup.project
+                    && (it.label(SERVICE_LABEL) == setup.service
+                        || [name, &next].contains(&&*it.container.name))
+            };
+            let others: Vec<&Hosted> = hosted.iter().filter(is_in_the_way).collect();
+            if !self.has_released(&others).await? {
+                let is_taken = others.iter().any(|other| other.container.name == name);
+                return Ok(if is_taken { next } else { name.to_owned() });
+            }
+            Runtime::sleep(PREDECESSOR_POLL).await;
+        }
+    }
+
+    async fn has_released(&self, containers: &[&Hosted]) -> Result<bool, EngineError> {
+        let Some(first) = containers.first() else { return Ok(false) };
+        if containers.iter().any(|it| self.withdrawn.lock().contains(&it.container.id)) {
+            return Ok(true);
+        }
+        let origins = containers.iter().map(|it| it.origin).collect();
+        let verdicts = self
+            .parts
+            .router
+            .verdicts(first.origin.sub.operation.partition, self.parts.core.me, origins)
+            .await;
+        let undecided = |error| EngineError::Undecided {
+            detail: format!("whether older containers may still run: {error}"),
+        };
+        let has_released = verdicts.map_err(undecided)?.contains(&Verdict::Remove);
+        if has_released {
+            (self.parts.reconcile)();
+        }
+        Ok(has_released)
+    }
+}
+
+fn attach(spec: &mut ContainerSpec, attachment: &Attachment) {
+    attachment.aliases.iter().for_each(|alias| add(spec, "network-alias", alias));
+    attachment.ipv4.into_iter().for_each(|ip| add(spec, "ip", ip));
+    attachment.ipv6.into_iter().for_each(|ip| add(spec, "ip6", ip));
+    attachment.mac.iter().for_each(|mac| add(spec, "mac-address", mac));
+}

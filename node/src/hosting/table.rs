@@ -1,0 +1,112 @@
+//! The routes of all projects, as the leaders of their groups have sent them.
+//!
+//! A node stores them before it confirms them. So no leader has to repeat them, and a node that
+//! starts without a quorum still serves all ports.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+use longshore_core::{GroupId, Runtime};
+use longshore_model::codec;
+use longshore_model::projects::ProjectRoutes;
+use longshore_storage::Disk;
+use parking_lot::Mutex;
+
+use super::Hosting;
+
+const DIR: &str = "routes";
+const PARTIAL: &str = "routes/partial";
+/// Followed by the BLAKE3 hash of the rest, and a [`GroupRoutes`].
+const MAGIC: &[u8] = b"LSR1";
+/// More than a message can have.
+const FILE_BYTES_MAX: u64 = 8 << 20;
+
+/// The routes of one group, for one node.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct GroupRoutes {
+    pub(crate) group: GroupId,
+    /// Of the group's state. A deposed leader may still send older routes.
+    pub(crate) age: (u64, LogTime),
+    pub(crate) projects: Vec<ProjectRoutes>,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    groups: Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
+    saving: tokio::sync::Mutex<()>,
+}
+
+impl Table {
+    pub(super) fn groups(&self) -> Vec<Arc<GroupRoutes>> {
+        self.groups.lock().values().cloned().collect()
+    }
+
+    /// Whether this node has ever had routes.
+    pub(super) fn was_used(&self) -> bool {
+        !self.groups.lock().is_empty()
+    }
+
+    /// Returns false if newer ones are known.
+    fn insert(&self, routes: GroupRoutes) -> bool {
+        let mut groups = self.groups.lock();
+        let is_new = groups.get(&routes.group).is_none_or(|known| known.age <= routes.age);
+        if is_new {
+            groups.insert(routes.group, Arc::new(routes));
+        }
+        is_new
+    }
+}
+
+/// Blocks.
+fn load(disk: &dyn Disk, name: &str) -> Option<GroupRoutes> {
+    let file = disk.open(&format!("{DIR}/{name}"), false).ok()?;
+    let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
+    file.read_at(&mut bytes, 0).ok()?;
+    let (hash, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<32>()?;
+    (blake3::hash(body) == *hash).then(|| codec::decode(body).ok())?
+}
+
+/// Blocks.
+fn save(disk: &dyn Disk, routes: &GroupRoutes) -> io::Result<()> {
+    let mut body = Vec::new();
+    codec::encode_into(routes, &mut body);
+    disk.create_dir(DIR)?;
+    let file = disk.open(PARTIAL, true)?;
+    file.set_len(0)?;
+    file.write_at(&[MAGIC, blake3::hash(&body).as_bytes(), &body].concat(), 0)?;
+    file.sync_data()?;
+    disk.rename(PARTIAL, &format!("{DIR}/{}", routes.group))?;
+    [DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
+}
+
+impl Hosting {
+    /// A damaged file counts as missing: leaders send their routes again to a node that returns.
+    pub(super) async fn load_routes(&self) {
+        let disk = Arc::clone(&self.parts.disk);
+        let loaded = Runtime::blocking(move || {
+            let names = disk.list(DIR).unwrap_or_default();
+            names.iter().filter_map(|name| load(&*disk, name)).collect::<Vec<_>>()
+        });
+        for routes in loaded.await.unwrap_or_default() {
+            self.table.insert(routes);
+        }
+    }
+
+    /// Returns whether this node has the routes, also after a crash.
+    pub(crate) async fn take_routes(&self, routes: GroupRoutes) -> bool {
+        let group = routes.group;
+        if !self.table.insert(routes) {
+            return false;
+        }
+        self.wake.notify_one();
+        let _saving = self.table.saving.lock().await;
+        let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
+        let saved = Runtime::blocking(move || save(&*disk, &newest)).await.flatten();
+        saved
+            .inspect_err(|error| tracing::debug!(%group, %error, "cannot store the routes of projects"))
+            .is_ok()
+    }
+}

@@ -1,0 +1,64 @@
+//! What projects need of a host besides containers: networks, files, and the proxy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
+pub use longshore_proxy as proxy;
+use longshore_storage::BlobReader;
+
+use crate::docker::{BoxFuture, ContainerDetails, EngineError};
+
+/// The result of a call.
+pub type HostResult<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
+
+/// A file or folder that a host keeps for a project.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    /// The mount with this number in a version of a service.
+    Files { project: String, version: u64, number: usize },
+    /// It stays when the project is removed. `path` is relative.
+    Data { project: String, path: String },
+}
+
+/// What one project still needs on a host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InUse {
+    pub networks: BTreeSet<String>,
+    pub versions: BTreeSet<u64>,
+}
+
+/// The host of a node's engine. All calls can be repeated.
+pub trait ProjectHost: Send + Sync + 'static {
+    /// Creates a network for a project, unless it exists. Fails if an external one is missing.
+    fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()>;
+    /// The same for a volume.
+    fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()>;
+    /// Connects a container that has not started to a further network.
+    fn connect<'a>(&'a self, container: &'a str, attachment: &'a Attachment) -> HostResult<'a, ()>;
+    /// Fails if the name is taken.
+    fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> HostResult<'a, ()>;
+    /// `None`: there is no such container.
+    fn details<'a>(&'a self, container: &'a str) -> HostResult<'a, Option<ContainerDetails>>;
+    /// The absolute path of a place, if that exists.
+    fn find<'a>(&'a self, place: &'a Place) -> HostResult<'a, Option<String>>;
+    /// Creates a place, whole or not at all, and returns its path. It is the only entry at the top
+    /// of the tar `content`, or an empty folder.
+    fn create<'a>(&'a self, place: &'a Place, content: Option<BlobReader>) -> HostResult<'a, String>;
+    /// Writes a secret to a file in memory, and returns its path. `place` is [`Place::Files`].
+    fn write_secret<'a>(
+        &'a self,
+        place: &'a Place,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, String>;
+    /// Removes the networks, files and secrets that are not in use, of all projects. Data stays.
+    fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()>;
+    /// Gives the proxy its routes, and starts it if necessary. The error is a sentence for users.
+    fn route<'a>(
+        &'a self,
+        setup: &'a proxy::Setup,
+        routes: &'a proxy::Routes,
+    ) -> BoxFuture<'a, Result<proxy::Status, String>>;
+    /// Ends the proxy, if there is one.
+    fn end_proxy(&self) -> BoxFuture<'_, ()>;
+}

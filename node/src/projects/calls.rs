@@ -1,0 +1,52 @@
+//! Requests between nodes about projects. Since release 0.14.0.
+
+use bincode::{Decode, Encode};
+use longshore_model::container::ContainerSpec;
+use longshore_model::image::ImageReference;
+use longshore_model::projects::{PROJECTS_MAX, SERVICES_MAX};
+
+use crate::hosting::GroupRoutes;
+use crate::wire::{self, Kind, Message};
+
+/// A request. The names of the replies follow.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Call {
+    /// `Option<Seen>`; none if the engine does not answer.
+    Look { project: String, revision: u64 },
+    /// `()`, at once. Later looks tell how far the host is.
+    Prepare { revision: u64, containers: Vec<ContainerSpec> },
+    /// `String`: the last output of the container with this id.
+    Output(String),
+    /// `bool`: the receiver has stored them.
+    Routes(GroupRoutes),
+    /// `ProxyState`.
+    Proxy,
+    /// [`Resolved`]. `asks_registry`: otherwise only the engine is asked.
+    Resolve { image: ImageReference, asks_registry: bool },
+}
+
+/// What a tag stands for.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Resolved {
+    /// The digest in the registry, or why it is unknown.
+    pub(crate) digest: Result<String, String>,
+    /// The id of the engine's own image with this tag.
+    pub(crate) local_id: Option<String>,
+}
+
+impl Message for Call {
+    const KIND: Kind = Kind::Projects;
+
+    fn check(&self) -> Result<(), String> {
+        match self {
+            Self::Prepare { containers, .. } => {
+                wire::at_most(containers.len(), SERVICES_MAX, "services")?;
+                containers
+                    .iter()
+                    .try_for_each(|container| container.check().map_err(|error| error.to_string()))
+            }
+            Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
+            Self::Look { .. } | Self::Output(_) | Self::Proxy | Self::Resolve { .. } => Ok(()),
+        }
+    }
+}

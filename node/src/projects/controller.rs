@@ -1,0 +1,193 @@
+//! Runs on the leader of each group: takes the steps of the plans of its projects.
+//!
+//! Level-triggered. The log refuses steps that were planned for an older record, so a leader that
+//! was deposed or paused does no harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::detector::PeerState;
+use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_model::operations::{CopyId, CopyState, SessionId};
+use longshore_model::projects::*;
+use parking_lot::Mutex;
+
+use super::calls::Call;
+use super::publisher::Publisher;
+use super::{Outages, Projects};
+use crate::operations::{Offer, Pool};
+use crate::ring::PartitionReplica;
+
+/// Intervals of the passes: while this node holds no project, while all run, and otherwise.
+const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+/// Pauses of a project that waits for its containers, and of one whose steps were refused.
+const WAITING_PAUSE: Duration = Duration::from_millis(50);
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a plan was made from: the versions of the group's and the control state, and the nodes that
+/// were not well.
+#[derive(Clone, PartialEq, Eq)]
+struct Basis(u64, u64, Arc<(Outages, Vec<NodeId>)>);
+
+/// `None`: a task works on the project. Otherwise it has nothing to do while this holds.
+type Attention = Arc<Mutex<BTreeMap<SessionId, Option<Basis>>>>;
+
+impl Projects {
+    /// Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (mut publishers, attention) = (BTreeMap::new(), Attention::default());
+        let mut interval = UNUSED_INTERVAL;
+        loop {
+            Runtime::sleep(interval).await;
+            let is_used =
+                |replica: &PartitionReplica| replica.with_state(|state| state.projects().was_used());
+            interval = match self.parts.replicas.all().iter().any(|(_, replica)| is_used(replica)) {
+                // Followers watch the hosts too, since the leader may die with one.
+                true if self.pass(&mut publishers, &attention) => BUSY_INTERVAL,
+                true => IDLE_INTERVAL,
+                false => UNUSED_INTERVAL,
+            };
+        }
+    }
+
+    /// Returns whether the next pass should come soon.
+    fn pass(self: &Arc<Self>, publishers: &mut BTreeMap<GroupId, Publisher>, attention: &Attention) -> bool {
+        let core = &self.parts.core;
+        let (outages, control) = (self.outages.lock().find(), core.group.version());
+        let members: Vec<NodeId> =
+            core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+        let (mut alive, silent): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|it| core.peer_state(*it) == PeerState::Alive);
+        alive.sort_unstable();
+        let is_undecided =
+            silent.iter().any(|node| outages.get(node) < Some(&crate::operations::NodeOutage::Gone));
+        let (unwell, mut hosts, mut names) = (Arc::new((outages, silent)), None, BTreeSet::new());
+        let mut led = self.parts.replicas.led();
+        led.retain(|(_, replica)| replica.with_state(|state| state.projects().was_used()));
+        publishers.retain(|group, _| led.iter().any(|(other, _)| other == group));
+        for (group, replica) in led {
+            publishers.entry(group).or_default().publish(self, group, &replica, &alive);
+            let basis = Basis(replica.version(), control, Arc::clone(&unwell));
+            for name in replica
+                .with_state(|state| state.projects().all().map(|it| it.name.clone()).collect::<Vec<_>>())
+            {
+                names.insert(name.clone());
+                if attention
+                    .lock()
+                    .get(&name)
+                    .is_some_and(|known| known.as_ref().is_none_or(|known| *known == basis))
+                {
+                    continue;
+                }
+                attention.lock().insert(name.clone(), None);
+                let hosts = Arc::clone(hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&unwell.0))));
+                let (this, replica, attention, basis) =
+                    (Arc::clone(self), replica.clone(), Arc::clone(attention), basis.clone());
+                Runtime::run_task("advance a project", async move {
+                    match this.advance(&replica, &name, &hosts).await {
+                        true => attention.lock().insert(name, Some(basis)),
+                        false => attention.lock().remove(&name),
+                    };
+                });
+            }
+        }
+        let mut attention = attention.lock();
+        attention.retain(|name, known| known.is_none() || names.contains(name));
+        is_undecided || attention.values().any(Option::is_none)
+    }
+
+    /// Takes the next steps of a project. Returns whether it is idle.
+    async fn advance(&self, replica: &PartitionReplica, name: &SessionId, hosts: &Hosts) -> bool {
+        let read = || {
+            let now = replica.log_time();
+            replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
+        };
+        let Some(info) = read() else { return true };
+        let mut plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
+        for (node, names) in std::mem::take(&mut plan.prepare) {
+            let services = names.iter().filter_map(|name| info.project.service(name));
+            let containers = services.map(|service| service.container.clone()).collect();
+            self.ask::<()>(node, Call::Prepare { revision: info.project.revision, containers }).await;
+        }
+        let change = match (plan.steps.is_empty(), self.new_secrets(&info.project)) {
+            (false, _) => {
+                ProjectChange::Steps { edits: info.project.edits, steps: self.with_output(&plan).await }
+            }
+            (true, Some(deployment)) => ProjectChange::Deploy(Box::new(deployment)),
+            (true, None) if plan.is_idle => return true,
+            (true, None) => {
+                Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
+                return false;
+            }
+        };
+        let replied = self.router.change_project(name, change, self.parts.core.me.into()).await;
+        self.announce(&info, &plan.steps, read().as_ref());
+        match replied {
+            Ok(Ok(_)) => log(&info.project, &plan.steps),
+            Ok(Err(ProjectError::Outdated)) | Err(_) => {}
+            Ok(Err(error)) => {
+                tracing::warn!(project = %name, %error, "cannot take the next step of a project; retrying");
+                Runtime::sleep(REFUSED_PAUSE).await;
+            }
+        }
+        false
+    }
+
+    /// A deploy of the same services, if one of their secrets has a new value.
+    fn new_secrets(&self, project: &Project) -> Option<Deployment> {
+        self.parts.core.group.with_state(|state| {
+            let (services, secrets_revision) =
+                (project.with_new_secrets(&state.secrets)?, state.secrets.revision());
+            let (after, origin) = (project.revision, project.origin.clone());
+            Some(Deployment { after, origin, services, secrets_revision, ..Deployment::default() })
+        })
+    }
+
+    /// The steps of a plan. A failure gets the output of its container, which is about to go.
+    async fn with_output(&self, plan: &Plan) -> Vec<Step> {
+        let mut steps = plan.steps.clone();
+        if let (Some(Step::Fail { failure, .. }), Some((node, id))) = (steps.last_mut(), plan.failed.clone())
+        {
+            failure.output = self.ask(node, Call::Output(id)).await.unwrap_or_default();
+        }
+        steps
+    }
+
+    /// Lets nodes begin at once. Otherwise they would learn it within seconds.
+    fn announce(&self, before: &ProjectInfo, steps: &[Step], after: Option<&ProjectInfo>) {
+        let super::ProjectParts { core, offers, expected, transport, .. } = &self.parts;
+        let node_of = |id: &CopyId| {
+            Some(before.runs.iter().find(|run| run.run == id.run)?.copies.get(id.copy as usize)?.node)
+        };
+        let left = steps.iter().filter_map(|step| match step {
+            Step::Release(copy) | Step::Replace { copy, .. } => node_of(copy),
+            _ => None,
+        });
+        for node in
+            left.collect::<BTreeSet<_>>().into_iter().filter(|node| node.0 > 0 && core.is_alive(*node))
+        {
+            expected.tell(transport, core.me, node, Vec::new());
+        }
+        let copies = after.iter().flat_map(|info| &info.runs).flat_map(|run| &run.copies);
+        for copy in copies.filter(|copy| copy.state == CopyState::Starting) {
+            offers.send(transport, copy.node, vec![Offer { sub: copy.part, wait_ms: 0, pool: Pool::Short }]);
+        }
+    }
+}
+
+fn log(project: &Project, steps: &[Step]) {
+    let (name, revision) = (&project.name, project.revision);
+    for step in steps {
+        match step {
+            Step::Move(node) => tracing::info!(project = %name, %node, "a project has a new host"),
+            Step::Fail { failure, .. } => {
+                tracing::warn!(project = %name, revision, why = failure.why, "a deploy has failed")
+            }
+            Step::Finish => tracing::info!(project = %name, revision, "a deploy has ended"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Carries out the plans of projects. See `docs/design/projects.md`.
+//!
+//! | Module | Runs on | Job |
+//! |---|---|---|
+//! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
+//! | [`publisher`] | the same | sends all nodes their routes |
+//! | [`peers`] | all nodes | the requests between them |
+//!
+//! Must never: write to a log, or ask a host, while all projects run as they should.
+
+mod calls;
+mod controller;
+mod peers;
+mod publisher;
+#[cfg(test)]
+mod recorded_tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use longshore_core::NodeId;
+use longshore_core::membership::NodeRecord;
+use longshore_model::operations::placement::{Candidate, Ineligible};
+use longshore_model::projects::{HostState, Hosts, Plan, ProjectInfo, Seen, plan};
+use longshore_raft::transport::TransportRef;
+use parking_lot::Mutex;
+
+pub(crate) use self::calls::Resolved;
+pub(crate) use self::peers::ProjectPeers;
+use crate::core::Core;
+use crate::engines::ExpectedContainers;
+use crate::hosting::Hosting;
+use crate::operations::{NodeOutage, Offers, OutageWatch, ShutdownNotices, candidate, open_parts, unable};
+use crate::ring::{PartitionRouter, Replicas};
+
+/// How long a host must be suspect before its projects move. It is suspect half a second after it
+/// was last heard.
+const MOVE_AFTER: Duration = Duration::from_millis(1_500);
+/// Hosts that are asked at a time.
+const LOOKS_AT_ONCE: usize = 32;
+/// The answers of some hosts can let a plan ask others.
+const ROUNDS_MAX: usize = 3;
+
+/// The parts of the node that projects use.
+pub(crate) struct ProjectParts {
+    pub(crate) core: Arc<Core>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) transport: TransportRef,
+    pub(crate) hosting: Arc<Hosting>,
+    pub(crate) offers: Arc<Offers>,
+    pub(crate) expected: Arc<ExpectedContainers>,
+    pub(crate) shutdown_notices: Arc<ShutdownNotices>,
+}
+
+/// See the module's docs. One per node.
+pub(crate) struct Projects {
+    parts: ProjectParts,
+    router: PartitionRouter,
+    outages: Mutex<OutageWatch>,
+}
+
+type Outages = BTreeMap<NodeId, NodeOutage>;
+
+impl Projects {
+    pub(crate) fn new(parts: ProjectParts) -> Arc<Self> {
+        let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
+        let outages =
+            OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
+        Arc::new(Self { parts, router, outages: Mutex::new(outages) })
+    }
+
+    /// The hosts as this node knows them.
+    pub(crate) fn hosts(&self) -> Hosts {
+        let outages = self.outages.lock().find();
+        self.hosts_with(&outages)
+    }
+
+    fn hosts_with(&self, outages: &Outages) -> Hosts {
+        let (core, mut hosts) = (&self.parts.core, Hosts::default());
+        let open = open_parts(core, &self.parts.replicas);
+        core.group.with_state(|control| {
+            for node in control.membership.members() {
+                let state = self.state_of(node, outages);
+                let away =
+                    || (state != HostState::Ready).then(|| Ineligible::Away("does not respond".to_owned()));
+                let unable = unable(core.peer_state(node.id), node, false).or_else(away);
+                hosts.states.insert(node.id, state);
+                hosts.candidates.push(Candidate { unable, ..candidate(core, node, &open, &[]) });
+            }
+        });
+        hosts
+    }
+
+    fn state_of(&self, node: &NodeRecord, outages: &Outages) -> HostState {
+        use longshore_core::detector::PeerState;
+        match outages.get(&node.id) {
+            Some(NodeOutage::Gone | NodeOutage::EngineLost) => HostState::Lost,
+            Some(NodeOutage::Silent | NodeOutage::Engineless) => HostState::Silent,
+            _ if self.parts.core.peer_state(node.id) != PeerState::Alive => HostState::Silent,
+            Some(NodeOutage::Leaves) => HostState::Leaving,
+            None if unable(PeerState::Alive, node, false).is_some() => HostState::Closed,
+            None => HostState::Ready,
+        }
+    }
+
+    /// The plan of a project. Asks the hosts that it depends on, and adds their answers to `seen`.
+    /// `is_enough`: the caller needs no better plan.
+    pub(crate) async fn plan(
+        &self,
+        (info, hosts): (&ProjectInfo, &Hosts),
+        seen: &mut BTreeMap<NodeId, Seen>,
+        is_enough: fn(&Plan) -> bool,
+    ) -> Plan {
+        let (mut planned, mut asked) = (plan(info, hosts, seen), Vec::new());
+        for _ in 0..ROUNDS_MAX {
+            let nodes: Vec<NodeId> =
+                planned.look.iter().filter(|node| !asked.contains(*node)).copied().collect();
+            if nodes.is_empty() || is_enough(&planned) {
+                break;
+            }
+            seen.extend(self.look_at(info, nodes.clone()).await);
+            asked.extend(nodes);
+            planned = plan(info, hosts, seen);
+        }
+        planned
+    }
+
+    /// What these hosts have of a project, as far as they answer.
+    pub(crate) async fn look_at(&self, info: &ProjectInfo, nodes: Vec<NodeId>) -> BTreeMap<NodeId, Seen> {
+        let look = |node| async move { Some((node, self.look(node, &info.project).await?)) };
+        let answers = stream::iter(nodes).map(look).buffer_unordered(LOOKS_AT_ONCE);
+        answers.collect::<Vec<_>>().await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,119 @@
+//! Asks other nodes about projects, and answers them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bincode::Decode;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use longshore_core::{NodeId, Runtime};
+use longshore_model::image::ImageReference;
+use longshore_model::projects::{Project, Seen};
+use longshore_raft::transport::{Lane, Replier};
+
+use super::calls::{Call, Resolved};
+use super::{LOOKS_AT_ONCE, Projects};
+use crate::credentials::allowed;
+use crate::hosting::ProxyState;
+use crate::wire;
+
+/// A plan waits for the slowest host. A dead one is noticed in about this time anyway.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a registry may take to tell a digest, and a proxy to start.
+const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Takes the requests of other nodes. One per node.
+#[derive(Default)]
+pub(crate) struct ProjectPeers(OnceLock<Weak<Projects>>);
+
+impl ProjectPeers {
+    /// Requests are refused until this call.
+    pub(crate) fn open(&self, projects: &Arc<Projects>) {
+        let _ = self.0.set(Arc::downgrade(projects));
+    }
+
+    /// Returns at once. The transport limits the requests in progress.
+    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
+        let Some(projects) = self.0.get().and_then(Weak::upgrade) else {
+            return replier.refuse("the node is starting");
+        };
+        match wire::decode::<Call>(body) {
+            Ok(call) => Runtime::run_task("projects for another node", async move {
+                replier.reply(projects.answer(call).await);
+            }),
+            Err(error) => replier.refuse(error),
+        }
+    }
+}
+
+impl Projects {
+    /// Asks any node, also this one. `None`: it does not answer in time.
+    pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
+        let is_slow = matches!(call, Call::Resolve { .. } | Call::Proxy);
+        let timeout = CALL_TIMEOUT + if is_slow { SLOW_TIMEOUT } else { Duration::ZERO };
+        let reply = match node == self.parts.core.me {
+            true => Runtime::timeout(timeout, self.answer(call)).await.ok()?,
+            false => {
+                self.parts.transport.request(node, Lane::Control, wire::encode(&call), timeout).await.ok()?
+            }
+        };
+        wire::decode_reply(&reply).ok()
+    }
+
+    async fn answer(&self, call: Call) -> Bytes {
+        let hosting = &self.parts.hosting;
+        match call {
+            Call::Look { project, revision } => {
+                let containers = hosting.containers_of(&project).await.ok();
+                let seen = |containers| Seen { containers, prepared: hosting.prepared(&project, revision) };
+                wire::encode_reply(&containers.map(seen))
+            }
+            Call::Prepare { revision, containers } => {
+                containers.into_iter().for_each(|container| hosting.prepare(revision, container));
+                wire::encode_reply(&())
+            }
+            Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
+            Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
+            Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
+            Call::Resolve { image, asks_registry } => {
+                wire::encode_reply(&self.resolve_here(&image, asks_registry).await)
+            }
+        }
+    }
+
+    async fn resolve_here(&self, image: &ImageReference, asks_registry: bool) -> Resolved {
+        let core = &self.parts.core;
+        let Some(engine) = &core.engine else {
+            return Resolved { digest: Err("the node has no engine".to_owned()), local_id: None };
+        };
+        let local_id = engine.inspect_image(image).await.ok().flatten().map(|local| local.id);
+        if !asks_registry {
+            return Resolved { digest: Err(String::new()), local_id };
+        }
+        let digest = match Runtime::timeout(SLOW_TIMEOUT, allowed(core, engine, image).digest_of(image)).await
+        {
+            Ok(digest) => digest.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("the registry of {} does not answer", image.familiar())),
+        };
+        Resolved { digest, local_id }
+    }
+
+    pub(super) async fn look(&self, node: NodeId, project: &Project) -> Option<Seen> {
+        self.ask(node, Call::Look { project: project.name.to_string(), revision: project.revision }).await?
+    }
+
+    /// Lets the engine of `node` find out what a tag stands for.
+    pub(crate) async fn resolve(&self, node: NodeId, image: ImageReference, asks_registry: bool) -> Resolved {
+        let silent =
+            || Resolved { digest: Err("the project's host does not answer".to_owned()), local_id: None };
+        self.ask(node, Call::Resolve { image, asks_registry }).await.unwrap_or_else(silent)
+    }
+
+    /// The proxies of those nodes that answer.
+    pub(crate) async fn proxies(&self, nodes: Vec<NodeId>) -> BTreeMap<NodeId, ProxyState> {
+        let ask = |node| async move { Some((node, self.ask(node, Call::Proxy).await?)) };
+        let answers = stream::iter(nodes).map(ask).buffer_unordered(LOOKS_AT_ONCE);
+        answers.collect::<Vec<_>>().await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,71 @@
+//! The bytes of requests about projects, as release 0.14.0 encodes them.
+
+use longshore_core::machine::LogTime;
+use longshore_core::{GroupId, NodeId};
+use longshore_model::container::ContainerSpec;
+use longshore_model::operations::{Origin, SubOperationId};
+use longshore_model::projects::*;
+
+use super::calls::*;
+use crate::hosting::{GroupRoutes, ProxyState};
+use crate::recorded::{Records, each};
+use crate::wire;
+
+fn part() -> SubOperationId {
+    SubOperationId { operation: "op-5-801-0".parse().expect("a valid id"), index: 802 }
+}
+
+fn routes() -> GroupRoutes {
+    let service = ServiceRoutes {
+        name: "web".into(),
+        aliases: ["www".to_owned()].into(),
+        address: Some([198, 18, 0, 1].into()),
+        published: vec![Published { ip: None, port: 803, target: 804, proxy_protocol: true }],
+        exposed: vec![805],
+        admitted: vec![(NodeId(806), part())],
+    };
+    let project =
+        ProjectRoutes { name: "shop".into(), services: vec![service], networks: ["net".to_owned()].into() };
+    GroupRoutes { group: GroupId(7), age: (808, LogTime(809)), projects: vec![project] }
+}
+
+fn seen() -> Seen {
+    let container = |health| SeenContainer {
+        origin: Origin { sub: part(), token: 810, kept: None },
+        id: "id".into(),
+        awaits_name: true,
+        running_ms: Some(811),
+        has_exited: false,
+        exit_code: Some(812),
+        health,
+        health_limit_ms: 813,
+        exposed: vec![814],
+    };
+    let prepared =
+        [Preparation::Working("pull".into()), Preparation::Ready, Preparation::Failed("why".into())];
+    let healths = [Health::Unchecked, Health::Starting, Health::Healthy, Health::Unhealthy];
+    Seen { containers: healths.map(container).to_vec(), prepared: (815..).zip(prepared).collect() }
+}
+
+#[test]
+fn requests_and_replies_are_encoded_as_recorded() {
+    let (mut records, image) = (Records::beside(file!()), || "web:1".parse().unwrap());
+    let calls = each![
+        ("look", Call::Look { project: "shop".into(), revision: 818 }),
+        ("prepare", Call::Prepare { revision: 819, containers: vec![ContainerSpec::of(image())] }),
+        ("output", Call::Output("id".into())),
+        ("routes", Call::Routes(routes())),
+        ("proxy", Call::Proxy),
+        ("resolve", Call::Resolve { image: image(), asks_registry: true }),
+    ];
+    records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
+    let proxy = ProxyState {
+        conflicts: vec![("shop".into(), 820, "why".into())],
+        problems: vec!["what".into()],
+        is_down: true,
+    };
+    let resolved = Resolved { digest: Ok("sha256:8".into()), local_id: Some("sha256:9".into()) };
+    let replies = vec![("replies", (seen(), proxy, resolved))];
+    records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    records.finish();
+}

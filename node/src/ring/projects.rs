@@ -1,0 +1,70 @@
+//! Commands and reads of projects, sent to their groups. Since release 0.14.0.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::{FormatLevel, Runtime};
+use longshore_model::operations::{Requester, SessionId};
+use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
+use longshore_model::projects::*;
+
+use super::partition_router::{GROUPS_LISTED_AT_ONCE, first_of_each};
+use super::{PartitionRouter, PartitionRouterError};
+
+impl PartitionRouter {
+    pub(crate) async fn change_project(
+        &self,
+        project: &SessionId,
+        change: ProjectChange,
+        by: Requester,
+    ) -> Result<ProjectReply, PartitionRouterError> {
+        let command =
+            ProjectCommand { project: project.clone(), change, by, unix_ms: Runtime::unix_time_ms() };
+        match self.request(project.partition(), PartitionCommand::Project(Box::new(command))).await? {
+            (_, Reply::Project(replied)) => Ok(replied),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
+    async fn read_project(
+        &self,
+        partition: PartitionId,
+        read: ProjectRead,
+    ) -> Result<Option<ProjectInfo>, PartitionRouterError> {
+        if !self.knows(FormatLevel::V0_14) {
+            return Ok(None);
+        }
+        match self.read(partition, Read::Project(read)).await? {
+            (_, Answer::Project(found)) => Ok(found.map(|info| *info)),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
+    pub(crate) async fn project(
+        &self,
+        name: &SessionId,
+    ) -> Result<Option<ProjectInfo>, PartitionRouterError> {
+        self.read_project(name.partition(), ProjectRead::One(name.clone())).await
+    }
+
+    /// The projects of the partition's group.
+    pub(super) async fn projects_at(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Vec<ProjectInfo>, PartitionRouterError> {
+        let mut all: Vec<ProjectInfo> = Vec::new();
+        while let Some(next) = self
+            .read_project(partition, ProjectRead::After(all.last().map(|it| it.project.name.clone())))
+            .await?
+        {
+            all.push(next);
+        }
+        Ok(all)
+    }
+
+    /// All projects, by name.
+    pub(crate) async fn projects(&self) -> Result<Vec<ProjectInfo>, PartitionRouterError> {
+        let groups = stream::iter(first_of_each(self.groups()?)).map(|partition| self.projects_at(partition));
+        let mut all: Vec<ProjectInfo> = groups.buffered(GROUPS_LISTED_AT_ONCE).try_concat().await?;
+        all.sort_by(|a, b| a.project.name.cmp(&b.project.name));
+        Ok(all)
+    }
+}

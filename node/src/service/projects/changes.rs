@@ -1,0 +1,134 @@
+//! Completes the services of a deploy, and tells how they differ from those that run. Pure.
+
+use longshore_client::api::types::{ServiceChange, ServiceChangeView};
+use longshore_model::container::{ContainerSpec, ServiceSetup};
+use longshore_model::projects::{Copies, ProjectInfo, Service};
+
+/// Sorts services so that each comes after those that it needs, and otherwise by name.
+///
+/// # Errors
+/// A sentence about a missing service, or a cycle.
+pub(super) fn in_order(mut left: Vec<Service>) -> Result<Vec<Service>, String> {
+    left.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut sorted: Vec<Service> = Vec::new();
+    while let Some(first) = left.first() {
+        let lacks = |it: &Service| {
+            it.needs
+                .iter()
+                .map(|(name, _)| name)
+                .find(|name| sorted.iter().all(|it| it.name != **name))
+                .cloned()
+        };
+        match left.iter().position(|service| lacks(service).is_none()) {
+            Some(at) => sorted.push(left.remove(at)),
+            None => {
+                let needed = lacks(first).unwrap_or_default();
+                return Err(format!(
+                    "service {} depends on {needed}, which is missing or in a cycle",
+                    first.name
+                ));
+            }
+        }
+    }
+    Ok(sorted)
+}
+
+/// Whether a service may address one on another host. Only then its queries go through the proxy,
+/// which a firewall may forbid.
+fn needs_names(service: &Service, all: &[Service]) -> bool {
+    let ServiceSetup { networks, files, .. } = service.setup();
+    let ContainerSpec { env, command, entrypoint, more, .. } = &service.container;
+    let texts = || env.iter().map(|it| &it.value).chain(command).chain(entrypoint.iter().flatten());
+    let mentions = |name: &str| texts().any(|text| text.replace("docker.internal", "").contains(name));
+    let may_use = |other: &&Service| {
+        let aliases = other.setup().networks.iter().flat_map(|it| &it.aliases);
+        !files.is_empty()
+            || service.needs.iter().any(|(name, _)| *name == other.name)
+            || aliases.into_iter().any(|it| mentions(it))
+    };
+    let is_far =
+        service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(|it| may_use(&it));
+    let can_ask = networks.iter().any(|it| !it.network.is_internal) && !more.options.contains_key("dns");
+    can_ask && (all.len() > 1 && is_far || mentions(".internal"))
+}
+
+pub(super) fn choose_name_servers(services: &mut [Service]) {
+    let needs: Vec<bool> = services.iter().map(|service| needs_names(service, services)).collect();
+    for (service, uses_names) in services.iter_mut().zip(needs) {
+        service.container.service.iter_mut().for_each(|setup| setup.uses_names = uses_names);
+    }
+}
+
+fn copies(service: &Service) -> String {
+    match service.copies {
+        Copies::Replicas(count) => count.to_string(),
+        Copies::Global => "global".to_owned(),
+    }
+}
+
+fn image_change(old: &ContainerSpec, new: &Service) -> Option<String> {
+    let (before, after) = (old.unpinned().image, new.container.unpinned().image);
+    let is_same = old.image == new.container.image && old.service.as_ref()?.image_id == new.setup().image_id;
+    match new.setup().build {
+        _ if is_same => None,
+        Some(_) => Some("build".to_owned()),
+        None if before == after => Some(format!("newer image of {}", after.familiar())),
+        None => Some(format!("image {} -> {}", before.familiar(), after.familiar())),
+    }
+}
+
+/// What differs between two containers, in words.
+fn differences(old: &ContainerSpec, new: &Service) -> Vec<String> {
+    let (Some(a), b, container) = (old.service.as_deref(), new.setup(), &new.container) else {
+        return Vec::new();
+    };
+    let variables =
+        old.env.iter().chain(&container.env).filter(|it| old.env.contains(it) != container.env.contains(it));
+    let variables: std::collections::BTreeSet<String> =
+        variables.map(|it| format!("variable {}", it.name)).collect();
+    let files = |it: &ServiceSetup| {
+        it.files.iter().map(|it| (it.archive.digest, it.target.clone())).collect::<Vec<_>>()
+    };
+    let parts = [
+        ("command", (&old.command, &old.entrypoint) != (&container.command, &container.entrypoint)),
+        ("files", files(a) != files(b)),
+        ("secrets", a.secrets != b.secrets),
+        ("labels", old.clone().without_marks().labels != container.clone().without_marks().labels),
+        ("networks", (&a.networks, a.uses_names) != (&b.networks, b.uses_names)),
+    ];
+    let parts = parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned());
+    let all: Vec<String> = image_change(old, new).into_iter().chain(variables).chain(parts).collect();
+    if all.is_empty() { vec!["settings".to_owned()] } else { all }
+}
+
+/// Compares with the containers that exist, since a restore or a failure may have left others than
+/// the record has.
+pub(super) fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
+    let before = known.and_then(|info| info.project.service(&new.name));
+    let mut runs = known.into_iter().flat_map(|info| info.runs_of(&new.name)).map(|run| &run.spec.container);
+    let outdated = runs.rfind(|it| it.service.as_ref().is_some_and(|setup| setup.version != new.version()));
+    let outdated = outdated.or(before.filter(|it| it.version() != new.version()).map(|it| &it.container));
+    let mut details = outdated.map(|old| differences(old, new)).unwrap_or_default();
+    if let Some(before) = before {
+        details.extend(
+            (before.copies != new.copies).then(|| format!("replicas {} -> {}", copies(before), copies(new))),
+        );
+        details.extend((before.published != new.published).then(|| "ports".to_owned()));
+        details.extend((before.places != new.places).then(|| "placement".to_owned()));
+    }
+    let change = match (before, outdated) {
+        (None, None) => {
+            details.push(
+                new.setup()
+                    .build
+                    .as_ref()
+                    .map_or_else(|| new.container.unpinned().image.familiar(), |_| "build".to_owned()),
+            );
+            ServiceChange::Added
+        }
+        (_, Some(_)) => ServiceChange::Updated,
+        _ if details.is_empty() => ServiceChange::Unchanged,
+        _ => ServiceChange::Adjusted,
+    };
+    ServiceChangeView { service: new.name.clone(), change, details }
+}

@@ -1,0 +1,254 @@
+//! Checks a deploy against the fleet, and puts it on record.
+
+use std::collections::BTreeSet;
+
+use longshore_client::api::service::EngineService;
+use longshore_client::api::types::*;
+use longshore_core::{FormatLevel, NodeId};
+use longshore_model::access::Permission;
+use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};
+use longshore_model::projects::{self as model, *};
+
+use super::{changes, invalid, project_error};
+use crate::membership::formats::until_agreed;
+use crate::service::keys::router_error;
+use crate::service::{Service, group_error};
+
+/// How often a deploy is prepared again because another one, or a new policy, came first.
+const TRIES: usize = 4;
+
+fn conflict(message: String, hint: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, message).hint(hint)
+}
+
+/// Refuses a port or the name of a container that two services want.
+fn check_unique(name: &SessionId, services: &[model::Service], all: &[ProjectInfo]) -> Result<(), ApiError> {
+    let others = all.iter().map(|info| &info.project).filter(|project| project.name != *name);
+    let others =
+        others.flat_map(|project| project.services.iter().map(move |service| (&project.name, service)));
+    for (project, other) in others.chain(services.iter().map(|service| (name, service))) {
+        for service in services.iter().filter(|service| !std::ptr::eq(*service, other)) {
+            let owner = format!("service {} of the project {project}", other.name);
+            if let Some(it) =
+                service.published.iter().find(|it| other.published.iter().any(|port| port.collides_with(it)))
+            {
+                let message = format!("service {}: port {} is published by {owner}", service.name, it.port);
+                return Err(conflict(message, "every host serves a published port, so choose another one"));
+            }
+            if service.container_name == other.container_name {
+                let message = format!(
+                    "service {}: {owner} has the container name {}",
+                    service.name, other.container_name
+                );
+                return Err(conflict(message, "give it another `container_name`"));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Service {
+    pub(super) async fn begin_deploy(
+        &self,
+        name: &str,
+        request: DeployRequest,
+    ) -> Result<DeployView, ApiError> {
+        let name: SessionId = name.parse().map_err(invalid)?;
+        let builds =
+            request.services.iter().any(|service| service.build.is_some()).then_some(Permission::Build);
+        let permissions: Vec<Permission> =
+            [Permission::Run, Permission::Host].into_iter().chain(builds).collect();
+        self.permit_project(&permissions, name.as_str()).await?;
+        if request.services.len() > SERVICES_MAX {
+            return Err(invalid("a project has 1 to 100 services"));
+        }
+        until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
+        let mut tries = TRIES;
+        loop {
+            let (deployment, policy, view) = self.prepare_deploy(&name, &request).await?;
+            if request.dry_run {
+                return Ok(view);
+            }
+            tries -= 1;
+            match self.change_project(&name, ProjectChange::Deploy(Box::new(deployment)), policy).await? {
+                Ok(revision) => return Ok(DeployView { revision, ..view }),
+                Err(ProjectError::Outdated) if tries > 0 => {}
+                Err(ProjectError::Refused(why))
+                    if tries > 0 && matches!(*why, SubmitError::PolicyChanged { .. }) => {}
+                Err(error) => return Err(project_error(&name, error)),
+            }
+        }
+    }
+
+    async fn prepare_deploy(
+        &self,
+        name: &SessionId,
+        request: &DeployRequest,
+    ) -> Result<(Deployment, PolicyResult, DeployView), ApiError> {
+        self.linearize().await?;
+        // Read before the values, so that a secret which changes meanwhile counts as new.
+        let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
+        let all = self.router.projects().await.map_err(router_error)?;
+        let info = all.iter().find(|info| info.project.name == *name);
+        let known = info.map(|info| &info.project);
+        if let Some(other) =
+            known.filter(|it| it.origin != request.origin && it.phase != Phase::Removed && !request.take_over)
+        {
+            let message = format!(
+                "the project {name} was deployed from {}, and this is {}",
+                other.origin, request.origin
+            );
+            return Err(conflict(
+                message,
+                "give this one another name with --project, or replace that one with --take-over",
+            ));
+        }
+        let mut services = self.read_services(name, request.services.clone(), request.dry_run).await?;
+        let (policy, must_pin) = self.authorize_services(name, &services).await?;
+        let (after, origin) = (known.map_or(0, |it| it.revision), request.origin.clone());
+        let mut deployment = Deployment { after, origin, secrets_revision, ..Deployment::default() };
+        let node = self.place_project(&mut deployment, request, &services, known).await?;
+        let notes = self.pin_images(&mut services, known, node).await;
+        if let Some(it) =
+            services.iter().find(|it| must_pin.contains(&it.name) && it.container.image.digest().is_none())
+        {
+            let message = format!(
+                "the policy wants the digest of {}, and its registry does not tell it",
+                it.container.image
+            );
+            return Err(ApiError::new(ErrorCode::Denied, message));
+        }
+        if known.is_none_or(|it| it.home.is_none()) && services.iter().any(|it| it.setup().image_id.is_some())
+        {
+            deployment.home.get_or_insert(node);
+        }
+        let left: Vec<&model::Service> = known
+            .iter()
+            .flat_map(|it| &it.services)
+            .filter(|old| services.iter().all(|it| it.name != old.name))
+            .collect();
+        services.extend(left.iter().filter(|_| !request.prune).map(|service| (*service).clone()));
+        deployment.services = changes::in_order(services).map_err(invalid)?;
+        changes::choose_name_servers(&mut deployment.services);
+        set_versions(&mut deployment.services);
+        deployment.check(name).map_err(|error| project_error(name, error))?;
+        check_unique(name, &deployment.services, &all)?;
+        let new = deployment.services.iter().filter(|it| left.iter().all(|old| old.name != it.name));
+        let left = left.iter().map(|it| ServiceChangeView {
+            service: it.name.clone(),
+            change: if request.prune { ServiceChange::Removed } else { ServiceChange::Kept },
+            details: Vec::from_iter(
+                (!request.prune).then(|| "it is not in the file; --prune removes it".to_owned()),
+            ),
+        });
+        let changes = new.map(|service| changes::change_of(service, info)).chain(left).collect();
+        Ok((
+            deployment,
+            policy,
+            DeployView {
+                project: name.to_string(),
+                revision: after,
+                changes,
+                notes: notes.into_iter().collect(),
+            },
+        ))
+    }
+
+    /// Returns the services whose tags the policy wants pinned, too.
+    async fn authorize_services(
+        &self,
+        name: &SessionId,
+        services: &[model::Service],
+    ) -> Result<(PolicyResult, BTreeSet<String>), ApiError> {
+        let (mut result, mut must_pin) = (PolicyResult::default(), BTreeSet::new());
+        for service in services {
+            if let Some(build) = service.setup().build.clone() {
+                self.authorize(&OperationKind::Build(Box::new(build)), name).await?;
+            }
+            let run =
+                RunSpec { container: service.container.clone(), name: None, copies: 1, upkeep: Upkeep::Keep };
+            result = self.authorize(&OperationKind::Run(Box::new(run)), name).await?;
+            if !std::mem::take(&mut result.pins).is_empty() && service.setup().build.is_none() {
+                must_pin.insert(service.name.clone());
+            }
+        }
+        Ok((result, must_pin))
+    }
+
+    /// Decides what the request says about the project's host and its data. Returns a node that can
+    /// look up images for it.
+    async fn place_project(
+        &self,
+        deployment: &mut Deployment,
+        request: &DeployRequest,
+        services: &[model::Service],
+        known: Option<&Project>,
+    ) -> Result<NodeId, ApiError> {
+        let (hosts, me) = (self.work.projects.hosts(), self.core.me);
+        let is_ready = |node: &NodeId| hosts.state(*node) == HostState::Ready;
+        deployment.home = request.on.as_deref().map(|node| self.resolve(node)).transpose()?;
+        if let Some(node) = deployment.home.filter(|node| !is_ready(node)) {
+            return Err(conflict(format!("{} takes no new work", self.node_name(node)), "longshore node ls"));
+        }
+        let pins: BTreeSet<Pin> = services.iter().flat_map(model::Service::pins).collect();
+        let placed = known.iter().flat_map(|it| &it.data).find(|(pin, _)| pins.contains(pin));
+        match placed.map(|(pin, node)| (pin, *node, hosts.state(*node))) {
+            Some((_, _, HostState::Lost | HostState::Silent)) if request.move_without_data => {
+                deployment.abandons_data = true
+            }
+            Some((pin, node, _))
+                if request.move_without_data || deployment.home.is_some_and(|home| home != node) =>
+            {
+                let hint =
+                    "move it with `longshore session move`; --move-without-data is for a host that is away";
+                return Err(conflict(
+                    format!("the project cannot leave {}: {pin} is there", self.node_name(node)),
+                    hint,
+                ));
+            }
+            Some(_) => {}
+            None => {
+                let home =
+                    deployment.home.or(known.filter(|it| it.phase != Phase::Removed).and_then(|it| it.home));
+                deployment.found = self.find_volumes(&pins, deployment.home, home.unwrap_or(me)).await?;
+                // Who mounts a path means that of this host.
+                let has_paths =
+                    pins.iter().any(|pin| matches!(pin, Pin::Folder(path) if path.starts_with('/')));
+                deployment.home =
+                    deployment.home.or(Some(me).filter(|me| has_paths && home.is_none() && is_ready(me)));
+            }
+        }
+        let found = deployment.found.first().map(|(_, node)| *node);
+        let likely = [found, deployment.home, known.and_then(|it| it.home), Some(me)].into_iter().flatten();
+        Ok(likely.chain(hosts.states.keys().copied()).find(is_ready).unwrap_or(me))
+    }
+
+    /// The volumes that exist already, as after `docker compose up`, and their node. `chosen`: only
+    /// those there. `preferred`: if several nodes have some.
+    async fn find_volumes(
+        &self,
+        pins: &BTreeSet<Pin>,
+        chosen: Option<NodeId>,
+        preferred: NodeId,
+    ) -> Result<Vec<(Pin, NodeId)>, ApiError> {
+        if !pins.iter().any(|pin| matches!(pin, Pin::Volume(_))) {
+            return Ok(Vec::new());
+        }
+        let volumes = self.list_volumes(EngineQuery::default()).await?.volumes.into_iter();
+        let volumes = volumes.map(|it| (Pin::Volume(it.name), it.node)).filter(|(pin, _)| pins.contains(pin));
+        let mut found: Vec<(Pin, NodeId)> =
+            volumes.filter_map(|(pin, node)| Some((pin, self.resolve(&node).ok()?))).collect();
+        let nodes: BTreeSet<NodeId> = found.iter().map(|(_, node)| *node).collect();
+        let only =
+            chosen.or(nodes.first().copied().filter(|_| nodes.len() == 1)).or(nodes.get(&preferred).copied());
+        if only.is_none() && !nodes.is_empty() {
+            let names: Vec<String> = nodes.iter().map(|node| self.node_name(*node)).collect();
+            return Err(conflict(
+                format!("volumes of the project exist on {}", names.join(" and ")),
+                "choose one with --on NODE",
+            ));
+        }
+        found.retain(|(_, node)| Some(*node) == only);
+        Ok(found)
+    }
+}

@@ -1,0 +1,123 @@
+//! Projects and secrets, as clients deploy, see and remove them.
+//!
+//! Must never: return or log the value of a secret or a variable.
+
+mod changes;
+mod deploying;
+mod images;
+mod secrets;
+mod services;
+mod views;
+
+use async_trait::async_trait;
+use longshore_client::api::service::ProjectService;
+use longshore_client::api::types::*;
+use longshore_model::access::{Permission, Target};
+use longshore_model::operations::{PolicyResult, SessionId};
+use longshore_model::projects::{ProjectChange, ProjectError, ProjectInfo, ProjectReply};
+
+use super::Service;
+use super::keys::router_error;
+use super::operations::refused;
+
+fn invalid(error: impl ToString) -> ApiError {
+    ApiError::new(ErrorCode::Invalid, error.to_string())
+}
+
+fn no_project(name: &str) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, format!("there is no project {name:?}")).hint("longshore deploy ls")
+}
+
+fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
+    match error {
+        ProjectError::Unknown => no_project(name.as_str()),
+        ProjectError::Outdated => {
+            ApiError::new(ErrorCode::Busy, format!("other deploys keep changing {name}"))
+        }
+        ProjectError::Busy => ApiError::new(ErrorCode::Conflict, error.to_string())
+            .hint(format!("longshore session inspect {name}")),
+        ProjectError::Invalid(why) => invalid(why),
+        ProjectError::Refused(refusal) => refused(*refusal),
+    }
+}
+
+#[async_trait]
+impl ProjectService for Service {
+    async fn list_projects(&self) -> Result<Vec<ProjectView>, ApiError> {
+        Ok(self.project_views(self.router.projects().await.map_err(router_error)?).await)
+    }
+
+    async fn inspect_project(&self, name: String) -> Result<ProjectView, ApiError> {
+        let info = self.project_named(&name).await?;
+        self.project_views(vec![info]).await.pop().ok_or_else(|| no_project(&name))
+    }
+
+    async fn deploy(&self, name: String, request: DeployRequest) -> Result<DeployView, ApiError> {
+        match self.confirmed().await? {
+            Some(confirmed) => Box::pin(confirmed.begin_deploy(&name, request)).await,
+            None => Box::pin(self.begin_deploy(&name, request)).await,
+        }
+    }
+
+    async fn remove_project(&self, name: String, removal: ProjectRemoval) -> Result<ProjectView, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.remove_project(name, removal).await;
+        }
+        self.permit_project(&[Permission::Stop, Permission::Host], &name).await?;
+        let before = self.inspect_project(name.clone()).await?;
+        let name: SessionId = name.parse().map_err(invalid)?;
+        let policy = PolicyResult { may_lack_event: true, ..PolicyResult::default() };
+        let change = ProjectChange::Remove { forgets_data: removal.forget_data };
+        self.change_project(&name, change, policy).await?.map_err(|error| project_error(&name, error))?;
+        Ok(before)
+    }
+
+    async fn list_secrets(&self) -> Result<Vec<SecretView>, ApiError> {
+        self.linearize().await?;
+        self.secret_views().await
+    }
+
+    async fn set_secret(&self, name: String, new: NewSecret) -> Result<SecretView, ApiError> {
+        self.store_secret(name, &new.value).await
+    }
+
+    async fn remove_secret(&self, name: String) -> Result<SecretView, ApiError> {
+        self.delete_secret(name).await
+    }
+}
+
+impl Service {
+    /// A project can run on every node, and opens ports on all of them.
+    async fn permit_project(&self, permissions: &[Permission], name: &str) -> Result<(), ApiError> {
+        let nodes: Vec<_> =
+            self.core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+        for permission in permissions {
+            self.permit(*permission, Target { session: Some(name), ..Target::default() }).await?;
+            self.permit_nodes(*permission, Some(name), nodes.clone()).await?;
+        }
+        Ok(())
+    }
+
+    async fn project_named(&self, name: &str) -> Result<ProjectInfo, ApiError> {
+        let session: SessionId = name.parse().map_err(|_| no_project(name))?;
+        self.router.project(&session).await.map_err(router_error)?.ok_or_else(|| no_project(name))
+    }
+
+    async fn change_project(
+        &self,
+        name: &SessionId,
+        change: ProjectChange,
+        policy: PolicyResult,
+    ) -> Result<ProjectReply, ApiError> {
+        let by = self.requester(policy);
+        self.open_session(name, &by).await?;
+        self.router.change_project(name, change, by).await.map_err(|error| {
+            match self.with_full_disks(router_error(error)) {
+                error if error.code == ErrorCode::OutcomeUnknown => {
+                    error.hint("run the command again: that does no harm")
+                }
+                error => error,
+            }
+        })
+    }
+}

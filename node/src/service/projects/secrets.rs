@@ -1,0 +1,108 @@
+//! The fleet's secrets, and those that a deploy brings.
+
+use data_encoding::BASE64;
+use longshore_client::api::types::*;
+use longshore_core::{FormatLevel, Runtime};
+use longshore_model::container::SecretMount;
+use longshore_model::control::{Command, ControlState, SECRET_BYTES_MAX, SecretCommand};
+use longshore_model::projects::ProjectInfo;
+use zeroize::Zeroizing;
+
+use super::invalid;
+use crate::credentials::seal_project_secret;
+use crate::membership::formats::until_agreed;
+use crate::service::keys::router_error;
+use crate::service::{Service, group_error};
+
+fn no_secret(name: &str) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, format!("the fleet has no secret {name:?}"))
+}
+
+fn seal(state: &ControlState, name: &str, base64: &str) -> Result<Vec<u8>, ApiError> {
+    let value = BASE64.decode(base64.as_bytes()).map(Zeroizing::new);
+    let value = value.map_err(|_| invalid(format!("the secret {name:?} is not base64")))?;
+    let fleet =
+        state.fleet.as_ref().ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
+    match value.len() {
+        ..=SECRET_BYTES_MAX => Ok(seal_project_secret(&fleet.authority, name, &value)),
+        _ => Err(invalid(format!("the secret {name:?} has more than 64 KiB"))),
+    }
+}
+
+pub(super) fn secret_mount(state: &ControlState, secret: &ServiceSecret) -> Result<SecretMount, ApiError> {
+    let ServiceSecret { name, value, target, uid, gid, mode, variable } = secret.clone();
+    if let Some(variable) = variable.as_ref().filter(|it| it.is_empty() || it.contains(['=', '\0'])) {
+        return Err(invalid(format!("{variable:?} is not the name of a variable")));
+    }
+    let missing = || no_secret(&name).hint(format!("longshore secret set {name} < FILE"));
+    let sealed = match &value {
+        Some(value) => seal(state, &name, value)?,
+        None => state.secrets.get(&name).ok_or_else(missing)?.sealed.clone(),
+    };
+    Ok(SecretMount {
+        name,
+        is_external: value.is_none(),
+        sealed,
+        target,
+        uid,
+        gid,
+        mode: mode.map(|it| it & 0o777),
+        variable,
+    })
+}
+
+fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
+    let services = all.iter().flat_map(|info| info.project.services.iter().map(|service| service.setup()));
+    let users = services.filter(|setup| setup.secrets.iter().any(|it| it.is_external && it.name == name));
+    users.map(|setup| format!("{}/{}", setup.project, setup.service)).collect()
+}
+
+impl Service {
+    pub(super) async fn secret_views(&self) -> Result<Vec<SecretView>, ApiError> {
+        let all = self.router.projects().await.map_err(router_error)?;
+        Ok(self.core.group.with_state(|state| {
+            let views = state.secrets.all().map(|(name, record)| SecretView {
+                name: name.clone(),
+                bytes: record.bytes() as u64,
+                set_at_ms: record.unix_ms,
+                used_by: users_of(name, &all),
+            });
+            views.collect()
+        }))
+    }
+
+    pub(super) async fn store_secret(&self, name: String, base64: &str) -> Result<SecretView, ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
+        self.linearize().await?;
+        let sealed = self.core.group.with_state(|state| seal(state, &name, base64))?;
+        let used_by = users_of(&name, &self.router.projects().await.map_err(router_error)?);
+        let (bytes, unix_ms) = (base64.trim_end_matches('=').len() as u64 * 3 / 4, Runtime::unix_time_ms());
+        self.propose(Command::Secret(Box::new(SecretCommand {
+            name: name.clone(),
+            sealed: Some(sealed),
+            unix_ms,
+        })))
+        .await?;
+        Ok(SecretView { name, bytes, set_at_ms: unix_ms, used_by })
+    }
+
+    pub(super) async fn delete_secret(&self, name: String) -> Result<SecretView, ApiError> {
+        self.linearize().await?;
+        let view = self.secret_views().await?.into_iter().find(|view| view.name == name);
+        let view = view.ok_or_else(|| no_secret(&name).hint("longshore secret ls"))?;
+        if !view.used_by.is_empty() {
+            let error = ApiError::new(
+                ErrorCode::Conflict,
+                format!("the secret {name} is used by {}", view.used_by.join(", ")),
+            );
+            return Err(error.hint("deploy these services without it first"));
+        }
+        self.propose(Command::Secret(Box::new(SecretCommand {
+            name,
+            sealed: None,
+            unix_ms: Runtime::unix_time_ms(),
+        })))
+        .await?;
+        Ok(view)
+    }
+}

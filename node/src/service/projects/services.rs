@@ -1,0 +1,274 @@
+//! Reads the services of a request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_client::api::types::*;
+use longshore_model::container::*;
+use longshore_model::control::ControlState;
+use longshore_model::operations::placement::{
+    LabelRequirement, PlacementConstraints, Requirements, arch_of_go,
+};
+use longshore_model::operations::{BuildSpec, SessionId};
+use longshore_model::projects::{self as model, Condition, Copies, Published, Update};
+
+use super::invalid;
+use super::secrets::secret_mount;
+use crate::service::Service;
+use crate::service::contexts::unsent;
+use crate::service::placing::named;
+use crate::service::requested_work::run_spec;
+
+/// A service's name on the engine.
+fn container_name(project: &SessionId, request: &ServiceRequest) -> String {
+    request.container.name.clone().unwrap_or_else(|| format!("{project}-{}", request.name))
+}
+
+fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
+    let ServiceNetwork {
+        name,
+        external,
+        driver,
+        options,
+        labels,
+        internal,
+        has_ipv6,
+        subnets,
+        aliases,
+        ipv4,
+        ipv6,
+        mac,
+    } = network;
+    let subnets = subnets
+        .into_iter()
+        .map(|it| Subnet { subnet: it.subnet, gateway: it.gateway, range: it.range })
+        .collect();
+    // Docker's own networks know no aliases.
+    let has_aliases = !["bridge", "host", "none"].contains(&name.as_str());
+    let aliases: BTreeSet<String> =
+        aliases.into_iter().chain(names.map(str::to_owned)).filter(|_| has_aliases).collect();
+    let network = NetworkSpec {
+        name,
+        is_external: external,
+        driver,
+        options,
+        labels,
+        is_internal: internal,
+        has_ipv6,
+        subnets,
+    };
+    Attachment { network, aliases: aliases.into_iter().collect(), ipv4, ipv6, mac }
+}
+
+fn update(given: ServiceUpdate) -> Update {
+    /// Longer times would overflow, and no user means them.
+    const DAY_MS: u64 = 86_400_000;
+    let usual = Update::default();
+    Update {
+        parallelism: given.parallelism.unwrap_or(usual.parallelism),
+        delay_ms: given.delay_ms.unwrap_or(usual.delay_ms).min(DAY_MS),
+        monitor_ms: given.monitor_ms.unwrap_or(usual.monitor_ms).min(DAY_MS),
+        stops_first: given.stops_first,
+    }
+}
+
+/// Lets a container use the namespaces or volumes of other services' containers.
+fn share(
+    container: &mut RunRequest,
+    shares: &[ServiceShare],
+    names: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    for ServiceShare { option, service, read_only } in shares {
+        let other = names
+            .get(service)
+            .ok_or_else(|| invalid(format!("it uses {service}, which has no single container")))?;
+        let value = match option.as_str() {
+            "volumes-from" => format!("{other}{}", if *read_only { ":ro" } else { "" }),
+            "network" | "pid" | "ipc" => format!("container:{other}"),
+            _ => return Err(invalid(format!("containers cannot share {option:?}"))),
+        };
+        match option.as_str() {
+            "network" => container.network = Some(value),
+            _ => container.options.entry(option.clone()).or_default().push(value),
+        }
+    }
+    Ok(())
+}
+
+/// The name of the image that a build makes. It changes with everything that makes the image.
+fn built_name(container_name: &str, ServiceBuild { build, content }: &ServiceBuild) -> String {
+    let plain = BuildRequest { context: content.clone(), secrets: Vec::new(), ..build.clone() };
+    let hash = blake3::hash(&serde_json::to_vec(&plain).unwrap_or_default()).to_hex();
+    let words: Vec<&str> =
+        container_name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
+    format!("{}:{}", words.join("-").to_lowercase(), &hash[..12])
+}
+
+impl Service {
+    /// The services in the order of the request, without versions. `is_dry`: archives need not
+    /// exist.
+    pub(super) async fn read_services(
+        &self,
+        project: &SessionId,
+        requests: Vec<ServiceRequest>,
+        is_dry: bool,
+    ) -> Result<Vec<model::Service>, ApiError> {
+        let single = requests.iter().filter(|it| !it.global && it.replicas.unwrap_or(1) == 1);
+        let names: BTreeMap<String, String> =
+            single.map(|it| (it.name.clone(), container_name(project, it))).collect();
+        let mut services = Vec::new();
+        for mut request in requests {
+            let name = request.name.clone();
+            let read = async {
+                share(&mut request.container, &request.shares, &names)?;
+                let mut service =
+                    self.core.group.with_state(|state| self.read_service(state, project, &request))?;
+                self.add_archives(&mut service, request, is_dry).await.map(|()| service)
+            };
+            services.push(read.await.map_err(|error| ApiError {
+                message: format!("service {name}: {}", error.message),
+                ..error
+            })?);
+        }
+        Ok(services)
+    }
+
+    fn read_service(
+        &self,
+        state: &ControlState,
+        project: &SessionId,
+        request: &ServiceRequest,
+    ) -> Result<model::Service, ApiError> {
+        let (name, container_name) = (request.name.clone(), container_name(project, request));
+        let needs = request.depends_on.iter().map(|(name, condition)| match condition {
+            ServiceCondition::Started => (name.clone(), Condition::Started),
+            ServiceCondition::Healthy => (name.clone(), Condition::Healthy),
+            ServiceCondition::Completed => (name.clone(), Condition::Completed),
+        });
+        let shares: BTreeSet<String> = request.shares.iter().map(|it| it.service.clone()).collect();
+        let implied = shares
+            .iter()
+            .filter(|it| !request.depends_on.contains_key(*it))
+            .map(|it| (it.clone(), Condition::Started));
+        let published = |it: &ServicePort| match it.port.min(it.target) {
+            0 => Err(invalid("0 is not a port")),
+            _ => Ok(Published {
+                ip: it.ip,
+                port: it.port,
+                target: it.target,
+                proxy_protocol: it.proxy_protocol,
+            }),
+        };
+        let label = |(key, value): (&String, &String)| LabelRequirement {
+            key: key.clone(),
+            value: Some(value.clone()),
+        };
+        let (labels, arch) =
+            (request.node_labels.iter().map(label).collect(), request.arch.as_deref().map(arch_of_go));
+        Ok(model::Service {
+            container: container(state, project, request, &container_name)?,
+            copies: if request.global {
+                Copies::Global
+            } else {
+                Copies::Replicas(request.replicas.unwrap_or(1))
+            },
+            places: PlacementConstraints {
+                on: request
+                    .node
+                    .iter()
+                    .map(|node| named(self.core.me, state, node))
+                    .collect::<Result<_, _>>()?,
+                requirements: Requirements {
+                    labels,
+                    arch: arch.map(str::to_owned),
+                    ..Requirements::default()
+                },
+            },
+            needs: needs.chain(implied).collect(),
+            shares: shares.into_iter().collect(),
+            update: update(request.update),
+            published: request.published.iter().map(published).collect::<Result<_, _>>()?,
+            exposed: request.exposed.clone(),
+            name,
+            container_name,
+        })
+    }
+
+    async fn add_archives(
+        &self,
+        service: &mut model::Service,
+        request: ServiceRequest,
+        is_dry: bool,
+    ) -> Result<(), ApiError> {
+        let image = service.container.image.to_string();
+        let Some(setup) = service.container.service.as_deref_mut() else { return Ok(()) };
+        let find = async |digest: &str| {
+            if is_dry { unsent(digest, self.core.me) } else { self.context_named(digest).await }
+        };
+        for ServiceFile { archive, target } in request.files {
+            setup.files.push(FileMount { archive: find(&archive).await?, target });
+        }
+        for ServiceFolder { path, target, read_only, archive } in request.folders {
+            let seed = if let Some(digest) = archive { Some(find(&digest).await?) } else { None };
+            setup.folders.push(FolderMount { path, target, read_only, seed });
+        }
+        if let Some(ServiceBuild { mut build, .. }) = request.build {
+            let context = find(&build.context).await?;
+            build.tags.insert(0, image);
+            setup.build = Some(BuildSpec { context, ..self.checked_build(build)? });
+        }
+        let targets =
+            setup.files.iter().map(|it| &it.target).chain(setup.folders.iter().map(|it| &it.target));
+        match targets.chain(setup.secrets.iter().map(|it| &it.target)).find(|target| !target.starts_with('/'))
+        {
+            Some(target) => Err(invalid(format!("the target {target:?} of a mount is not an absolute path"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn container(
+    state: &ControlState,
+    project: &SessionId,
+    request: &ServiceRequest,
+    name: &str,
+) -> Result<ContainerSpec, ApiError> {
+    let mut run = RunRequest { name: None, restart: None, keep: true, ..request.container.clone() };
+    run.image = request.build.as_ref().map_or(run.image, |build| built_name(name, build));
+    run.network = request.networks.first().map(|network| network.name.clone()).or(run.network);
+    // The digest decides whether an image is pulled.
+    run.options.retain(|option, values| option != "pull" || *values == ["never"]);
+    if request.build.is_some() {
+        run.options.insert("pull".to_owned(), vec!["never".to_owned()]);
+    }
+    let mut container = run_spec(run, 1)?.container;
+    // Traefik and others name their services after the first two.
+    let labels =
+        [("com.docker.compose.project", project.as_str()), ("com.docker.compose.service", &request.name)];
+    let labels = labels.into_iter().chain([(SESSION_LABEL, project.as_str())]);
+    container.labels.extend(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let is_shared =
+        |name: &&str| request.global || request.volumes.iter().any(|it| it.shared && it.name == *name);
+    let volume = |it: &ServiceVolume| {
+        let ServiceVolume { name, external, driver, options, labels, .. } = it.clone();
+        VolumeSpec { name, is_external: external, driver, options, labels }
+    };
+    container.service = Some(Box::new(ServiceSetup {
+        project: project.to_string(),
+        service: request.name.clone(),
+        restart: match request.restart {
+            ServiceRestart::No => Restart::No,
+            ServiceRestart::OnFailure => Restart::OnFailure,
+            ServiceRestart::Always => Restart::Always,
+        },
+        networks: request.networks.iter().map(|it| attachment(it.clone(), [&request.name, name])).collect(),
+        volumes: request.volumes.iter().map(volume).collect(),
+        loose_volumes: container.named_volumes().into_iter().filter(is_shared).map(str::to_owned).collect(),
+        secrets: request
+            .secrets
+            .iter()
+            .map(|secret| secret_mount(state, secret))
+            .collect::<Result<_, _>>()?,
+        ..ServiceSetup::default()
+    }));
+    Ok(container)
+}

@@ -1,0 +1,188 @@
+//! Projects as users see them: their records, together with what their hosts show at the moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream};
+use longshore_client::api::types::*;
+use longshore_core::NodeId;
+use longshore_model::access::{Permission, Target};
+use longshore_model::operations::{CopyState, Kept, KeptCopy};
+use longshore_model::projects::{self as model, *};
+
+use crate::hosting::ProxyState;
+use crate::service::Service;
+use crate::service::views::list_names;
+
+/// Projects whose hosts are asked at a time.
+const PROJECTS_AT_ONCE: usize = 8;
+const READY: [&str; 3] = ["running", "healthy", "completed"];
+
+fn state_of(info: &ProjectInfo) -> ProjectState {
+    match info.project.phase {
+        Phase::Deploying => ProjectState::Deploying,
+        Phase::RollingBack => ProjectState::RollingBack,
+        Phase::Deployed => ProjectState::Deployed,
+        Phase::RolledBack => ProjectState::RolledBack,
+        Phase::Incomplete => ProjectState::Incomplete,
+        Phase::Removed if info.project.addresses.is_empty() && info.runs.is_empty() => ProjectState::Removed,
+        Phase::Removed => ProjectState::Removing,
+    }
+}
+
+fn container_state(run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
+    let container = seen.map(|seen| seen.containers.iter().rfind(|it| it.origin.sub == copy.part));
+    let word = match (&copy.state, container) {
+        (CopyState::Completed | CopyState::Released, _) => "completed",
+        (CopyState::Exited { code }, _) => return format!("exited ({code})"),
+        _ if run.stopped => "stopped",
+        (CopyState::Down { why, .. }, _) => return format!("down: {why}"),
+        (CopyState::Starting, _) => "starting",
+        (_, None) => "unknown",
+        (_, Some(Some(SeenContainer { running_ms: Some(_), health, .. }))) => match health {
+            Health::Unchecked => "running",
+            Health::Starting => "starting",
+            Health::Healthy => "healthy",
+            Health::Unhealthy => "unhealthy",
+        },
+        (_, Some(_)) => "restarting",
+    };
+    word.to_owned()
+}
+
+fn ports(service: &model::Service) -> Vec<String> {
+    let address = |ip: Option<std::net::IpAddr>, port: u16| {
+        ip.map_or(port.to_string(), |ip| std::net::SocketAddr::new(ip, port).to_string())
+    };
+    let published = service.published.iter().map(|it| format!("{}->{}", address(it.ip, it.port), it.target));
+    let of_engine = service.container.ports.iter().filter_map(|it| {
+        let udp = if it.protocol == longshore_model::container::Protocol::Udp { "/udp" } else { "" };
+        Some(format!("{}{udp}->{} (host)", address(it.ip, it.host_port?), it.port))
+    });
+    published.chain(of_engine).collect()
+}
+
+impl Service {
+    pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
+        let hosts = self.work.projects.hosts();
+        let is_settled =
+            |info: &ProjectInfo| !info.project.phase.is_rolling() && !info.project.services.is_empty();
+        let nodes = if all.iter().any(is_settled) { self.alive_members() } else { Vec::new() };
+        let proxies = self.work.projects.proxies(nodes).await;
+        let (hosts, proxies) = (&hosts, &proxies);
+        let view = |info: ProjectInfo| async move {
+            let mut view = self.project_view(&info, hosts).await;
+            if is_settled(&info) {
+                self.add_problems(&mut view, &info.project, proxies);
+            }
+            view
+        };
+        stream::iter(all).map(view).buffered(PROJECTS_AT_ONCE).collect().await
+    }
+
+    async fn project_view(&self, info: &ProjectInfo, hosts: &Hosts) -> ProjectView {
+        let (project, projects) = (&info.project, &self.work.projects);
+        let nodes: BTreeSet<NodeId> =
+            info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy.node).collect();
+        let answers = |node: &NodeId| !matches!(hosts.state(*node), HostState::Lost | HostState::Silent);
+        let mut seen = projects.look_at(info, nodes.into_iter().filter(answers).collect()).await;
+        let mut plan = projects.plan((info, hosts), &mut seen, |_| false).await;
+        let may_read_logs = self
+            .caller
+            .rights
+            .check(Permission::Logs, Target { session: Some(project.name.as_str()), ..Target::default() });
+        let services = project.services.iter().map(|service| ServiceView {
+            waiting: plan.waits.remove(&service.name),
+            ..self.service_view(info, service, &seen)
+        });
+        ProjectView {
+            name: project.name.to_string(),
+            state: state_of(info),
+            revision: project.revision,
+            origin: project.origin.clone(),
+            deployed_at_ms: project.unix_ms,
+            host: project.home.map(|node| self.node_name(node)),
+            standby: project.standby.filter(|it| it.is_ready).map(|it| self.node_name(it.node)),
+            data: match project.phase {
+                Phase::Removed => project.data.clone(),
+                _ => project.pins(),
+            }
+            .into_iter()
+            .map(|(pin, node)| (pin.to_string(), self.node_name(node)))
+            .collect(),
+            services: services.collect(),
+            failure: project.failure.clone().map(|it| DeployFailure {
+                service: it.service,
+                why: it.why,
+                output: if may_read_logs.is_ok() { it.output } else { String::new() },
+            }),
+            blocked: plan.is_blocked || project.refusal.is_some(),
+            problems: project.refusal.iter().cloned().collect(),
+            unserved_ports: Vec::new(),
+        }
+    }
+
+    fn service_view(
+        &self,
+        info: &ProjectInfo,
+        service: &model::Service,
+        seen: &BTreeMap<NodeId, Seen>,
+    ) -> ServiceView {
+        let copies = info
+            .runs_of(&service.name)
+            .flat_map(|run| run.wanted().map(move |(index, copy)| (run, index, copy)));
+        let container = |(run, index, copy): (&Kept, usize, &KeptCopy)| ServiceContainerView {
+            name: run.spec.container_name(run.run, index as u32),
+            node: if copy.is_placed() { self.node_name(copy.node) } else { String::new() },
+            state: container_state(run, copy, seen.get(&copy.node)),
+            current: run.service().is_some_and(|setup| setup.version == service.version()),
+        };
+        let containers: Vec<ServiceContainerView> = copies.map(container).collect();
+        ServiceView {
+            name: service.name.clone(),
+            image: service.container.unpinned().image.familiar(),
+            wanted: match service.copies {
+                Copies::Replicas(count) => count,
+                Copies::Global => {
+                    containers.iter().map(|it| &it.node).collect::<BTreeSet<_>>().len().max(1) as u32
+                }
+            },
+            ready: containers.iter().filter(|it| READY.contains(&&*it.state)).count() as u32,
+            ports: ports(service),
+            containers,
+            waiting: None,
+        }
+    }
+
+    /// Hosts with the same problem share a line.
+    fn add_problems(
+        &self,
+        view: &mut ProjectView,
+        project: &Project,
+        proxies: &BTreeMap<NodeId, ProxyState>,
+    ) {
+        let ports: BTreeSet<u16> =
+            project.services.iter().flat_map(|it| &it.published).map(|it| it.port).collect();
+        let uses_names = project.services.iter().any(|service| service.setup().uses_names);
+        let (mut problems, mut served) = (BTreeMap::<String, Vec<String>>::new(), BTreeSet::new());
+        for (node, proxy) in proxies {
+            let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
+            let general =
+                proxy.problems.iter().filter(|_| uses_names || proxy.is_down && !ports.is_empty()).cloned();
+            for problem in
+                conflicts().map(|(_, port, why)| format!("port {port} is not served: {why}")).chain(general)
+            {
+                problems.entry(problem).or_default().push(self.node_name(*node));
+            }
+            served.extend(
+                ports.iter().filter(|port| !proxy.is_down && conflicts().all(|(_, taken, _)| taken != *port)),
+            );
+        }
+        for (problem, nodes) in problems {
+            view.problems.push(format!(
+                "on {}, {problem}",
+                list_names(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
+            ));
+        }
+        view.unserved_ports = ports.difference(&served).copied().filter(|_| !proxies.is_empty()).collect();
+    }
+}

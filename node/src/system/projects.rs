@@ -1,0 +1,131 @@
+//! This host, for the containers of projects.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use longshore_core::Runtime;
+use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
+use longshore_storage::BlobReader;
+use zeroize::Zeroizing;
+
+use super::project_files::ProjectFiles;
+use super::proxy::ProxyProcess;
+use crate::docker::{BollardEngine, BoxFuture, ContainerDetails, EngineError};
+use crate::ports::{HostResult, InUse, Place, ProjectHost, proxy};
+
+/// The real [`ProjectHost`].
+pub(super) struct LocalHost {
+    /// `None`: the node has no engine. It still has a proxy.
+    engine: Option<BollardEngine>,
+    /// The data folder. It tells the networks of nodes apart that share an engine.
+    owner: String,
+    files: ProjectFiles,
+    proxy: ProxyProcess,
+    creating_network: tokio::sync::Mutex<()>,
+}
+
+impl LocalHost {
+    pub(super) fn new(data_dir: &Path, engine: Option<BollardEngine>) -> Self {
+        let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        let (owner, files) = (data_dir.display().to_string(), ProjectFiles::new(&data_dir));
+        Self {
+            engine,
+            owner,
+            files,
+            proxy: ProxyProcess::new(data_dir),
+            creating_network: Default::default(),
+        }
+    }
+
+    fn engine(&self) -> Result<&BollardEngine, EngineError> {
+        self.engine.as_ref().ok_or(EngineError::Disabled)
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(ProjectFiles) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        let files = self.files.clone();
+        let done = Runtime::blocking(move || work(files)).await.flatten();
+        done.map_err(|error| EngineError::Host {
+            reason: format!("cannot store the files of the service: {error}"),
+        })
+    }
+}
+
+fn text(path: PathBuf) -> String {
+    path.display().to_string()
+}
+
+impl ProjectHost for LocalHost {
+    fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()> {
+        Box::pin(async move {
+            let _alone = self.creating_network.lock().await;
+            self.engine()?.ensure_network(&self.owner, project, network).await
+        })
+    }
+
+    fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()> {
+        Box::pin(async move { self.engine()?.ensure_volume(volume).await })
+    }
+
+    fn connect<'a>(&'a self, container: &'a str, attachment: &'a Attachment) -> HostResult<'a, ()> {
+        Box::pin(async move { self.engine()?.connect_container(container, attachment).await })
+    }
+
+    fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> HostResult<'a, ()> {
+        Box::pin(async move { self.engine()?.rename_container(container, name).await })
+    }
+
+    fn details<'a>(&'a self, container: &'a str) -> HostResult<'a, Option<ContainerDetails>> {
+        Box::pin(async move { self.engine()?.container_details(container).await })
+    }
+
+    fn find<'a>(&'a self, place: &'a Place) -> HostResult<'a, Option<String>> {
+        let place = place.clone();
+        Box::pin(self.with_files(move |files| Ok(files.find(&place)?.map(text))))
+    }
+
+    fn create<'a>(&'a self, place: &'a Place, content: Option<BlobReader>) -> HostResult<'a, String> {
+        let place = place.clone();
+        Box::pin(self.with_files(move |files| files.create(&place, content).map(text)))
+    }
+
+    fn write_secret<'a>(
+        &'a self,
+        place: &'a Place,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, String> {
+        let (place, mount, value) = (place.clone(), mount.clone(), Zeroizing::new(value.to_vec()));
+        Box::pin(self.with_files(move |files| files.write_secret(&place, &mount, &value).map(text)))
+    }
+
+    fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {
+        Box::pin(async move {
+            let (Some(engine), used) = (&self.engine, in_use.clone()) else { return Ok(()) };
+            self.with_files(move |files| files.collect(&used)).await?;
+            let mut result = Ok(());
+            for (name, _) in engine.networks_of(&self.owner).await? {
+                // Projects can share a network by its name.
+                if !in_use.values().any(|used| used.networks.contains(&name)) {
+                    result = result.and(engine.remove_network(&name).await);
+                }
+            }
+            result
+        })
+    }
+
+    fn route<'a>(
+        &'a self,
+        setup: &'a proxy::Setup,
+        routes: &'a proxy::Routes,
+    ) -> BoxFuture<'a, Result<proxy::Status, String>> {
+        Box::pin(self.proxy.route(setup, routes))
+    }
+
+    fn end_proxy(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.proxy.end())
+    }
+}

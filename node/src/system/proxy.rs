@@ -1,0 +1,159 @@
+//! The process `longshore proxy`: how it runs, and how a node starts and replaces it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use longshore_client::cli::signals;
+use longshore_core::{Instant, Runtime};
+use parking_lot::Mutex;
+use tokio::process::Command;
+use tokio_util::sync::CancellationToken;
+
+use crate::ports::{VERSION, proxy};
+
+/// The proxy's folder in the data folder, and its log there if systemd does not run it.
+const FOLDER: &str = "proxy";
+const LOG: &str = "proxy.log";
+/// How long a new proxy may take to answer, and the shortest time between two starts.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const START_POLL: Duration = Duration::from_millis(20);
+/// The same time between two attempts to replace a proxy of another release.
+const UPDATE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Settings of its unit. It listens on low ports, adds addresses, and reads in `/proc` which
+/// process has a port.
+const UNIT: [&str; 12] = [
+    "Description=Longshore's proxy for the published ports and the names of services",
+    "Restart=on-failure",
+    "RestartSec=100ms",
+    "LimitNOFILE=1048576",
+    "OOMScoreAdjust=-500",
+    "ProtectSystem=strict",
+    "PrivateDevices=yes",
+    "NoNewPrivileges=yes",
+    "CapabilityBoundingSet=CAP_NET_BIND_SERVICE CAP_NET_ADMIN CAP_SYS_PTRACE CAP_DAC_READ_SEARCH",
+    "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+    "MemoryDenyWriteExecute=yes",
+    "SystemCallFilter=@system-service",
+];
+
+/// Runs the proxy of a data folder until it gets a signal, is replaced or shut down, or the folder
+/// is removed.
+///
+/// # Errors
+/// If it cannot use its folder.
+pub async fn serve(data_dir: &Path) -> io::Result<()> {
+    let (folder, stop) = (data_dir.join(FOLDER), CancellationToken::new());
+    let watch = async {
+        let removed = async {
+            while data_dir.try_exists().unwrap_or(true) {
+                Runtime::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            Ok(_) = signals::stop_requested() => {}
+            () = removed => {}
+        }
+        stop.cancel();
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        ended = proxy::serve(proxy::Options { folder }, stop.clone()) => ended.map_err(io::Error::other),
+        never = watch => never,
+    }
+}
+
+/// The proxy of a node.
+pub(super) struct ProxyProcess {
+    data_dir: PathBuf,
+    /// Read at the node's start: after an upgrade, `/proc` shows the old file as deleted.
+    program: io::Result<PathBuf>,
+    started: Mutex<Option<Instant>>,
+}
+
+impl ProxyProcess {
+    pub(super) fn new(data_dir: PathBuf) -> Self {
+        Self { data_dir, program: std::env::current_exe(), started: Mutex::default() }
+    }
+
+    pub(super) async fn route(
+        &self,
+        setup: &proxy::Setup,
+        routes: &proxy::Routes,
+    ) -> Result<proxy::Status, String> {
+        let folder = self.data_dir.join(FOLDER);
+        let first = proxy::apply(&folder, setup, routes).await;
+        let pause = match &first {
+            Ok(status) if status.version != VERSION => UPDATE_PAUSE,
+            Err(error) if error.is_absent() => START_TIMEOUT,
+            _ => Duration::MAX,
+        };
+        if pause == Duration::MAX || self.started.lock().is_some_and(|at| at.elapsed() < pause) {
+            return first.map_err(|error| format!("the proxy does not answer: {error}"));
+        }
+        let started = *self.started.lock().insert(Instant::now());
+        self.start().await.map_err(|error| format!("the proxy cannot be started: {error}"))?;
+        loop {
+            Runtime::sleep(START_POLL).await;
+            match proxy::apply(&folder, setup, routes).await {
+                Ok(status) if status.version == VERSION => return Ok(status),
+                last if started.elapsed() > START_TIMEOUT => {
+                    return last.map_err(|error| format!("the proxy has not started: {error}"));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// systemd ends all processes of a unit with it, so there the proxy gets a unit of its own.
+    async fn start(&self) -> io::Result<()> {
+        let program = self.program.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
+        let arguments = ["proxy".as_ref(), "--data-dir".as_ref(), self.data_dir.as_os_str()];
+        let is_unit = std::env::var("SYSTEMD_EXEC_PID")
+            .is_ok_and(|pid| pid == std::process::id().to_string())
+            || std::env::var_os("NOTIFY_SOCKET").is_some();
+        if is_unit && rustix::process::geteuid().is_root() {
+            let mut unit = Command::new("systemd-run");
+            // An old proxy goes on beside the new one until its last connection ends.
+            unit.args([
+                "--quiet",
+                "--collect",
+                &format!("--unit=longshore-proxy-{:08x}", Runtime::random_u64() as u32),
+            ]);
+            unit.args(UNIT.map(|setting| format!("--property={setting}")));
+            unit.arg(format!("--property=ReadWritePaths={:?}", self.data_dir));
+            match unit.arg(program).args(arguments).stdin(Stdio::null()).output().await {
+                Ok(output) if output.status.success() => return Ok(()),
+                failed => {
+                    let why = failed.map_or_else(
+                        |it| it.to_string(),
+                        |it| String::from_utf8_lossy(&it.stderr).into_owned(),
+                    );
+                    tracing::warn!(
+                        why = why.trim(),
+                        "systemd does not start the proxy; it may end with this node"
+                    );
+                }
+            }
+        }
+        let log = {
+            use std::os::unix::fs::OpenOptionsExt;
+            std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(self.data_dir.join(LOG))?
+        };
+        let mut child = Command::new(program);
+        // In a group of its own, Ctrl-C in the node's terminal does not reach it.
+        child.args(arguments).process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        child.spawn().map(drop)
+    }
+
+    pub(super) async fn end(&self) {
+        match proxy::shut_down(&self.data_dir.join(FOLDER)).await {
+            Err(error) if !error.is_absent() => tracing::debug!(%error, "cannot end the proxy"),
+            _ => {}
+        }
+    }
+}

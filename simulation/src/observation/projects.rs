@@ -1,0 +1,18 @@
+//! What the client of the profile `projects` sees.
+
+use serde::Serialize;
+
+use crate::plan::HostId;
+
+/// An event of a project.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum ProjectEvent {
+    /// These containers with the project's volume run, by host and name.
+    Writing(Vec<(HostId, String)>),
+    /// A deploy has ended. `crashes`: its new containers exit.
+    Ended { project: String, crashes: bool, has_succeeded: bool },
+    /// After the faults: a request to a published port. `Err`: why it would fail.
+    Request(Result<(), String>),
+    /// After the faults: what the engines run, beside what the last good deploy asks for.
+    Settled { project: String, running: Vec<String>, wanted: Vec<String> },
+}

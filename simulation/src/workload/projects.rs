@@ -1,0 +1,239 @@
+//! A client that deploys two projects again and again: a site on several hosts, and a shop whose
+//! database has a volume. Some versions crash. After the faults it updates them under requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_client::api::types::*;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use tokio_util::sync::CancellationToken;
+
+use crate::engine::HostEngine;
+use crate::engine::projects::{AT_ONCE, variable};
+use crate::observation::Seen;
+use crate::observation::projects::ProjectEvent;
+use crate::world::World;
+use crate::{random, runtime};
+
+const PROJECTS: [&str; 2] = ["site", "shop"];
+const IMAGE: &str = "registry.example/app:1";
+/// A container with `CRASH=late` exits after this time, which is within its health gate.
+const LATE: &str = "late";
+const LATE_MS: u64 = 1_000;
+const MONITOR_MS: u64 = 2_000;
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(500);
+/// After the faults. Pauses between the starts of a container grow to a minute.
+const END_WITHIN: Duration = Duration::from_secs(240);
+/// A host that was away removes its old containers in this time.
+const TIDY_WITHIN: Duration = Duration::from_secs(40);
+
+/// What a deploy asks for.
+#[derive(Debug, Clone, Copy)]
+struct Version {
+    project: &'static str,
+    web: u32,
+    /// Of the database, or of the site's agent on every host.
+    other: u32,
+    replicas: u32,
+    crash: Option<&'static str>,
+}
+
+struct Deployer {
+    world: Arc<World>,
+    /// The project that gets requests.
+    requested: parking_lot::Mutex<Option<&'static str>>,
+}
+
+impl Version {
+    fn service(&self, name: &str, number: u32) -> ServiceRequest {
+        let crash = self.crash.filter(|_| name == "web").map(|how| format!("CRASH={how}"));
+        let env = [format!("VERSION={number}")].into_iter().chain(crash).collect();
+        ServiceRequest {
+            name: name.to_owned(),
+            container: RunRequest { image: IMAGE.to_owned(), env, ..RunRequest::default() },
+            restart: ServiceRestart::Always,
+            networks: vec![ServiceNetwork { name: self.project.to_owned(), ..ServiceNetwork::default() }],
+            update: ServiceUpdate { monitor_ms: Some(MONITOR_MS), ..ServiceUpdate::default() },
+            ..ServiceRequest::default()
+        }
+    }
+
+    fn request(&self) -> DeployRequest {
+        let is_site = self.project == PROJECTS[0];
+        let (mut web, mut other) =
+            (self.service("web", self.web), self.service(if is_site { "agent" } else { "db" }, self.other));
+        web.published.push(ServicePort {
+            port: 80 + u16::from(is_site),
+            target: 80,
+            ..ServicePort::default()
+        });
+        (web.replicas, other.global) = (Some(self.replicas), is_site);
+        if !is_site {
+            other.container.volumes.push("shop_data:/data".to_owned());
+            web.depends_on.insert("db".to_owned(), ServiceCondition::Healthy);
+        }
+        DeployRequest { services: vec![web, other], ..DeployRequest::default() }
+    }
+}
+
+pub(super) async fn run(world: Arc<World>, stop: CancellationToken) {
+    world.registry.publish(IMAGE);
+    let this = Deployer { world, requested: Default::default() };
+    tokio::select! {
+        biased;
+        () = this.watch() => {}
+        () = this.deploy_until(&stop) => {}
+    }
+}
+
+impl Deployer {
+    fn tell(&self, event: ProjectEvent) {
+        self.world.recorder.see(Seen::Project(event));
+    }
+
+    async fn deploy_until(&self, stop: &CancellationToken) {
+        let (random, mut web) = (&mut random::stream(self.world.plan.seed, "choices of d1"), 0);
+        while !stop.is_cancelled() {
+            web += 1;
+            let version = Version {
+                project: PROJECTS[random.random_range(0..PROJECTS.len())],
+                web,
+                other: web / 4,
+                replicas: random.random_range(1..=3),
+                crash: *[None, None, None, Some(AT_ONCE), Some(LATE)]
+                    .choose(random)
+                    .expect("there are choices"),
+            };
+            // A client that gives up early lets its next deploy replace this one.
+            let (host, patience_ms) =
+                (random.random_range(1..=self.world.host_count()), random.random_range(0..30_000));
+            self.deploy(version, host, Duration::from_millis(patience_ms)).await;
+            runtime::sleep_global(Duration::from_millis(random.random_range(0..3_000))).await;
+        }
+        let project = PROJECTS[random.random_range(0..PROJECTS.len())];
+        self.conclude(Version {
+            project,
+            web: web + 1,
+            other: web + 1,
+            replicas: random.random_range(1..=2),
+            crash: None,
+        })
+        .await;
+    }
+
+    /// Returns whether it has succeeded. `None`: the client does not know.
+    async fn deploy(&self, version: Version, host: u32, patience: Duration) -> Option<bool> {
+        let client = self.world.client(host)?;
+        let follow = async {
+            let begun = client.deploy(version.project, &version.request()).await.ok()?;
+            loop {
+                runtime::sleep_global(POLL).await;
+                match client.inspect_project(version.project).await.ok()? {
+                    view if view.revision != begun.revision => return None,
+                    view if matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack) => {}
+                    view => return Some(view.state == ProjectState::Deployed),
+                }
+            }
+        };
+        let has_succeeded = tokio::select! {
+            biased;
+            () = runtime::sleep_global(patience) => None,
+            ended = Box::pin(follow) => ended,
+        }?;
+        self.tell(ProjectEvent::Ended {
+            project: version.project.to_owned(),
+            crashes: version.crash.is_some(),
+            has_succeeded,
+        });
+        Some(has_succeeded)
+    }
+
+    /// After the faults: a good deploy, an update, and one that is rolled back.
+    async fn conclude(&self, first: Version) {
+        runtime::sleep_global(TIDY_WITHIN).await;
+        let Some(host) = self.world.healthy().first().copied() else { return };
+        let update = Version { web: first.web + 1, ..first };
+        let crashing = Version { web: first.web + 2, crash: Some(LATE), ..first };
+        for (version, wanted) in [(first, first), (update, update), (crashing, update)] {
+            let ended = self.deploy(version, host, END_WITHIN).await;
+            let mut settled = self.settled(wanted);
+            if let ProjectEvent::Settled { running, .. } = &mut settled {
+                running.extend(
+                    (ended != Some(version.crash.is_none())).then(|| format!("the deploy: {ended:?}")),
+                );
+            }
+            self.tell(settled);
+            *self.requested.lock() = Some(first.project);
+        }
+    }
+
+    /// The numbers of copies are left out: any may be free.
+    fn settled(&self, version: Version) -> ProjectEvent {
+        let (project, engines) = (version.project, self.world.engines());
+        let all = engines.iter().flat_map(HostEngine::running_requests).map(|(_, container, _)| container);
+        let describe = |it: longshore_node::docker::NewContainer| {
+            let name = it.name.trim_end_matches(|c: char| c == '.' || c.is_ascii_digit());
+            format!("{name} {}", variable(&it, "VERSION").unwrap_or_default())
+        };
+        let mut running: Vec<String> = all.filter(|it| it.name.starts_with(project)).map(describe).collect();
+        let (other, count) = if project == PROJECTS[0] { ("agent", engines.len()) } else { ("db", 1) };
+        let mut wanted = vec![format!("{project}-{other} {}", version.other); count];
+        wanted.extend(vec![format!("{project}-web {}", version.web); version.replicas as usize]);
+        running.sort();
+        ProjectEvent::Settled { project: project.to_owned(), running, wanted }
+    }
+
+    /// Lets containers crash, and reports who writes to the volume. Never returns.
+    async fn watch(&self) {
+        let mut last = Vec::new();
+        loop {
+            runtime::sleep_global(LOOK_INTERVAL).await;
+            let (engines, mut writers) = (self.world.engines(), Vec::new());
+            for engine in &engines {
+                for (id, container, running_ms) in engine.running_requests() {
+                    if variable(&container, "CRASH") == Some(LATE) && running_ms >= LATE_MS {
+                        engine.crash_container(&id);
+                    }
+                    writers.extend(
+                        (!container.spec.named_volumes().is_empty()).then(|| (engine.host(), container.name)),
+                    );
+                }
+            }
+            if std::mem::replace(&mut last, writers.clone()) != writers {
+                self.tell(ProjectEvent::Writing(writers));
+            }
+            if let Some(project) = *self.requested.lock() {
+                self.tell(ProjectEvent::Request(request(&engines, project)));
+            }
+        }
+    }
+}
+
+/// Whether every proxy serves the port, none connects to a container that would fail, and a good
+/// one runs.
+fn request(engines: &[HostEngine], project: &str) -> Result<(), String> {
+    let routes_of = |engine: &HostEngine| {
+        let services = engine.routes().map(|routes| routes.services).unwrap_or_default();
+        let web = services.into_iter().find(|it| it.project == project && it.name == "web");
+        web.ok_or_else(|| format!("h{} does not serve the port", engine.host()))
+    };
+    let all = engines.iter().map(routes_of).collect::<Result<Vec<_>, _>>()?;
+    for (engine, routes) in engines.iter().zip(&all) {
+        let running = engine.running_requests();
+        let works =
+            |id: &String| running.iter().any(|(own, it, _)| own == id && variable(it, "CRASH").is_none());
+        if !routes.backends.iter().all(|backend| works(&backend.id)) {
+            return Err(format!("h{} connects to a container that is gone or crashes", engine.host()));
+        }
+    }
+    // A proxy holds a connection while the routes of two hosts differ for a moment.
+    let serves = |engine: &HostEngine| {
+        let running = engine.running_requests();
+        running.iter().any(|(_, it, _)| {
+            it.name.starts_with(&format!("{project}-web")) && variable(it, "CRASH").is_none()
+        })
+    };
+    if engines.iter().any(serves) { Ok(()) } else { Err("no container runs".to_owned()) }
+}
