@@ -19,7 +19,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from fleet import Fleet, until
+from fleet import Fleet, running_fleet, until
 
 LONGSHORE, IMAGE, *HOSTS = sys.argv[1:]
 SOCKETS, ADDRESSES = HOSTS[0::2], HOSTS[1::2]
@@ -171,10 +171,14 @@ def speed(hosts):
     return medians["proxy"][0] >= 0.8 * medians["direct"][0] and medians["proxy"][1] <= medians["direct"][1] + 0.3
 
 
-def dry_runs(hosts, folder):
+def dry_runs(folder):
+    """On nodes without engines, so that no registry is asked."""
     names = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-    files = sorted(path for path in Path(folder).rglob("*") if path.name in names)
-    ended = [hosts.run(0, "deploy", "--dry-run", "-p", "public", "-f", file, cwd=file.parent) for file in files]
+    files = sorted(path.absolute() for path in Path(folder).rglob("*") if path.name in names)
+    with running_fleet(LONGSHORE) as fleet:
+        command = [LONGSHORE, "--data-dir", fleet.folder / "1", "deploy", "--dry-run", "--file"]
+        options = {"capture_output": True, "text": True, "env": {"HOME": "/nonexistent"}}
+        ended = [subprocess.run([*command, file], cwd=file.parent, **options) for file in files]
     failed = [it.stderr.strip().splitlines() for it in ended if it.returncode != 0]
     print("".join(f"    {line}\n" for lines in failed for line in lines if line.startswith("error:")), end="")
     print(f"{folder}: {len(files) - len(failed)} of {len(files)} files pass a dry run", flush=True)
@@ -197,8 +201,8 @@ def running_hosts():
 
 
 def main():
+    are_met = [dry_runs(folder) for folder in os.environ.get("LONGSHORE_COMPOSE_FILES", "").split(":") if folder]
     with running_hosts() as hosts:
-        are_met = [dry_runs(hosts, folder) for folder in os.environ.get("LONGSHORE_COMPOSE_FILES", "").split(":") if folder]
         are_met.append(speed(hosts))
         hosts.site(1)
         are_met.append(under_requests("3 updates", lambda: [hosts.site(version) for version in (2, 3, 4)]))

@@ -320,7 +320,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "accept-without-event",
         description: "one operation in four is accepted without its event in the audit log",
         class: BugClass::NotAudited,
-        plant: InjectionPoint::Hook(&["node/model/src/partition/machine.rs"]),
+        plant: InjectionPoint::Hook(&["node/model/src/partition/audited.rs"]),
         exposed_by: "No fault is needed: the audit log lacks some operations that the fleet lists.",
         profiles: &[Profile::Containers, Profile::Swarm],
     },

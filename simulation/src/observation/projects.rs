@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::plan::HostId;
+use super::HostId;
 
 /// An event of a project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -66,6 +66,7 @@ fn no_request_fails_during_an_update_a_rollback_and_a_restart_of_the_nodes() {
     assert_eq!(containers(&hosts), before, "neither the failure nor the same file has replaced a container");
     assert!(hosts.run(1, "op exec site-web.2 cat /w/index.html").ok().contains('2'));
 
+    hosts.run(1, "deploy logs site").ok();
     hosts.run(1, "deploy rm site").ok();
     eventually("proxies and containers to go", WAIT, || {
         (0..3).all(|it| hosts.proxies(it).is_empty()) && containers(&hosts).is_empty()
@@ -105,8 +106,7 @@ fn project_moves_when_its_host_dies_unless_its_data_is_there() {
     eventually("the old container to go", WAIT, || {
         hosts.run(2, "op ps --on p3").ok().matches("-web").count() == 0
     });
-    hosts.run(0, "session set shop --points every=1h,keep=2h").ok();
-    hosts.run(0, "session move shop --to p1 --consistency stop").ok();
+    hosts.run(0, "session move shop --to p1").ok();
     eventually("the shop to serve its data", WAIT, || {
         hosts.get(1, 8081, "/").is_ok_and(|starts| starts != "1")
     });
@@ -135,7 +135,7 @@ fn secrets_change_and_names_reach_other_hosts() {
     };
     let everywhere = |name: &str, value: &str| {
         (1..=3).all(|copy| {
-            hosts.run(0, &format!("op exec app-agent.{copy} busybox wget -qO- -T 9 http://{name}/")).stdout
+            hosts.run(0, &format!("op exec app-agent.{copy} busybox wget -qO- http://{name}/")).stdout
                 == value
         })
     };

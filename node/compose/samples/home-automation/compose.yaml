@@ -1,4 +1,4 @@
-# Home automation: a device, a privileged helper, and a fixed address for the broker.
+# Home automation: a device, a helper that may be privileged, and a fixed address for the broker.
 x-check:
   path: /
   contains: "sensor present, broker online, search home.example"
@@ -32,7 +32,7 @@ services:
   broker:
     image: ${IMAGE:-busybox:1.36}
     restart: unless-stopped
-    privileged: true
+    privileged: ${PRIVILEGED:-false}
     networks:
       home:
         ipv4_address: 10.231.7.10

@@ -33,7 +33,7 @@ services:
       - |
         trap 'exit 0' TERM
         while true; do
-          wget -qO /dev/null -T 2 "http://broker/cgi-bin/finish?$$(hostname)" && touch /worked
+          wget -qO /dev/null "http://broker/cgi-bin/finish?$$(hostname)" && touch /worked
           sleep 1 & wait $$!
         done
     healthcheck:

@@ -103,6 +103,8 @@ pub struct Project {
     /// What a failed deploy returns to.
     pub previous: Option<Vec<Service>>,
     pub trials: BTreeMap<CopyId, Trial>,
+    /// The nodes on which the last deploy has released containers. It ends when they are gone.
+    pub vacated: BTreeSet<NodeId>,
     /// The first failure of the last deploy.
     pub failure: Option<Failure>,
     /// The services for which the last deploy waits no longer.
@@ -136,6 +138,7 @@ impl Project {
             services: Vec::new(),
             previous: None,
             trials: BTreeMap::new(),
+            vacated: BTreeSet::new(),
             failure: None,
             unready: BTreeSet::new(),
             refusal: None,

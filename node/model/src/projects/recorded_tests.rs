@@ -94,6 +94,7 @@ fn project() -> Project {
         services: vec![service()],
         previous: Some(Vec::new()),
         trials: [(COPY, TRIAL)].into(),
+        vacated: [NODE].into(),
         failure: Some(failure()),
         unready: ["db".to_owned()].into(),
         refusal: Some("refusal".into()),

@@ -129,7 +129,9 @@ impl Project {
         if run.is_some_and(|run| !run.volumes().is_empty()) && around.has_job(&self.name) {
             return Err(ProjectError::Busy);
         }
-        if run.is_some() {
+        if let Some(released) = run.and_then(|run| run.copies.get(copy.copy as usize)) {
+            let is_awaited = self.phase.is_rolling() || self.phase == Phase::Removed;
+            self.vacated.extend(is_awaited.then_some(released.node));
             around.operations.release_copy(copy, around.occasion);
         }
         self.trials.remove(&copy);
@@ -171,6 +173,7 @@ impl Project {
             phase => phase,
         };
         self.trials.clear();
+        self.vacated.clear();
         let Self { services, addresses, exposed, .. } = self;
         addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
         exposed.retain(|name, _| addresses.contains_key(name));

@@ -30,12 +30,12 @@ fn unknown_commands_get_suggestions() {
         (&["pull", "nginx"], "did you mean `longshore op pull`?"),
         (
             &["ls"],
-            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore scale ls`?",
+            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore deploy ls`?",
         ),
         (&["transfr", "g1"], "did you mean `longshore group transfer`?"),
         (
             &["remove"],
-            "did you mean `longshore node rm` or `longshore op rm` or `longshore scale rm` or `longshore session rm`?",
+            "did you mean `longshore node rm` or `longshore op rm` or `longshore deploy rm` or `longshore secret rm`?",
         ),
     ] {
         let error = parse(words(args)).unwrap_err();

@@ -184,7 +184,7 @@ impl<'a> Planner<'a> {
         let copies = self.info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy);
         let (parts, mut nodes): (BTreeSet<_>, BTreeSet<NodeId>) =
             copies.map(|copy| (copy.part, copy.node)).unzip();
-        nodes.extend(self.project.home);
+        nodes.extend(self.project.home.iter().chain(&self.project.vacated));
         nodes.retain(|node| self.hosts.state(*node).can_start());
         let is_tidy =
             |seen: &Seen| seen.containers.iter().all(|it| parts.contains(&it.origin.sub) && !it.awaits_name);
