@@ -47,8 +47,8 @@ pub struct Service {
     /// Thousandths of a processor.
     pub cpu_millis: Option<u32>,
     /// All other options of the engine, by their names in `docker run` without dashes, with the
-    /// values that one would type there. A flag has the value `true`. `health-exec` has the words of
-    /// a health check that runs without a shell.
+    /// values that one would type there. A flag has the value `true`. `health-exec` has the words
+    /// of a health check that runs without a shell.
     pub options: BTreeMap<String, Vec<String>>,
     /// Ranges are expanded.
     pub ports: Vec<Port>,

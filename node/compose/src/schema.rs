@@ -26,7 +26,7 @@ pub(crate) enum Shape {
     Short(&'static str, &'static Shape),
     /// The other shape; a later file replaces the value instead of adding to it.
     Whole(&'static Shape),
-    /// Has no meaning for a deployment, and nobody expects one.
+    /// Has no effect on a deployment, and needs no note.
     Unused,
     /// Accepted with a note that gives this reason.
     NoEffect(&'static str),

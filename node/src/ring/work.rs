@@ -78,8 +78,8 @@ fn active(kind: Option<&str>) -> OperationFilter {
 }
 
 impl PartitionRouter {
-    /// The build contexts that unfinished builds and projects need. As with [`Self::work_of`], each group
-    /// answers linearizably.
+    /// The build contexts that unfinished builds and projects need. As with [`Self::work_of`],
+    /// each group answers linearizably.
     ///
     /// # Errors
     /// If a group does not answer.

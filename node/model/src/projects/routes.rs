@@ -73,7 +73,7 @@ impl Project {
         let targets = service.published.iter().map(|port| &port.target);
         let mut exposed: BTreeSet<u16> =
             service.exposed.iter().chain(targets).chain(of_image).copied().collect();
-        // A listener on one address keeps other programs from listening on all: sshd, and the engine.
+        // A listener on one address keeps sshd and the engine from listening on all.
         let of_engine =
             || self.all_services().flat_map(|it| &it.container.ports).filter_map(|it| it.host_port);
         exposed.retain(|port| *port != SSH && of_engine().all(|taken| taken != *port));

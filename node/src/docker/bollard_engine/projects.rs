@@ -1,4 +1,4 @@
-//! What projects need of the real engine: networks, volumes with options, and details of containers.
+//! What projects need of the real engine: networks, volumes, and details of containers.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

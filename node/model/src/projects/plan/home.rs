@@ -52,7 +52,7 @@ impl Planner<'_> {
         best.ok_or_else(|| "no host is ready".to_owned())
     }
 
-    /// Whether a host has the image and the files of a service. If not, it is told to get them.
+    /// Whether a host has the image and the files of a service. If not, the plan requests them.
     pub(super) fn preparation(&mut self, service: &Service, node: NodeId) -> Preparation {
         let known = self.seen_on(node).map(|seen| seen.prepared.get(&service.version()));
         if known == Some(None) {
