@@ -123,11 +123,17 @@ impl Reader<'_> {
 
     fn syntax_error(&self, error: &ScanError) -> Error {
         let number = error.marker().line();
-        let line = self.text.lines().nth(number.saturating_sub(1)).unwrap_or_default();
+        let text_of = |number: usize| self.text.lines().nth(number.saturating_sub(1)).unwrap_or_default();
+        let line = text_of(number);
         let indentation = &line[..line.len() - line.trim_start().len()];
+        // The scanner takes such a key for the start of a text, and fails only in the next line.
+        let has_bad_gap = [line, text_of(number.saturating_sub(1))].iter().any(|it| it.contains(":\u{a0}"));
         let hint = match indentation {
             _ if indentation.contains('\t') => "the line is indented with a tab; use spaces",
             _ if indentation.contains(NO_BREAK_SPACE) => NO_BREAK_HINT,
+            _ if has_bad_gap => {
+                "a no-break space follows a colon here or a line before; type an ordinary one"
+            }
             _ => "check the indentation and the quotes in this line and the one before",
         };
         self.file.at(number).error(format!("invalid YAML ({}): {hint}", error.info()))

@@ -297,8 +297,11 @@ impl Service {
             // The end of the lease proves what the operator would have to confirm.
             (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
             (true, true) => {
-                return Err(conflict(format!("{host} is not off: it responds"))
-                    .hint(format!("`longshore session move {name}` loses nothing")));
+                let hint = format!(
+                    "`longshore session move {name}` loses nothing. If {host} has just died, wait until \
+                     `longshore node ls` shows it as failed"
+                );
+                return Err(conflict(format!("{host} is not off: it has just responded")).hint(hint));
             }
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");

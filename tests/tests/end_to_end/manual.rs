@@ -98,6 +98,8 @@ fn commands_of_the_manual_work_as_they_stand() {
     };
     let socket = fleet.peers[1].spec.data_dir.join("longshore.sock");
     let shell = Shell::new(&fleet.sandbox, &socket);
+    let compose = format!("name: shop\nservices: {{cms: {{image: '{IMAGE}', stop_grace_period: 1s}}}}\n");
+    std::fs::write(fleet.sandbox.path("compose.yaml"), compose).expect("the file can be written");
     for (page, left_out) in PAGES {
         let commands = shown_commands(page);
         for prefix in left_out {
@@ -112,6 +114,7 @@ fn commands_of_the_manual_work_as_they_stand() {
             });
         // Several pages use the same name.
         fleet.peers[0].cli(["op", "rm", "-f", "web"]).run();
+        fleet.peers[0].cli(["deploy", "rm", "shop"]).run();
     }
 }
 

@@ -248,6 +248,8 @@ fn points_that_cannot_be_taken_or_restored_are_refused_and_containers_stay_as_th
     }
     fleet.tell_engine(2, "/containers/app/unpause");
     fleet.cli("op stop app").ok();
+    // The command only records that the run is stopped.
+    eventually("the container to stop", TIMEOUT, || fleet.state(2, "app")["Status"] == "exited");
     fleet.cli("point create app --consistency stop").ok();
     assert_eq!(fleet.state(2, "app")["Status"], "exited");
     fleet.cli("op start app").ok();

@@ -30,14 +30,20 @@ Examples:
         format: FormatArgs,
     },
     /// List the secrets, without their values
-    #[command(after_help = "\
+    #[command(
+        alias = "list",
+        after_help = "\
 Examples:
-  longshore secret ls")]
+  longshore secret ls"
+    )]
     Ls(ListArgs),
     /// Remove a secret that no service uses
-    #[command(after_help = "\
+    #[command(
+        alias = "remove",
+        after_help = "\
 Examples:
-  longshore secret rm db_password")]
+  longshore secret rm db_password"
+    )]
     Rm {
         /// Name of the secret
         name: String,

@@ -156,6 +156,7 @@ fn files_are_read_as_editors_save_them() {
         (b"\xff\xfes", "begins as UTF-16"),
         (b"services:\n\tweb:\n\t\timage: a", "indented with a tab"),
         ("services:\n\u{a0} web:".as_bytes(), "compose.yaml:2: the line is indented with no-break spaces"),
+        ("services:\n  web:\n    image:\u{a0}a\n    user: b".as_bytes(), "a no-break space follows a colon"),
     ] {
         folder.write("compose.yaml", bytes);
         folder.fails_with(message);

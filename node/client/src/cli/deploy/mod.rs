@@ -63,10 +63,13 @@ pub(super) struct DeployArgs {
 #[derive(Debug, Subcommand)]
 enum DeployCommand {
     /// List the projects, or the containers of one
-    #[command(after_help = "\
+    #[command(
+        alias = "list",
+        after_help = "\
 Examples:
   longshore deploy ls
-  longshore deploy ls shop")]
+  longshore deploy ls shop"
+    )]
     Ls {
         /// Name of a project
         project: Option<String>,
@@ -87,9 +90,12 @@ Examples:
         options: LogOptions,
     },
     /// Remove the containers of a project; its volumes and folders stay
-    #[command(after_help = "\
+    #[command(
+        alias = "remove",
+        after_help = "\
 Examples:
-  longshore deploy rm shop")]
+  longshore deploy rm shop"
+    )]
     Rm {
         /// Name of the project
         project: String,
