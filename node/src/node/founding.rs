@@ -17,7 +17,7 @@ pub(super) async fn found(
     authority: &Authority,
     key: &NodeKey,
 ) -> Result<(), NodeError> {
-    if core.group.status().last_log.is_none() {
+    if core.group.is_new().await {
         core.group.bootstrap().await?;
     }
     core.group.read_barrier().await?;

@@ -265,7 +265,8 @@ impl Replicas {
         let opened = futures_util::stream::iter(wanted)
             .map(|wanted| self.open_assigned(groups, wanted))
             .buffer_unordered(OPENED_AT_ONCE)
-            .all(async |done| done)
+            // Not `all`: it drops the others after a failure, and their replicas would stay open.
+            .fold(true, async |all, done| all && done)
             .await;
         let restarted = self.report_restarts().await;
         let destroyed = self.destroy(&tombstones).await;
@@ -398,7 +399,7 @@ impl Replicas {
             }
         };
         if founds
-            && opened.status().last_log.is_none()
+            && opened.is_new().await
             && let Err(error) = opened.bootstrap().await
         {
             tracing::warn!(%group, %error, "cannot create a group; retrying");

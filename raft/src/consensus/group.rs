@@ -96,6 +96,12 @@ impl<M: StateMachine> Group<M> {
         self.core.clone().bootstrap().await
     }
 
+    /// Whether this replica has neither a log nor a vote. [`Group::status`] cannot tell: just after
+    /// the opening, it is that of an empty replica.
+    pub async fn is_new(&self) -> bool {
+        self.core.raft.is_initialized().await.is_ok_and(|is_initialized| !is_initialized)
+    }
+
     /// Reads the state as applied on this replica. This is cheap, and the state may be stale. Keep
     /// `read` short: no entry is applied meanwhile.
     pub fn with_state<T>(&self, read: impl FnOnce(&M) -> T) -> T {
