@@ -7,6 +7,7 @@ use longshore_client::api::types::*;
 use longshore_core::measure::Histogram;
 use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};
+use longshore_storage::MinFreeSpace;
 
 use super::Service;
 use super::validation::CALL_TIMEOUT;
@@ -16,6 +17,17 @@ use crate::validation::Call;
 const FREE_PERCENT_MIN: u64 = 15;
 /// Enough on a host of any size: a validation takes far less.
 const AMPLE_BYTES: u64 = 8 << 30;
+/// The most that a validation may take of a disk.
+const TAKEN_BYTES: u64 = 1 << 30;
+
+/// An operator who has set `limits.disk_floor` has said how much must stay free.
+fn needed_bytes(all: u64, floor: MinFreeSpace) -> u64 {
+    let usual = AMPLE_BYTES.min(all / 100 * FREE_PERCENT_MIN);
+    match floor {
+        MinFreeSpace::Bytes(floor) => usual.min(floor + TAKEN_BYTES),
+        MinFreeSpace::Usual => usual,
+    }
+}
 
 fn total(histogram: &Histogram) -> TimeTotal {
     let read = histogram.read();
@@ -42,11 +54,11 @@ impl Service {
     fn shortage(&self, node: &NodeRecord) -> Option<MissingNode> {
         let load = self.core.loads.of(node.id)?.load;
         let rooms = [
-            ("memory", load.memory_free_bytes, load.memory_bytes),
-            ("disk", load.disk_free_bytes, load.disk_bytes),
+            ("memory", load.memory_free_bytes, load.memory_bytes, MinFreeSpace::Usual),
+            ("disk", load.disk_free_bytes, load.disk_bytes, self.work.disk_floor),
         ];
-        let (what, free, all) =
-            rooms.into_iter().find(|(_, free, all)| *free < AMPLE_BYTES.min(all / 100 * FREE_PERCENT_MIN))?;
+        let (what, free, all, _) =
+            rooms.into_iter().find(|(_, free, all, floor)| *free < needed_bytes(*all, *floor))?;
         let why = format!("only {} % of its {what} is free", free / (all / 100));
         Some(MissingNode { node: node.profile.name.clone(), why })
     }
@@ -102,5 +114,17 @@ impl Service {
         vitals.log_entries = entries.sum();
         let counts = [("replicas", statuses.len() as u64), ("operations", operations), ("keys", keys)];
         vitals.counts.extend(counts.map(|(name, count)| (name.to_owned(), count)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_low_floor_lets_a_nearly_full_disk_be_tested() {
+        assert_eq!(needed_bytes(250 << 30, MinFreeSpace::Usual), AMPLE_BYTES);
+        assert_eq!(needed_bytes(250 << 30, MinFreeSpace::Bytes(1 << 30)), 2 << 30);
+        assert_eq!(needed_bytes(1_000, MinFreeSpace::Bytes(1 << 30)), 150);
     }
 }
