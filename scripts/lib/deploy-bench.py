@@ -1,8 +1,9 @@
 """Projects on three engines with networks of their own. Usage:
 
-deploy-bench.py LONGSHORE IMAGE SOCKET_1 ADDRESS_1 SOCKET_2 ADDRESS_2 SOCKET_3 ADDRESS_3
+deploy-bench.py LONGSHORE OLDER_LONGSHORE IMAGE SOCKET_1 ADDRESS_1 SOCKET_2 ADDRESS_2 SOCKET_3 ADDRESS_3
 
-Measures failed requests during updates and restarts, the time of a failover, and the proxy beside a port that Docker publishes.
+Measures failed requests during updates, restarts and an upgrade from the older release; the time of a failover; and the proxy
+beside a port that Docker publishes, with and without a limit on the link.
 LONGSHORE_COMPOSE_FILES names folders with compose files of others, separated by colons: each gets a dry run.
 """
 
@@ -21,7 +22,7 @@ from pathlib import Path
 
 from fleet import Fleet, running_fleet, until
 
-LONGSHORE, IMAGE, *HOSTS = sys.argv[1:]
+LONGSHORE, OLDER, IMAGE, *HOSTS = sys.argv[1:]
 SOCKETS, ADDRESSES = HOSTS[0::2], HOSTS[1::2]
 RATE, FAILOVERS, ROUNDS, LARGE_MIB = 200, 7, 9, 512
 SITE = """
@@ -52,7 +53,7 @@ class Hosts(Fleet):
     """Each node runs in the network of its engine."""
 
     def __init__(self, folder):
-        super().__init__(LONGSHORE, folder, SOCKETS, 0, None)
+        super().__init__(OLDER, folder, SOCKETS, 0, None)
         self.addresses = ADDRESSES
 
     def start(self, name, *command):
@@ -66,7 +67,7 @@ class Hosts(Fleet):
         until("the node to return", lambda: self.run(host, "deploy", "ls").returncode == 0)
 
     def run(self, host, *words, **options):
-        return subprocess.run([LONGSHORE, "--data-dir", self.folder / str(host + 1), *words], capture_output=True, text=True, **options)
+        return subprocess.run([self.longshore, "--data-dir", self.folder / str(host + 1), *words], capture_output=True, text=True, **options)
 
     def deploy(self, name, text, *words, code=0):
         (self.folder / "compose.yaml").write_text(text)
@@ -77,10 +78,15 @@ class Hosts(Fleet):
     def site(self, version, *words, before="true", code=0):
         self.deploy("site", SITE.format(image=IMAGE, version=version, before=before), *words, code=code)
 
-    def replace_proxy(self, host):
-        """As a node does after its upgrade."""
-        self.start(host + 1, LONGSHORE, "proxy", "--data-dir", self.folder / str(host + 1))
-        time.sleep(2)
+    def proxies(self, host):
+        """The programs that run as the proxy of a host."""
+        found = subprocess.run(["pgrep", "-af", f" proxy --data-dir {self.folder / str(host + 1)}$"], capture_output=True, text=True)
+        return [Path(line.split()[1]) for line in found.stdout.splitlines()]
+
+    def upgrade(self, host):
+        self.longshore = LONGSHORE
+        self.restart(host)
+        until("the proxy to be replaced", lambda: self.proxies(host) == [Path(LONGSHORE).resolve()])
 
 
 def get(host, port=8080, path="/"):
@@ -160,15 +166,26 @@ def round_trip_ms(host, port):
     return statistics.median(times)
 
 
-def speed(hosts):
-    hosts.deploy("speed", SPEED, "--on", "p1")
+def compare(link):
     ways = {"direct": (0, 9002), "proxy": (0, 9001), "from another host": (1, 9001)}
     rounds = [{way: (throughput(host, port), round_trip_ms(host, port + 2)) for way, (host, port) in ways.items()} for _ in range(ROUNDS)]
     medians = {way: [statistics.median(it[way][at] for it in rounds) for at in (0, 1)] for way in ways}
     for way, (rate, ms) in medians.items():
-        print(f"{way}: {rate:.0f} MiB/s ({rate / medians['direct'][0]:.0%}), {ms:.3f} ms (+{ms - medians['direct'][1]:.3f})", flush=True)
-    hosts.run(0, "deploy", "rm", "speed")
+        more = ms - medians["direct"][1]
+        print(f"{link}, {way}: {rate:.0f} MiB/s ({rate / medians['direct'][0]:.0%}), {ms:.3f} ms (+{more:.3f})", flush=True)
     return medians["proxy"][0] >= 0.8 * medians["direct"][0] and medians["proxy"][1] <= medians["direct"][1] + 0.3
+
+
+def speed(hosts):
+    """Without a limit, client, server and proxy compete for the processors of this machine."""
+    hosts.deploy("speed", SPEED, "--on", "p1")
+    queue = ["tc", "-netns", namespace(0), "qdisc"]
+    subprocess.run([*queue, *"add dev eth0 root tbf rate 10gbit burst 4mb latency 20ms".split()], check=True)
+    is_met = compare("10 Gbit/s")
+    subprocess.run([*queue, *"del dev eth0 root".split()], check=True)
+    is_met &= compare("no limit")
+    hosts.run(0, "deploy", "rm", "speed")
+    return is_met
 
 
 def dry_runs(folder):
@@ -203,12 +220,12 @@ def running_hosts():
 def main():
     are_met = [dry_runs(folder) for folder in os.environ.get("LONGSHORE_COMPOSE_FILES", "").split(":") if folder]
     with running_hosts() as hosts:
-        are_met.append(speed(hosts))
         hosts.site(1)
+        are_met.append(under_requests("upgrades of all nodes and proxies", lambda: [hosts.upgrade(host) for host in range(3)]))
+        are_met.append(speed(hosts))
         are_met.append(under_requests("3 updates", lambda: [hosts.site(version) for version in (2, 3, 4)]))
         are_met.append(under_requests("a rollback", lambda: hosts.site(5, before="exit 1", code=1)))
         are_met.append(under_requests("restarts of all nodes", lambda: [hosts.restart(host) for host in range(3)]))
-        are_met.append(under_requests("replacements of all proxies", lambda: [hosts.replace_proxy(host) for host in range(3)]))
         are_met.append(failovers(hosts))
         hosts.run(0, "deploy", "rm", "site")
     return all(are_met)

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use longshore_client::api::types::ProjectView;
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::{Cli, CommandOutput};
 use crate::docker_hosts::DockerHosts;
@@ -114,31 +113,6 @@ impl Hosts {
             .args(["link", "set", &namespace_of(&self.engines, host), if is_up { "up" } else { "down" }])
             .status();
         assert!(set.expect("ip runs").success());
-    }
-
-    /// The process ids of the proxies of a host's node.
-    pub fn proxies(&self, host: usize) -> Vec<Pid> {
-        let ending = [
-            b"\0proxy\0--data-dir\0",
-            self.fleet.peers[host].spec.data_dir.as_os_str().as_encoded_bytes(),
-            b"\0",
-        ]
-        .concat();
-        let processes = std::fs::read_dir("/proc").expect("/proc can be read").flatten();
-        let own = processes.filter(|it| {
-            std::fs::read(it.path().join("cmdline")).is_ok_and(|words| words.ends_with(&ending))
-        });
-        own.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?)).collect()
-    }
-}
-
-/// Proxies outlive their nodes.
-impl Drop for Hosts {
-    fn drop(&mut self) {
-        self.fleet.peers.iter_mut().filter(|peer| peer.is_running()).for_each(|peer| peer.kill9());
-        for proxy in (0..self.fleet.peers.len()).flat_map(|host| self.proxies(host)) {
-            let _ = kill_process(proxy, Signal::KILL);
-        }
     }
 }
 

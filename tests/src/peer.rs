@@ -148,6 +148,17 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// The processes `longshore proxy` of its data folder.
+    pub fn proxies(&self) -> Vec<Pid> {
+        let folder = self.spec.data_dir.as_os_str().as_encoded_bytes();
+        let ending = [b"\0proxy\0--data-dir\0", folder, b"\0"].concat();
+        let processes = std::fs::read_dir("/proc").expect("/proc can be read").flatten();
+        let own = processes.filter(|it| {
+            std::fs::read(it.path().join("cmdline")).is_ok_and(|words| words.ends_with(&ending))
+        });
+        own.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?)).collect()
+    }
+
     fn spawn(&mut self, start: &Start) {
         assert!(self.child.is_none(), "{} is already running", self.spec.name);
         self.starts += 1;
@@ -354,6 +365,12 @@ impl Drop for Peer {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
             let _ = child.wait();
+        }
+        // A proxy outlives its node.
+        if self.spec.data_dir.join("proxy").exists() {
+            for proxy in self.proxies() {
+                let _ = kill_process(proxy, Signal::KILL);
+            }
         }
         if std::thread::panicking() {
             let log = self.stderr();

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::dns::Resolver;
+use crate::firewall::Firewall;
 use crate::header::{self, Ends, Parsed};
 use crate::relay;
 use crate::router::{Opening, Router, Upstream};
@@ -29,6 +30,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) resolver: Resolver,
+    pub(crate) firewall: Arc<Firewall>,
     /// Closed once the process takes no new connections.
     pub(crate) connections: TaskTracker,
     /// Resets all connections and stops all tasks.
@@ -40,7 +42,7 @@ impl Shared {
     pub(crate) fn new(file_limit: u64, abort: CancellationToken) -> Arc<Self> {
         let connections_max = CONNECTIONS_MAX.min(file_limit / FILES_PER_CONNECTION) as usize;
         let (router, resolver, connections) = (Router::new(), Resolver::new(), TaskTracker::new());
-        Arc::new(Self { router, resolver, connections, abort, connections_max })
+        Arc::new(Self { router, resolver, firewall: Arc::default(), connections, abort, connections_max })
     }
 
     /// A sentence for the operator if new connections are reset.

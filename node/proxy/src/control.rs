@@ -68,6 +68,8 @@ pub(crate) enum Request {
     ShutDown,
     /// Starts a handover.
     TakeOver,
+    /// Answered with a name, or `null`. Since release 0.14.1.
+    PortUser(u16),
 }
 
 /// Gives the proxy in `folder` its routes, and returns its state. If nothing has changed, the proxy
@@ -87,6 +89,15 @@ pub async fn apply(folder: &Path, setup: &Setup, routes: &Routes) -> Result<Stat
 /// As for [`apply`].
 pub async fn shut_down(folder: &Path) -> Result<(), Error> {
     call(folder, &Request::ShutDown).await
+}
+
+/// Asks the proxy in `folder` which process has a TCP or UDP port, such as `nginx (process 812)`.
+/// It has the capabilities for that, and the node does not. `None`: the port is free.
+///
+/// # Errors
+/// As for [`apply`].
+pub async fn port_user(folder: &Path, port: u16) -> Result<Option<String>, Error> {
+    call(folder, &Request::PortUser(port)).await
 }
 
 async fn call<T: DeserializeOwned>(folder: &Path, request: &Request) -> Result<T, Error> {

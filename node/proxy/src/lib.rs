@@ -1,25 +1,29 @@
 //! The proxy of a host: published ports, and the names of services. See `docs/design/proxy.md`.
 //!
-//! The process runs [`serve`]. The node calls [`apply`] and [`shut_down`].
+//! The process runs [`serve`]. The node calls [`apply`], [`port_user`] and [`shut_down`].
 //!
 //! The modules, from the top:
 //! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
 //! - `listeners`, `udp` and `addresses` keep sockets and addresses as the routes need them;
+//! - `flows` resets the UDP flows that would miss a new container;
 //! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
-//! - `dns` answers and forwards queries;
+//! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket;
 //! - `table`, `subnet` and `header` are pure;
-//! - `sockets` and `port_users` wrap the kernel.
+//! - `sockets`, `netlink` and `port_users` wrap the kernel.
 
 mod addresses;
 mod connection;
 mod control;
 mod dns;
 mod error;
+mod firewall;
+mod flows;
 mod folder;
 mod handover;
 mod header;
 mod listeners;
+mod netlink;
 mod port_users;
 mod relay;
 mod router;
@@ -32,9 +36,8 @@ mod table;
 mod test_cases;
 mod udp;
 
-pub use control::{Setup, apply, shut_down};
+pub use control::{Setup, apply, port_user, shut_down};
 pub use error::Error;
-pub use port_users::port_user;
 pub use routes::*;
 pub use server::{Options, serve};
 pub use table::DNS_ADDRESS;

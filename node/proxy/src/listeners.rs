@@ -147,14 +147,12 @@ impl Listeners {
                 Some(Purpose::Published(target)) => {
                     status.conflicts.push(target.conflict(bind.port, why.clone()))
                 }
-                Some(Purpose::Exposed(target)) => status.problems.push(format!(
+                Some(Purpose::Exposed(target)) => status.name_problems.push(format!(
                     "the name {}.{} does not lead to port {} of its service: {why}",
                     target.service, target.project, bind.port
                 )),
-                Some(Purpose::Dns) => {
-                    status.problems.push(format!("DNS is not served on TCP port 53: {why}"))
-                }
-                None => {}
+                // The names of services fit into UDP, and the other server answers the rest.
+                Some(Purpose::Dns) | None => {}
             }
         }
     }

@@ -14,7 +14,7 @@ pub(crate) enum Protocol {
 /// The process that listens on TCP port `port` in this network namespace, else the one with that
 /// UDP port: `nginx (process 812)`, or `another program` if this user may not inspect it. `None` if
 /// the port is free. Blocks while it reads the open files of all processes.
-pub fn port_user(port: u16) -> Option<String> {
+pub(crate) fn port_user(port: u16) -> Option<String> {
     [Protocol::Tcp, Protocol::Udp]
         .into_iter()
         .find_map(|protocol| users(protocol, &[port].into()).remove(&port))

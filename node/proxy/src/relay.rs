@@ -13,18 +13,23 @@ use rustix::net::Shutdown;
 use rustix::pipe::{PipeFlags, SpliceFlags, splice};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 
 use crate::sockets;
 
 /// Size of a read for a local connection. If it fills up, the rest goes through splice(2).
 const LOCAL_READ_BYTES: usize = 16 << 10;
-const TUNNEL_READ_BYTES: usize = 64 << 10;
-const PIPE_BYTES: usize = 256 << 10;
-/// Most empty pipes kept for reuse. Idle connections hold neither pipes nor buffers.
-const SPARE_PIPES_MAX: usize = 32;
+/// The same for a tunnel, and for a large transfer that has got no pipe.
+const BULK_READ_BYTES: usize = 64 << 10;
+const PIPE_BYTES: usize = 1 << 20;
+/// Linux gives a user 64 MiB for pipes (`fs.pipe-user-pages-soft`). Beyond that, new pipes have
+/// only 8 KiB, also those of containers that run as this user.
+const PIPES_MAX: usize = 16;
 /// After one side has reset the connection, its last data gets this long to reach the other.
 const LAST_DATA_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Idle connections hold neither pipes nor buffers.
+static PIPE_USERS: Semaphore = Semaphore::const_new(PIPES_MAX);
 static SPARE_PIPES: Mutex<Vec<(OwnedFd, OwnedFd)>> = Mutex::new(Vec::new());
 
 /// Relays between two sockets. `first` goes to `backend` before all other data.
@@ -109,15 +114,15 @@ impl State {
 }
 
 async fn socket_to_socket(source: &TcpStream, sink: &TcpStream, state: &State) -> Result<(), Broken> {
+    let mut limit = LOCAL_READ_BYTES;
     loop {
-        let data = read(source, LOCAL_READ_BYTES).await?;
+        let data = read(source, limit).await?;
         if data.is_empty() {
             return state.end(shut_down(sink), source.ready(Interest::ERROR)).await;
         }
         write_all(sink, &data).await.map_err(|_| Broken::Sink)?;
-        if data.len() == LOCAL_READ_BYTES {
-            splice_available(source, sink).await?;
-        }
+        let must_copy_more = data.len() == limit && !splice_available(source, sink).await?;
+        limit = if must_copy_more { BULK_READ_BYTES } else { LOCAL_READ_BYTES };
     }
 }
 
@@ -127,10 +132,10 @@ async fn socket_to_tunnel(
     first: Vec<u8>,
     state: &State,
 ) -> Result<(), Broken> {
-    let mut data = if first.is_empty() { read(source, TUNNEL_READ_BYTES).await? } else { first };
+    let mut data = if first.is_empty() { read(source, BULK_READ_BYTES).await? } else { first };
     while !data.is_empty() {
         sink.write(data).await.map_err(|_| Broken::Sink)?;
-        data = read(source, TUNNEL_READ_BYTES).await?;
+        data = read(source, BULK_READ_BYTES).await?;
     }
     state.end(sink.write(Vec::new()), source.ready(Interest::ERROR)).await
 }
@@ -167,11 +172,12 @@ async fn shut_down(sink: &TcpStream) -> io::Result<()> {
 }
 
 /// Moves what `source` has without copying it. It leaves the waiting and the end of the data to
-/// `read`, because splice(2) stops at urgent data as if nothing followed.
-async fn splice_available(source: &TcpStream, sink: &TcpStream) -> Result<(), Broken> {
+/// `read`, because splice(2) stops at urgent data as if nothing followed. Returns false if there
+/// is no pipe for it.
+async fn splice_available(source: &TcpStream, sink: &TcpStream) -> Result<bool, Broken> {
+    let Ok(_permit) = PIPE_USERS.try_acquire() else { return Ok(false) };
     let spare = SPARE_PIPES.lock().pop();
-    // Without a free file descriptor, the data is copied.
-    let Some((out, into)) = spare.or_else(new_pipe) else { return Ok(()) };
+    let Some((out, into)) = spare.or_else(new_pipe) else { return Ok(false) };
     let flags = SpliceFlags::NONBLOCK | SpliceFlags::MOVE;
     loop {
         let mut left = match splice(source, None, &into, None, PIPE_BYTES, flags) {
@@ -183,11 +189,8 @@ async fn splice_available(source: &TcpStream, sink: &TcpStream) -> Result<(), Br
             left -= sink.async_io(Interest::WRITABLE, attempt).await.map_err(|_| Broken::Sink)?;
         }
     }
-    let mut spare = SPARE_PIPES.lock();
-    if spare.len() < SPARE_PIPES_MAX {
-        spare.push((out, into));
-    }
-    Ok(())
+    SPARE_PIPES.lock().push((out, into));
+    Ok(true)
 }
 
 fn new_pipe() -> Option<(OwnedFd, OwnedFd)> {

@@ -1,7 +1,7 @@
 //! Finds a container for a connection, here or behind another proxy, and counts connections.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -121,6 +121,17 @@ impl Router {
     pub(crate) fn set_table(&self, table: Table) {
         let _old = std::mem::replace(&mut self.state.lock().table, Arc::new(table));
         self.changed.notify_waiters();
+    }
+
+    /// The first table that knows the client's network. The wait has no limit.
+    pub(crate) async fn table_with(&self, client: IpAddr) -> Arc<Table> {
+        loop {
+            let (changed, table) = (self.changed.notified(), self.table());
+            if table.is_inside(client) {
+                return table;
+            }
+            changed.await;
+        }
     }
 
     pub(crate) fn set_tunnel(&self, tunnel: Option<Arc<Tunnel>>) {

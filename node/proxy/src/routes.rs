@@ -16,6 +16,8 @@ pub struct Routes {
     pub bridges: Vec<Bridge>,
     /// Load balancers, as addresses or in CIDR notation. They may send a PROXY header.
     pub balancers: Vec<String>,
+    /// The UDP ports that the engine publishes, each with the start of its container in Unix ms.
+    pub udp_ports: BTreeMap<u16, u64>,
 }
 
 /// One service of a project.
@@ -68,6 +70,9 @@ pub struct Bridge {
     /// In CIDR notation.
     pub subnet: String,
     pub gateway: IpAddr,
+    /// A container on it asks the proxy for names, so the proxy tests the firewall.
+    #[serde(default)]
+    pub uses_names: bool,
 }
 
 /// The state of a proxy after it has applied some [`Routes`]. From then on, no new connection goes
@@ -83,6 +88,8 @@ pub struct Status {
     pub connections: BTreeMap<String, u32>,
     /// Other things that do not work, one sentence each.
     pub problems: Vec<String>,
+    /// The same for what matters only to containers that ask the proxy for names.
+    pub name_problems: Vec<String>,
 }
 
 /// A published port that a host cannot serve.

@@ -17,8 +17,10 @@ use crate::addresses::Addresses;
 use crate::connection::Shared;
 use crate::control::{self, List, Request, in_time};
 use crate::error::Error;
+use crate::flows::Flows;
 use crate::handover::{self, Inheritance, Predecessor, Role};
 use crate::listeners::{ACCEPT_PAUSE, Listeners};
+use crate::port_users::port_user;
 use crate::routes::Status;
 use crate::table::Table;
 use crate::udp::{DnsSocket, TunnelSocket};
@@ -98,12 +100,14 @@ struct Server {
     list: Option<List>,
     is_saved: bool,
     addresses: Addresses,
+    flows: Flows,
     listeners: Listeners,
     dns: DnsSocket,
     tunnel: TunnelSocket,
     predecessor: Option<Predecessor>,
     /// Those of the last [`Server::reconcile`].
     problems: Vec<String>,
+    name_problems: Vec<String>,
 }
 
 impl Server {
@@ -130,9 +134,22 @@ impl Server {
         }
         let addresses = Addresses::new(shared.router.table().addresses.clone());
         let predecessor = predecessor.map(|stream| Predecessor::new(stream, &shared.abort));
-        let (is_saved, problems) = (false, Vec::new());
+        let (is_saved, problems, name_problems) = (false, Vec::new(), Vec::new());
         Ok((
-            Self { folder, shared, list, is_saved, addresses, listeners, dns, tunnel, predecessor, problems },
+            Self {
+                folder,
+                shared,
+                list,
+                is_saved,
+                addresses,
+                flows: Flows::default(),
+                listeners,
+                dns,
+                tunnel,
+                predecessor,
+                problems,
+                name_problems,
+            },
             claim,
         ))
     }
@@ -191,6 +208,10 @@ impl Server {
             };
             match request {
                 Request::Apply(list) => self.apply(*list, stream).await,
+                Request::PortUser(port) => Runtime::run_task("find the user of a port", async move {
+                    let user = Runtime::blocking(move || port_user(port)).await.unwrap_or_default();
+                    let _ = in_time(control::send(&mut stream, &user)).await;
+                }),
                 Request::ShutDown => {
                     self.shut_down(claim).await;
                     let _ = in_time(control::send(&mut stream, &())).await;
@@ -239,13 +260,17 @@ impl Server {
         let mut problems = Vec::from_iter(self.tunnel.update(list, shared).await.err());
         let addresses = self.addresses.set(&table.addresses).await;
         let has_addresses = addresses.is_ok() && !table.addresses.is_empty();
-        problems.extend(addresses.err());
+        let mut name_problems = Vec::from_iter(addresses.err());
         if has_addresses {
             shared.resolver.set_upstreams(&list.setup.upstreams);
-            problems.extend(self.dns.open(shared).await.err());
+            name_problems.extend(match self.dns.open(shared).await {
+                Ok(()) => shared.firewall.review(&table),
+                Err(problem) => Some(problem),
+            });
         } else if table.addresses.is_empty() {
             self.dns.close().await;
         }
+        self.flows.update(&list.routes.udp_ports);
         self.listeners.update(&table, has_addresses, shared).await;
         if !self.is_saved {
             let (path, list) = (self.folder.clone(), list.clone());
@@ -257,10 +282,11 @@ impl Server {
             problems
                 .extend(saved.err().map(|error| format!("the routes cannot be saved in {folder}: {error}")));
         }
-        for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
+        let is_new = |it: &&String| !self.problems.contains(it) && !self.name_problems.contains(it);
+        for problem in problems.iter().chain(&name_problems).filter(is_new) {
             tracing::warn!("{problem}");
         }
-        self.problems = problems;
+        (self.problems, self.name_problems) = (problems, name_problems);
     }
 
     async fn status(&mut self) -> Status {
@@ -270,6 +296,7 @@ impl Server {
             conflicts: table.conflicts.clone(),
             connections: self.shared.router.connections(),
             problems: [&table.problems[..], &self.problems, self.shared.overload().as_slice()].concat(),
+            name_problems: self.name_problems.clone(),
         };
         self.listeners.report(&table, &mut status);
         self.predecessor.take_if(|predecessor| predecessor.gone.is_cancelled());

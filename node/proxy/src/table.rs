@@ -73,6 +73,8 @@ pub(crate) struct Table {
     pub(crate) listeners: BTreeMap<Bind, Purpose>,
     /// The addresses that must be local to this host.
     pub(crate) addresses: BTreeSet<Ipv4Addr>,
+    /// The bridges whose containers ask for names, by their gateways.
+    pub(crate) asking: BTreeMap<Ipv4Addr, Subnet>,
     /// Mistakes in the routes.
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) problems: Vec<String>,
@@ -100,6 +102,11 @@ impl Table {
         let bridges = routes.bridges.iter();
         table.bridges =
             bridges.filter_map(|it| Some((subnet(&it.subnet)?, it.project.to_lowercase()))).collect();
+        for bridge in routes.bridges.iter().filter(|bridge| bridge.uses_names) {
+            if let (IpAddr::V4(gateway), Some(subnet)) = (bridge.gateway, Subnet::parse(&bridge.subnet)) {
+                table.asking.insert(gateway, subnet);
+            }
+        }
         table
     }
 

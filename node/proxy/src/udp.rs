@@ -161,6 +161,7 @@ async fn answer_queries(socket: Arc<tokio::net::UdpSocket>, shared: Arc<Shared>)
             Runtime::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        shared.firewall.heard(&shared.router.table(), client.ip());
         let (query, socket, own) = (buffer[..len].to_vec(), socket.clone(), shared.clone());
         shared.start(async move {
             let reply = own.resolver.reply(&own.router, client.ip(), &query, Transport::Udp).await?;

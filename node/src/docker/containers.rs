@@ -231,6 +231,8 @@ pub struct ContainerDetails {
     pub bridges: Vec<(IpAddr, String)>,
     /// Since its last start. `None`: it does not run.
     pub running_ms: Option<u64>,
+    /// Its last start on the engine's clock. `None`: it does not run.
+    pub started_unix_ms: Option<u64>,
     /// It has exited at least once.
     pub has_exited: bool,
     pub health: Health,
@@ -238,6 +240,15 @@ pub struct ContainerDetails {
     pub health_limit_ms: u64,
     /// What its last health check has printed, if that failed.
     pub health_output: String,
+    /// `None`: its last health check has not failed. Otherwise about how long it has been
+    /// unhealthy, which is 0 until enough checks have failed.
+    pub unhealthy_ms: Option<u64>,
     /// TCP ports, sorted.
     pub exposed: Vec<u16>,
+    /// For its TCP ports that the engine publishes on 127.0.0.1: the ports there.
+    pub loopback_ports: BTreeMap<u16, u16>,
+    /// The UDP ports of the host that the engine publishes for it.
+    pub udp_ports: Vec<u16>,
+    /// Its name servers, if it does not use those of the engine.
+    pub name_servers: Vec<IpAddr>,
 }

@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::expected_containers::ExpectedContainers;
 use crate::core::Core;
-use crate::docker::{Container, ContainerEngine, ContainerState, EngineError};
-use crate::hosting::{Hosting, restart_of};
+use crate::docker::{BoxFuture, Container, ContainerEngine, ContainerState, EngineError};
+use crate::hosting::{Hosting, PROJECT_LABEL, restart_of};
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -42,6 +42,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// been assigned the work and have started it. It also keeps a group without a quorum from delaying
 /// the next reconciliation.
 pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often an unhealthy container asks whether all others of its service still fail too, and how
+/// long that may take.
+const COMMON_FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// Most verdict requests at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 /// Health values that the engine reports.
@@ -57,6 +60,9 @@ const RESTART_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// After this time without a restart, the pauses start short again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
+/// Tells for a container of a project whether the health checks of all others of its service fail.
+type DoAllFail = Box<dyn Fn(String, Origin) -> BoxFuture<'static, bool> + Send + Sync>;
+
 /// See the module's docs. One per node with an engine.
 pub(crate) struct ContainerReconciler {
     core: Arc<Core>,
@@ -65,10 +71,13 @@ pub(crate) struct ContainerReconciler {
     expected: Arc<ExpectedContainers>,
     leases: Arc<Leases>,
     hosting: Arc<Hosting>,
+    do_all_fail: DoAllFail,
     stop: CancellationToken,
     restarts: Mutex<BTreeMap<String, Restarts>>,
     /// Healthy containers whose health is reported, or need not be.
     healthy: Mutex<BTreeSet<String>>,
+    /// Unhealthy containers for which the log says why they are not restarted.
+    spared: Mutex<BTreeSet<String>>,
 }
 
 /// Restarts of a copy: their number and the time of the last one.
@@ -97,12 +106,24 @@ impl ContainerReconciler {
         core: Arc<Core>,
         front: PartitionRouter,
         expected: Arc<ExpectedContainers>,
-        (leases, hosting): (Arc<Leases>, Arc<Hosting>),
+        (leases, hosting, do_all_fail): (Arc<Leases>, Arc<Hosting>, DoAllFail),
         stop: CancellationToken,
     ) -> Option<Arc<Self>> {
         let engine = core.engine.clone()?;
-        let (restarts, healthy) = (Mutex::default(), Mutex::default());
-        Some(Arc::new(Self { core, front, engine, expected, leases, hosting, stop, restarts, healthy }))
+        let (restarts, healthy, spared) = Default::default();
+        Some(Arc::new(Self {
+            core,
+            front,
+            engine,
+            expected,
+            leases,
+            hosting,
+            do_all_fail,
+            stop,
+            restarts,
+            healthy,
+            spared,
+        }))
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -145,6 +166,7 @@ impl ContainerReconciler {
         let ids: BTreeSet<&str> = managed.iter().map(|managed| managed.container.id.as_str()).collect();
         self.restarts.lock().retain(|id, _| ids.contains(id.as_str()));
         self.healthy.lock().retain(|id| ids.contains(id.as_str()));
+        self.spared.lock().retain(|id| ids.contains(id.as_str()));
         self.expected.retain(|id| ids.contains(id));
         for managed in managed.iter().filter(|managed| managed.container.state.is_up()) {
             self.expected.is_up(&managed.container.id);
@@ -255,6 +277,7 @@ impl ContainerReconciler {
                 return self.restart_unhealthy(&container, origin).await;
             }
             (Verdict::Keep, state) if state.is_up() => {
+                self.spared.lock().remove(&container.id);
                 self.report_healthy(&container, origin).await;
                 Ok(())
             }
@@ -352,6 +375,16 @@ impl ContainerReconciler {
     /// Restarts an unhealthy copy if the group allows it, which it does not while another copy of
     /// the run recovers. After a repeated failure, the group also places the copy on another host.
     async fn restart_unhealthy(&self, container: &Container, origin: Origin) -> Option<Duration> {
+        if let Some(project) = container.labels.get(PROJECT_LABEL)
+            && Runtime::timeout(COMMON_FAILURE_PAUSE, (self.do_all_fail)(project.clone(), origin))
+                .await
+                .unwrap_or(false)
+        {
+            if self.spared.lock().insert(container.id.clone()) {
+                tracing::warn!(container = %container.name, "not restarting an unhealthy container: all others fail too");
+            }
+            return Some(COMMON_FAILURE_PAUSE);
+        }
         if self.core.formats.agreed() < FormatLevel::V0_3
             || self.propose(origin, CopyNews::Unhealthy).await != Some(true)
         {

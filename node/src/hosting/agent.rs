@@ -37,6 +37,37 @@ pub(crate) struct ProxyState {
     pub(crate) is_down: bool,
 }
 
+impl ProxyState {
+    /// `uses_names`: a container of this host asks the proxy for names.
+    fn of(status: Result<proxy::Status, String>, uses_names: bool) -> Self {
+        match status {
+            Ok(proxy::Status { conflicts, mut problems, name_problems, .. }) => {
+                problems.extend(name_problems.into_iter().filter(|_| uses_names));
+                let conflicts = conflicts.into_iter().map(|it| (it.project, it.port, it.why)).collect();
+                Self { conflicts, problems, is_down: false }
+            }
+            Err(problem) => Self { conflicts: Vec::new(), problems: vec![problem], is_down: true },
+        }
+    }
+}
+
+fn bridges(hosted: &[Hosted], tests_firewall: bool) -> Vec<proxy::Bridge> {
+    let mut all = BTreeMap::<_, bool>::new();
+    for it in hosted {
+        for (gateway, subnet) in &it.details.bridges {
+            *all.entry((it.label(PROJECT_LABEL), *gateway, subnet)).or_default() |=
+                tests_firewall && it.uses_names();
+        }
+    }
+    let bridge = |((project, gateway, subnet), uses_names): ((&str, _, &String), bool)| proxy::Bridge {
+        project: project.to_owned(),
+        subnet: subnet.clone(),
+        gateway,
+        uses_names,
+    };
+    all.into_iter().map(bridge).collect()
+}
+
 fn proxy_of(node: SocketAddr) -> SocketAddr {
     SocketAddr::new(
         node.ip(),
@@ -128,10 +159,13 @@ impl Hosting {
         let projects: Vec<&ProjectRoutes> = groups.iter().flat_map(|group| &group.projects).collect();
         if projects.iter().all(|project| project.services.is_empty()) {
             host.end_proxy().await;
+            *self.proxy.lock() = ProxyState::default();
             return Ok(proxy::Status::default());
         }
         let (setup, routes) = self.routes(&projects, &hosted);
-        host.route(&setup, &routes).await
+        let status = host.route(&setup, &routes).await;
+        *self.proxy.lock() = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
+        status
     }
 
     /// A node that does not answer stays in the routes: its proxy may serve while it restarts.
@@ -163,15 +197,8 @@ impl Hosting {
             routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
             routes
         });
-        let bridges = hosted
-            .iter()
-            .flat_map(|it| it.details.bridges.iter().map(move |bridge| (it.label(PROJECT_LABEL), bridge)));
-        let bridge = |(project, (gateway, subnet)): (&str, &(IpAddr, String))| proxy::Bridge {
-            project: project.to_owned(),
-            subnet: subnet.clone(),
-            gateway: *gateway,
-        };
-        let bridges = bridges.collect::<BTreeSet<_>>().into_iter().map(bridge).collect();
+        // Nodes that share a host also share the address of the DNS server, so a test would fail.
+        let bridges = bridges(hosted, default_ip.is_none());
         let (services, balancers) = (services.collect(), self.parts.balancers.clone());
         let ProxyIdentity(key, certificate_pem, authority_pem) = &self.parts.identity;
         let setup = proxy::Setup {
@@ -182,7 +209,8 @@ impl Hosting {
             removed,
             upstreams: Vec::new(),
         };
-        (setup, proxy::Routes { peers, services, bridges, balancers })
+        let udp_ports = hosted.iter().flat_map(Hosted::udp_ports).collect();
+        (setup, proxy::Routes { peers, services, bridges, balancers, udp_ports })
     }
 
     fn service_routes(
@@ -200,13 +228,6 @@ impl Hosting {
                 && service.admitted.contains(&(me, it.origin.sub))
                 && !withdrawn.contains(&it.container.id)
         };
-        let backend = |it: &Hosted| {
-            Some(proxy::Backend {
-                id: it.container.id.clone(),
-                ip: it.details.address?,
-                ports: BTreeMap::new(),
-            })
-        };
         let published = service.published.iter().map(|it| proxy::Published {
             ip: it.ip,
             port: it.port,
@@ -220,7 +241,7 @@ impl Hosting {
             published: published.collect(),
             address: service.address,
             exposed: service.exposed.clone(),
-            backends: hosted.iter().filter(serves).filter_map(backend).collect(),
+            backends: hosted.iter().filter(serves).filter_map(Hosted::backend).collect(),
             nodes: service
                 .admitted
                 .iter()
@@ -248,13 +269,13 @@ impl Hosting {
 
     /// The state of the proxy, with the present routes.
     pub(crate) async fn proxy_state(&self) -> ProxyState {
-        match self.route().await {
-            Ok(proxy::Status { conflicts, problems, .. }) => {
-                let conflicts = conflicts.into_iter().map(|it| (it.project, it.port, it.why)).collect();
-                ProxyState { conflicts, problems, is_down: false }
-            }
-            Err(problem) => ProxyState { conflicts: Vec::new(), problems: vec![problem], is_down: true },
-        }
+        let _ = self.route().await;
+        self.last_proxy_state()
+    }
+
+    /// The same as of a second ago.
+    pub(crate) fn last_proxy_state(&self) -> ProxyState {
+        self.proxy.lock().clone()
     }
 
     /// For a node that is no longer in the fleet.

@@ -1,19 +1,21 @@
 //! The containers of projects on this engine. They are listed again only after an event.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
-use longshore_model::operations::Origin;
+use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, SeenContainer};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{Hosting, PROJECT_LABEL};
+use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL};
 use crate::docker::{
     Changed, Container, ContainerDetails, ContainerState, EngineError, EngineEvent, LogQuery,
 };
+use crate::ports::proxy;
 
 /// After this time, all are read again. That finds what a lost event has missed.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(30);
@@ -52,6 +54,23 @@ impl Hosted {
     pub(super) fn is_healthy(&self) -> bool {
         self.details.running_ms.is_some()
             && matches!(self.details.health, Health::Healthy | Health::Unchecked)
+    }
+
+    pub(super) fn uses_names(&self) -> bool {
+        self.details.name_servers.contains(&proxy::DNS_ADDRESS.into())
+    }
+
+    /// See [`proxy::Routes::udp_ports`].
+    pub(super) fn udp_ports(&self) -> impl Iterator<Item = (u16, u64)> {
+        self.details.udp_ports.iter().filter_map(|port| Some((*port, self.details.started_unix_ms?)))
+    }
+
+    /// How the proxy reaches it.
+    pub(super) fn backend(&self) -> Option<proxy::Backend> {
+        let on_loopback =
+            self.details.loopback_ports.iter().filter(|_| !self.label(LOOPBACK_LABEL).is_empty());
+        let ports = on_loopback.map(|(port, there)| (*port, (Ipv4Addr::LOCALHOST, *there).into())).collect();
+        Some(proxy::Backend { id: self.container.id.clone(), ip: self.details.address?, ports })
     }
 
     pub(super) fn awaited_name(&self) -> Option<&str> {
@@ -141,22 +160,23 @@ impl Hosting {
         Ok(Arc::new(all))
     }
 
-    pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
-        // Only the engine can tell how long a container has run: its exit may be on its way here.
-        for it in self
-            .last_hosted()
-            .iter()
-            .filter(|it| it.label(PROJECT_LABEL) == project && it.read.elapsed() >= LOOK_AGE_MAX)
-        {
+    /// Asks the engine: an exit may be on its way here, and a failed health check is no event.
+    async fn look_at(&self, project: &str) -> Result<Vec<Hosted>, EngineError> {
+        let is_own = |it: &&Hosted| it.label(PROJECT_LABEL) == project;
+        for it in self.last_hosted().iter().filter(is_own).filter(|it| it.read.elapsed() >= LOOK_AGE_MAX) {
             self.local.changed.lock().iter_mut().for_each(|ids| ids.extend([it.container.id.clone()]));
         }
-        Ok(self
-            .hosted()
-            .await?
-            .iter()
-            .filter(|it| it.label(PROJECT_LABEL) == project)
-            .map(Hosted::seen)
-            .collect())
+        Ok(self.hosted().await?.iter().filter(is_own).cloned().collect())
+    }
+
+    pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
+        Ok(self.look_at(project).await?.iter().map(Hosted::seen).collect())
+    }
+
+    /// See [`ContainerDetails::unhealthy_ms`]. Empty if the engine does not answer.
+    pub(crate) async fn failing(&self, project: &str) -> BTreeMap<SubOperationId, u64> {
+        let hosted = self.look_at(project).await.unwrap_or_default();
+        hosted.iter().filter_map(|it| Some((it.origin.sub, it.details.unhealthy_ms?))).collect()
     }
 
     /// The end of what a container of a project has printed, and then its failed health check.

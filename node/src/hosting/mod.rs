@@ -39,6 +39,8 @@ pub(crate) const PROJECT_LABEL: &str = "dev.longshore.project";
 pub(crate) const SERVICE_LABEL: &str = "dev.longshore.service";
 const VERSION_LABEL: &str = "dev.longshore.version";
 const RESTART_LABEL: &str = "dev.longshore.restart";
+/// The proxy reaches this container on ports of the loopback address.
+const LOOPBACK_LABEL: &str = "dev.longshore.loopback";
 const RESTARTS: [(Restart, &str); 3] =
     [(Restart::No, "no"), (Restart::OnFailure, "on-failure"), (Restart::Always, "always")];
 
@@ -79,6 +81,8 @@ pub(crate) struct Hosting {
     withdrawn: Mutex<BTreeSet<String>>,
     /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
     routing: tokio::sync::Mutex<()>,
+    /// As of the proxy's last answer.
+    proxy: Mutex<ProxyState>,
     /// Held while something is set up, and exclusively while something is removed.
     changing: tokio::sync::RwLock<()>,
     /// What containers have needed a moment ago, by project. They may not exist yet.
@@ -96,6 +100,7 @@ impl Hosting {
             local: Default::default(),
             withdrawn: Mutex::default(),
             routing: Default::default(),
+            proxy: Mutex::default(),
             changing: Default::default(),
             recently_used: Mutex::default(),
             preparations: Mutex::default(),

@@ -1,16 +1,19 @@
 //! Sets up what a new container of a project needs, and turns that into options of the engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
-use longshore_model::container::{Attachment, ContainerSpec, EnvVar, SecretMount, ServiceSetup};
+use longshore_model::container::{
+    Attachment, ContainerSpec, EnvVar, PortMapping, Protocol, SecretMount, ServiceSetup,
+};
 use longshore_model::operations::{BuildContext, NEXT_SUFFIX, Verdict};
 use longshore_storage::BlobReader;
 
 use super::containers::Hosted;
-use super::{Hosting, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
+use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
 use crate::credentials::open_project_secret;
 use crate::docker::EngineError;
 use crate::ports::{Place, proxy};
@@ -86,11 +89,46 @@ impl Hosting {
             host.ensure_network(project, &attachment.network).await?;
         }
         setup.networks.first().into_iter().for_each(|first| attach(spec, first));
-        if setup.uses_names {
+        let has_network = !setup.networks.is_empty() || spec.network.as_deref() == Some("bridge");
+        if has_network && host.is_rootless().await? {
+            self.publish_on_loopback(spec, setup).await?;
+        } else if setup.uses_names {
             add(spec, "dns", proxy::DNS_ADDRESS);
         }
         self.note_use(setup);
         Ok(())
+    }
+
+    /// Gives the proxy a way to the container of a rootless engine. Such a container cannot reach
+    /// the proxy's DNS server either.
+    async fn publish_on_loopback(
+        &self,
+        spec: &mut ContainerSpec,
+        setup: &ServiceSetup,
+    ) -> Result<(), EngineError> {
+        let undecided = |error: &dyn std::fmt::Display| EngineError::Undecided {
+            detail: format!("about the ports of the service: {error}"),
+        };
+        let name = setup.project.parse().map_err(|error| undecided(&error))?;
+        let info = self.parts.router.project(&name).await.map_err(|error| undecided(&error))?;
+        let services =
+            info.iter().flat_map(|it| it.project.all_services()).filter(|it| it.name == setup.service);
+        let ports = services.flat_map(|it| it.published.iter().map(|port| &port.target).chain(&it.exposed));
+        for &port in ports.collect::<BTreeSet<_>>() {
+            let ip = Some(Ipv4Addr::LOCALHOST.into());
+            spec.ports.push(PortMapping { ip, host_port: None, port, protocol: Protocol::Tcp });
+        }
+        spec.labels.insert(LOOPBACK_LABEL.to_owned(), "yes".to_owned());
+        Ok(())
+    }
+
+    /// Replaces what the engine says about a port in use by the name of the process, if it can.
+    pub(crate) async fn explain_taken_port(&self, spec: &ContainerSpec, detail: String) -> String {
+        let is_meant = |port: &u16| detail.split([':', ' ', '/']).any(|word| word.parse() == Ok(*port));
+        let Some(port) = spec.ports.iter().filter_map(|it| it.host_port).find(is_meant) else {
+            return detail;
+        };
+        self.parts.host.port_user(port).await.map_or(detail, |user| format!("{user} has port {port}"))
     }
 
     /// Keeps what a container needs from being removed before it exists.

@@ -116,7 +116,10 @@ impl RunAttempt<'_> {
             }
             // Users know the container by its name.
             return Err(match error {
-                EngineError::PortTaken { detail, .. } => {
+                EngineError::PortTaken { mut detail, .. } => {
+                    if new.spec.service.is_some() {
+                        detail = self.hosting.explain_taken_port(&new.spec, detail).await;
+                    }
                     EngineError::PortTaken { container: new.name, detail }
                 }
                 other => other,

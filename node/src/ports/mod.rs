@@ -10,6 +10,8 @@ mod network;
 mod observer;
 mod options;
 mod projects;
+#[cfg(any(test, feature = "testing"))]
+mod projects_conformance;
 mod secure_api;
 mod traces;
 mod volumes;
@@ -34,6 +36,8 @@ pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
 pub use projects::{HostResult, InUse, Place, ProjectHost, proxy};
+#[cfg(any(test, feature = "testing"))]
+pub use projects_conformance::project_host_conforms;
 pub use secure_api::{OnRefused, SecureApi};
 pub use traces::{CollectorReply, TraceCollector};
 pub use volumes::{PAUSE_MAX, Pause, PointTimings, VolumeError, VolumeHost, VolumeResult};

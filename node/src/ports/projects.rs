@@ -59,6 +59,10 @@ pub trait ProjectHost: Send + Sync + 'static {
         setup: &'a proxy::Setup,
         routes: &'a proxy::Routes,
     ) -> BoxFuture<'a, Result<proxy::Status, String>>;
+    /// Whether the engine is rootless. Then the host cannot reach the bridges of its containers.
+    fn is_rootless(&self) -> HostResult<'_, bool>;
+    /// The process that has a port, such as `nginx (process 812)`, if the proxy can tell.
+    fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>>;
     /// Ends the proxy, if there is one.
     fn end_proxy(&self) -> BoxFuture<'_, ()>;
 }

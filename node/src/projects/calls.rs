@@ -1,8 +1,11 @@
 //! Requests between nodes about projects. Since release 0.14.0.
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
+use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{PROJECTS_MAX, SERVICES_MAX};
 
 use crate::hosting::GroupRoutes;
@@ -23,7 +26,12 @@ pub(super) enum Call {
     Proxy,
     /// [`Resolved`]. `asks_registry`: otherwise only the engine is asked.
     Resolve { image: ImageReference, asks_registry: bool },
+    /// [`Failing`], for the project with this name. Since release 0.14.1.
+    Failing(String),
 }
+
+/// The containers whose last health check has failed, with the ms for which they are unhealthy.
+pub(super) type Failing = BTreeMap<SubOperationId, u64>;
 
 /// What a tag stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -46,7 +54,9 @@ impl Message for Call {
                     .try_for_each(|container| container.check().map_err(|error| error.to_string()))
             }
             Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
-            Self::Look { .. } | Self::Output(_) | Self::Proxy | Self::Resolve { .. } => Ok(()),
+            Self::Look { .. } | Self::Output(_) | Self::Proxy | Self::Resolve { .. } | Self::Failing(_) => {
+                Ok(())
+            }
         }
     }
 }

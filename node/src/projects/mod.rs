@@ -4,11 +4,13 @@
 //! |---|---|---|
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
 //! | [`publisher`] | the same | sends all nodes their routes |
+//! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
 //! | [`peers`] | all nodes | the requests between them |
 //!
 //! Must never: write to a log, or ask a host, while all projects run as they should.
 
 mod calls;
+mod common_failures;
 mod controller;
 mod peers;
 mod publisher;
@@ -31,7 +33,7 @@ pub(crate) use self::calls::Resolved;
 pub(crate) use self::peers::ProjectPeers;
 use crate::core::Core;
 use crate::engines::ExpectedContainers;
-use crate::hosting::Hosting;
+use crate::hosting::{Hosting, ProxyState};
 use crate::operations::{NodeOutage, Offers, OutageWatch, ShutdownNotices, candidate, open_parts, unable};
 use crate::ring::{PartitionRouter, Replicas};
 
@@ -69,6 +71,11 @@ impl Projects {
         let outages =
             OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
         Arc::new(Self { parts, router, outages: Mutex::new(outages) })
+    }
+
+    /// The proxy of this host, as of its last answer.
+    pub(crate) fn own_proxy(&self) -> ProxyState {
+        self.parts.hosting.last_proxy_state()
     }
 
     /// The hosts as this node knows them.

@@ -74,6 +74,7 @@ impl Projects {
                 wire::encode_reply(&())
             }
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
+            Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
             Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
             Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
             Call::Resolve { image, asks_registry } => {

@@ -57,6 +57,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("routes", Call::Routes(routes())),
         ("proxy", Call::Proxy),
         ("resolve", Call::Resolve { image: image(), asks_registry: true }),
+        ("failing", Call::Failing("shop".into())),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {
@@ -67,5 +68,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
     let resolved = Resolved { digest: Ok("sha256:8".into()), local_id: Some("sha256:9".into()) };
     let replies = vec![("replies", (seen(), proxy, resolved))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let failing = vec![("failing-reply", Failing::from([(part(), 821)]))];
+    records.check(failing, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     records.finish();
 }

@@ -13,7 +13,7 @@ use longshore_model::access::Permission;
 use longshore_model::control::{self, ControlState};
 
 use super::Service;
-use super::problems::Problem;
+use super::problems::{Code, Problem};
 use super::validation::CALL_TIMEOUT;
 use super::views::name_of;
 use crate::validation::Call;
@@ -51,12 +51,16 @@ fn insecure(finding: Finding) -> Finding {
     Finding { security: true, ..finding }
 }
 
-/// One finding for each code, with the nodes of all.
+/// One finding for each code, with the nodes of all. For a proxy, one for each cause.
 fn merged(all: Vec<Finding>) -> Vec<Finding> {
     let mut by_code: BTreeMap<_, Finding> = BTreeMap::new();
     for mut finding in all {
         let nodes = std::mem::take(&mut finding.nodes);
-        let key = (finding.muted, std::cmp::Reverse(finding.severity), finding.code.clone());
+        let is_of_proxy =
+            [Code::PortUnserved, Code::ProxyFails].iter().any(|code| code.name() == finding.code);
+        // The same program has another process id on each host.
+        let cause = is_of_proxy.then(|| finding.what.split(" (process ").next().map(str::to_owned));
+        let key = (finding.muted, std::cmp::Reverse(finding.severity), finding.code.clone(), cause);
         by_code.entry(key).or_insert(finding).nodes.extend(nodes);
     }
     let mut merged: Vec<Finding> = by_code.into_values().collect();
@@ -210,6 +214,12 @@ mod tests {
         let merged = merged((0..100).chain(0..5).map(on).chain([muted, error]).collect());
         let shown: Vec<_> = merged.iter().map(|it| (it.code.as_str(), it.nodes.len(), it.muted)).collect();
         assert_eq!(shown, [("no-leader", 0, false), ("disk-low", 100, false), ("disk-low", 1, true)]);
+    }
+
+    #[test]
+    fn different_causes_at_proxies_stay_apart() {
+        let causes = ["a has it (process 1)", "a has it (process 2)", "b has it (process 1)"];
+        assert_eq!(merged(causes.map(|what| warning("port-unserved", what, "")).into()).len(), 2);
     }
 
     #[test]

@@ -47,6 +47,9 @@ codes! {
     VolumeAway "volume-away" Work Warning "A container waits for the host that has its volume.";
     VolumeLost "volume-lost" Work Error "A container's volume was lost with its host.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
+    ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
+    PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
+    ProxyFails "proxy-fails" Work Warning "A part of a host's proxy does not work.";
     WorkWaits "work-waits" Work Warning "Work has not started for a long time.";
     PolicyUnreadable "policy-unreadable" Work Error "A node cannot read the policy, and refuses changes.";
     ApiClosed "api-closed" Work Error "A node does not serve users over the network.";
@@ -63,6 +66,7 @@ impl Code {
                 | Self::GroupsFew
                 | Self::AllPeersAway
                 | Self::NotProtected
+                | Self::ServicesShort
         )
     }
 }

@@ -169,6 +169,7 @@ impl Service {
             problems.extend(self.memory_problem(state));
             problems.extend(self.secure_api_problem(state));
         });
+        problems.extend(self.project_problems());
         let waiting = self.waiting_work();
         self.with_mutes(problems.into_iter().chain(ring).chain(audit).chain(waiting).collect())
     }

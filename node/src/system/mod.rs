@@ -28,5 +28,6 @@ mod serve;
 mod volumes;
 
 pub use lock::{DataDirLock, LockError};
+pub use projects::LocalHost;
 pub use restore::restore;
 pub use serve::{ServeError, serve, stored_name};

@@ -15,7 +15,8 @@ use crate::docker::{BollardEngine, BoxFuture, ContainerDetails, EngineError};
 use crate::ports::{HostResult, InUse, Place, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
-pub(super) struct LocalHost {
+#[derive(Debug)]
+pub struct LocalHost {
     /// `None`: the node has no engine. It still has a proxy.
     engine: Option<BollardEngine>,
     /// The data folder. It tells the networks of nodes apart that share an engine.
@@ -23,10 +24,13 @@ pub(super) struct LocalHost {
     files: ProjectFiles,
     proxy: ProxyProcess,
     creating_network: tokio::sync::Mutex<()>,
+    /// The two kinds of engines have different sockets, so this never changes.
+    is_rootless: tokio::sync::OnceCell<bool>,
 }
 
 impl LocalHost {
-    pub(super) fn new(data_dir: &Path, engine: Option<BollardEngine>) -> Self {
+    /// Touches nothing. Without an `engine`, only the proxy works.
+    pub fn new(data_dir: &Path, engine: Option<BollardEngine>) -> Self {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let (owner, files) = (data_dir.display().to_string(), ProjectFiles::new(&data_dir));
         Self {
@@ -35,6 +39,7 @@ impl LocalHost {
             files,
             proxy: ProxyProcess::new(data_dir),
             creating_network: Default::default(),
+            is_rootless: Default::default(),
         }
     }
 
@@ -123,6 +128,17 @@ impl ProjectHost for LocalHost {
         routes: &'a proxy::Routes,
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
         Box::pin(self.proxy.route(setup, routes))
+    }
+
+    fn is_rootless(&self) -> HostResult<'_, bool> {
+        Box::pin(async move {
+            let engine = self.engine()?;
+            self.is_rootless.get_or_try_init(|| engine.is_rootless()).await.copied()
+        })
+    }
+
+    fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>> {
+        Box::pin(self.proxy.port_user(port))
     }
 
     fn end_proxy(&self) -> BoxFuture<'_, ()> {

@@ -22,8 +22,8 @@ const START_POLL: Duration = Duration::from_millis(20);
 /// The same time between two attempts to replace a proxy of another release.
 const UPDATE_PAUSE: Duration = Duration::from_secs(60);
 
-/// Settings of its unit. It listens on low ports, adds addresses, and reads in `/proc` which
-/// process has a port.
+/// Settings of its unit. It listens on low ports, adds addresses, tests the firewall, and reads in
+/// `/proc` which process has a port.
 const UNIT: [&str; 12] = [
     "Description=Longshore's proxy for the published ports and the names of services",
     "Restart=on-failure",
@@ -33,8 +33,8 @@ const UNIT: [&str; 12] = [
     "ProtectSystem=strict",
     "PrivateDevices=yes",
     "NoNewPrivileges=yes",
-    "CapabilityBoundingSet=CAP_NET_BIND_SERVICE CAP_NET_ADMIN CAP_SYS_PTRACE CAP_DAC_READ_SEARCH",
-    "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+    "CapabilityBoundingSet=CAP_NET_BIND_SERVICE CAP_NET_ADMIN CAP_NET_RAW CAP_SYS_PTRACE CAP_DAC_READ_SEARCH",
+    "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
     "MemoryDenyWriteExecute=yes",
     "SystemCallFilter=@system-service",
 ];
@@ -68,6 +68,7 @@ pub async fn serve(data_dir: &Path) -> io::Result<()> {
 }
 
 /// The proxy of a node.
+#[derive(Debug)]
 pub(super) struct ProxyProcess {
     data_dir: PathBuf,
     /// Read at the node's start: after an upgrade, `/proc` shows the old file as deleted.
@@ -148,6 +149,10 @@ impl ProxyProcess {
         // In a group of its own, Ctrl-C in the node's terminal does not reach it.
         child.args(arguments).process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         child.spawn().map(drop)
+    }
+
+    pub(super) async fn port_user(&self, port: u16) -> Option<String> {
+        proxy::port_user(&self.data_dir.join(FOLDER), port).await.ok()?
     }
 
     pub(super) async fn end(&self) {

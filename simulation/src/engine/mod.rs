@@ -163,6 +163,7 @@ struct Shared {
     volumes: volumes::Volumes,
     guard: Mutex<guard::Guard>,
     routes: Mutex<Option<longshore_node::ports::proxy::Routes>>,
+    made: Mutex<std::collections::BTreeSet<projects::Made>>,
 }
 
 struct EngineBehaviour {
@@ -231,6 +232,7 @@ impl HostEngine {
                 volumes: volumes::Volumes::default(),
                 guard: Mutex::default(),
                 routes: Mutex::default(),
+                made: Mutex::default(),
             }),
         }
     }

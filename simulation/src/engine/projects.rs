@@ -1,4 +1,4 @@
-//! A simulated host for projects. Its proxy only remembers its routes, and it has no files.
+//! A simulated host for projects. Its proxy only remembers its routes, and its files are empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,24 @@ pub fn project_host(engine: Option<HostEngine>) -> Arc<dyn ProjectHost> {
 
 struct SimulatedHost(Option<HostEngine>);
 
+/// What a host has for projects.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Made {
+    Network(String),
+    Volume(String),
+    Place(Place),
+}
+
 impl SimulatedHost {
+    fn ensure(&self, wanted: Made, must_exist: bool) -> Result<(), EngineError> {
+        let mut made = self.0.as_ref().ok_or(EngineError::Disabled)?.shared.made.lock();
+        if must_exist && !made.contains(&wanted) {
+            return Err(EngineError::Host { reason: format!("{wanted:?} does not exist") });
+        }
+        made.insert(wanted);
+        Ok(())
+    }
+
     /// On the engine's clock.
     fn with<T: Send + 'static>(
         &self,
@@ -64,14 +81,12 @@ impl SimulatedHost {
 
 impl ProjectHost for SimulatedHost {
     fn ensure_network<'a>(&'a self, _: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()> {
-        self.with(|fake| {
-            fake.add_network(&network.name);
-            Ok(())
-        })
+        let made = self.ensure(Made::Network(network.name.clone()), network.is_external);
+        self.with(|fake| made.map(|()| fake.add_network(&network.name)))
     }
 
-    fn ensure_volume<'a>(&'a self, _: &'a VolumeSpec) -> HostResult<'a, ()> {
-        self.with(|_| Ok(()))
+    fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()> {
+        self.with(|_| self.ensure(Made::Volume(volume.name.clone()), volume.is_external))
     }
 
     fn connect<'a>(&'a self, container: &'a str, _: &'a Attachment) -> HostResult<'a, ()> {
@@ -86,19 +101,26 @@ impl ProjectHost for SimulatedHost {
         self.with(|fake| fake.details(container))
     }
 
-    fn find<'a>(&'a self, _: &'a Place) -> HostResult<'a, Option<String>> {
-        self.with(|_| Ok(None))
+    fn find<'a>(&'a self, place: &'a Place) -> HostResult<'a, Option<String>> {
+        self.with(|_| Ok(self.ensure(Made::Place(place.clone()), true).ok().map(|()| "/files".to_owned())))
     }
 
-    fn create<'a>(&'a self, _: &'a Place, _: Option<BlobReader>) -> HostResult<'a, String> {
-        self.with(|_| Ok("/files".to_owned()))
+    fn create<'a>(&'a self, place: &'a Place, _: Option<BlobReader>) -> HostResult<'a, String> {
+        self.with(|_| self.ensure(Made::Place(place.clone()), false).map(|()| "/files".to_owned()))
     }
 
     fn write_secret<'a>(&'a self, _: &'a Place, _: &'a SecretMount, _: &'a [u8]) -> HostResult<'a, String> {
         self.with(|_| Ok("/secret".to_owned()))
     }
 
-    fn collect<'a>(&'a self, _: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {
+    fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {
+        let stays = |made: &Made| match made {
+            Made::Place(Place::Files { project, version, .. }) => {
+                in_use.get(project).is_some_and(|used| used.versions.contains(version))
+            }
+            _ => true,
+        };
+        self.0.iter().for_each(|engine| engine.shared.made.lock().retain(stays));
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -109,6 +131,14 @@ impl ProjectHost for SimulatedHost {
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
         self.0.iter().for_each(|engine| *engine.shared.routes.lock() = Some(routes.clone()));
         Box::pin(std::future::ready(Ok(proxy::Status::default())))
+    }
+
+    fn is_rootless(&self) -> HostResult<'_, bool> {
+        self.with(|_| Ok(false))
+    }
+
+    fn port_user(&self, _: u16) -> BoxFuture<'_, Option<String>> {
+        Box::pin(std::future::ready(None))
     }
 
     fn end_proxy(&self) -> BoxFuture<'_, ()> {

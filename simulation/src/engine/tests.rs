@@ -2,8 +2,11 @@
 
 use longshore_core::Runtime;
 use longshore_model::container::ContainerSpec;
-use longshore_node::docker::conformance::{BuildFixture, Fixture, builds_conform, conforms};
+use longshore_node::docker::conformance::{
+    BuildFixture, ContainerFixture, Fixture, builds_conform, conforms,
+};
 use longshore_node::docker::{NewContainer, OnProgress};
+use longshore_node::ports::project_host_conforms;
 
 use super::*;
 use crate::random;
@@ -70,6 +73,19 @@ fn builds_conform_and_are_reported_like_pulls() {
         builds_conform(engine.for_process(1, 1).as_ref(), &fixture).await;
         let completed = pulls(&reports).iter().filter(|build| build.2 == Some(true)).count();
         assert_eq!(completed, 3, "{:?}", pulls(&reports));
+    });
+}
+
+#[test]
+fn host_of_projects_conforms() {
+    run(&context("world"), async {
+        let registry = ImageRegistry::new();
+        registry.publish("registry.invalid/small:1");
+        let (engine, _) = engine(&registry);
+        let (image, missing) = (parse("registry.invalid/small:1"), parse("registry.invalid/none:1"));
+        let fixture = ContainerFixture { image, foreign: None, missing, network: None, free_port: 0 };
+        let host = super::projects::project_host(Some(engine.clone()));
+        project_host_conforms(&*host, &*engine.for_process(1, 1), &fixture).await;
     });
 }
 

@@ -1,11 +1,13 @@
 //! `longshore deploy` on three hosts with networks of their own.
 
 use std::collections::BTreeSet;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use longshore_client::api::types::ProjectState;
 use longshore_tests::hosts::{Hosts, under_requests};
+use longshore_tests::protected::start_guard;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{eventually, machine};
 use rustix::process::Signal;
@@ -55,7 +57,7 @@ fn no_request_fails_during_an_update_a_rollback_and_a_restart_of_the_nodes() {
     let answers = under_requests(&all, 8080, || {
         let failed = hosts.deploy(2, &file).env("VERSION", "3").env("CRASH", "yes").run();
         assert!(failed.fails(1, &["rolled back", "exited"], &[]).stderr.contains("| no luck"), "{failed}");
-        assert!(hosts.run(0, "deploy ls").ok().contains("rolled back"));
+        assert!(["deploy ls", "op ls"].iter().all(|list| hosts.run(0, list).ok().contains("rolled back")));
         hosts.deploy(0, &file).env("VERSION", "2").run().ok();
         for peer in &mut hosts.fleet.peers {
             assert_eq!(peer.terminate(WAIT), 0);
@@ -69,7 +71,7 @@ fn no_request_fails_during_an_update_a_rollback_and_a_restart_of_the_nodes() {
     hosts.run(1, "deploy logs site").ok();
     hosts.run(1, "deploy rm site").ok();
     eventually("proxies and containers to go", WAIT, || {
-        (0..3).all(|it| hosts.proxies(it).is_empty()) && containers(&hosts).is_empty()
+        hosts.fleet.peers.iter().all(|it| it.proxies().is_empty()) && containers(&hosts).is_empty()
     });
 }
 
@@ -119,6 +121,31 @@ fn project_moves_when_its_host_dies_unless_its_data_is_there() {
 }
 
 #[test]
+fn project_with_data_fails_over_from_a_recovery_point() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::start("from-a-point"));
+    let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
+    let db = server("db", "echo start >> /data/starts; cat /data/starts", "    volumes: ['data:/data']\n");
+    let more = "    ports: ['8080:80']\n    depends_on: {db: {condition: service_healthy}}\n";
+    let web = server("web", "busybox wget -qO- http://db/", more);
+    let file = hosts.write("shop/compose.yaml", &format!("services:\n{db}{web}volumes: {{data: {{}}}}\n"));
+    hosts.deploy(0, &file).arg("--on=p3").run().ok();
+    hosts.run(0, "point create shop").ok();
+    hosts.run(0, "session set shop --points every=1h --failover auto --max-loss 2h").ok();
+    eventually("the session to be guarded", WAIT, || {
+        hosts.run(0, "session inspect shop --format json").ok().contains("\"guarded\": true")
+    });
+
+    hosts.set_link(2, false);
+    eventually("both services to serve the old data", WAIT, || {
+        hosts.get(0, 8080, "/").is_ok_and(|starts| starts.starts_with("start\nstart"))
+    });
+    assert_ne!(hosts.project(0, "shop").data["volume shop_data"], "p3");
+}
+
+#[test]
 fn secrets_change_and_names_reach_other_hosts() {
     if !have(Tool::Docker) {
         return;
@@ -143,6 +170,7 @@ fn secrets_change_and_names_reach_other_hosts() {
     set("first-s3cr3t");
     hosts.deploy(0, &file).run().ok();
     assert!(everywhere("api", "first-s3cr3t") && everywhere("api.app.internal", "first-s3cr3t"));
+    assert_eq!(hosts.project(0, "app").problems, [""; 0]);
     set("second-s3cr3t");
     eventually("the new value to arrive", WAIT, || everywhere("api", "second-s3cr3t"));
     hosts.run(2, "secret rm pw").fails(1, &["app/api"], &[]);
@@ -185,6 +213,7 @@ fn mistakes_are_named_and_interrupted_deploys_go_on() {
         )),
         "{deployed}"
     );
+    assert!(hosts.run(1, "health").stdout.contains("port-unserved on p2"));
     drop(other);
     eventually("the port to be served", WAIT, || hosts.get(1, 8080, "/") == Ok("1".into()));
 
@@ -211,6 +240,95 @@ fn mistakes_are_named_and_interrupted_deploys_go_on() {
     }
     eventually("the deploy to end", 2 * WAIT, || hosts.project(1, "site").state == ProjectState::Deployed);
     assert_eq!(distinct((0..3).map(|host| hosts.get(host, 8080, "/")).collect()), [Ok("3".into())]);
+}
+
+#[test]
+fn ports_of_the_host_avoid_a_taken_one_and_follow_an_update() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::start("host-ports"));
+    let other =
+        Killed(hosts.within(1, "busybox").args(["httpd", "-f", "-p", "8080"]).spawn().expect("busybox runs"));
+    let file = |name: &str, replicas: u32| {
+        let more = format!(
+            "    ports: [{{target: 80, published: 8080, mode: host}}]\n    deploy: {{replicas: {replicas}}}\n"
+        );
+        hosts.write(
+            &format!("{name}/compose.yaml"),
+            &format!("services:\n{}", server("web", "echo up", &more)),
+        )
+    };
+    let user = format!("busybox (process {}) has port 8080", other.0.id());
+    hosts.deploy(0, &file("one", 1)).arg("--on=p2").run().fails(1, &["on p2", &user], &[]);
+    assert!(hosts.run(0, "health").stdout.contains("services lack containers: one/web"));
+    hosts.run(0, "deploy rm one").ok();
+    hosts.deploy(0, &file("two", 2)).run().ok();
+    assert_eq!([0, 2].map(|host| hosts.get(host, 8080, "/")), [Ok("up".into()), Ok("up".into())]);
+
+    assert_udp_follows_an_update(&hosts);
+}
+
+/// One socket sends all the time, so that the kernel knows its flow from before the update.
+fn assert_udp_follows_an_update(hosts: &Hosts) {
+    // Busybox has no UDP server, so the container borrows the machine's Perl.
+    let text = r#"services:
+  echo:
+    image: ${IMAGE}
+    ports: ['5353:53/udp']
+    volumes: ['/usr:/usr:ro']
+    stop_signal: SIGKILL
+    deploy: {update_config: {monitor: 1s}}
+    command:
+      - /bin/sh
+      - -c
+      - /bin/busybox ln -s usr/lib usr/lib64 /; exec perl -MIO::Socket::INET -e "$$0"
+      - '$$s = IO::Socket::INET->new(LocalPort => 53, Proto => "udp"); $$s->send(${VERSION}) while $$s->recv($$_, 9)'
+"#;
+    let (file, socket) =
+        (hosts.write("udp/compose.yaml", text), UdpSocket::bind("0.0.0.0:0").expect("a port"));
+    socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
+    for version in ["1", "2"] {
+        let (deploy, mut reply) =
+            (hosts.deploy(0, &file).arg("--on=p1").env("VERSION", version).start(), [0]);
+        eventually("the new version to answer", WAIT, || {
+            socket.send_to(b"?", (hosts.engines.address(0), 5353)).expect("the host has a route");
+            socket.recv(&mut reply).is_ok() && reply == version.as_bytes()
+        });
+        deploy.wait(WAIT).ok();
+    }
+}
+
+#[test]
+fn unhealthy_container_is_restarted_unless_all_are() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::start("unhealthy"));
+    // All hosts see this folder.
+    let sick = hosts.write("sick/none", "").with_file_name("");
+    let text = format!(
+        "services:
+  web:
+    image: ${{IMAGE}}
+    restart: always
+    command: [sh, -c, \"trap 'exit 0' TERM; sleep 1000 & wait\"]
+    volumes: ['{}:/sick:ro']
+    healthcheck: {{test: [CMD, sh, -c, '[ ! -e /sick/all -o -e /cured ]'], interval: 1s, retries: 4}}
+    deploy: {{replicas: 2}}
+",
+        sick.display()
+    );
+    hosts.deploy(0, &hosts.write("site/compose.yaml", &text)).run().ok();
+    let restarts =
+        || hosts.fleet.peers.iter().map(|it| it.stderr().matches("restarting a copy").count()).sum::<usize>();
+    let waiting =
+        || hosts.fleet.peers.iter().filter(|it| it.stderr().contains("all others fail too")).count();
+    hosts.write("sick/all", "");
+    eventually("both to be left alone", WAIT, || waiting() == 2);
+    assert_eq!(restarts(), 0);
+    hosts.run(0, "op exec site-web.1 busybox touch /cured").ok();
+    eventually("the other one to be restarted", WAIT, || restarts() == 1);
 }
 
 struct Killed(std::process::Child);

@@ -116,7 +116,12 @@ async fn docker_conforms_with_containers() {
         free_port: free_port(),
     };
     conformance::containers_conform(engine.as_ref(), &fixture).await;
-    assert_eq!(engine.list_containers().await.expect("a list"), [], "the suite removes its containers");
+    let host = longshore_node::system::LocalHost::new(
+        &hosts.dir().join("data"),
+        Some(BollardEngine::new(hosts.socket(0))),
+    );
+    longshore_node::ports::project_host_conforms(&host, engine.as_ref(), &fixture).await;
+    assert_eq!(engine.list_containers().await.expect("a list"), [], "the suites remove their containers");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

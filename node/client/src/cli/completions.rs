@@ -127,6 +127,8 @@ pub(super) enum CompletionKind {
     Images,
     /// Containers and runs.
     Containers,
+    Projects,
+    Secrets,
     Registries,
     Users,
     Roles,
@@ -173,6 +175,8 @@ impl CompletionKind {
             (["op", "stop" | "start" | "rm" | "exec" | "logs"], "NAME" | "CONTAINER") => {
                 Some(Self::Containers)
             }
+            (["deploy", ..], "PROJECT") => Some(Self::Projects),
+            (["secret", ..], "NAME") => Some(Self::Secrets),
             (["logout"], "REGISTRY") => Some(Self::Registries),
             (["access", "token", ..], "ID") => Some(Self::AccessTokens),
             (["access", "can"], "CONTAINER") => Some(Self::Containers),
@@ -331,6 +335,12 @@ async fn names_of(client: &Client, names: CompletionKind) -> Result<Vec<Candidat
             let containers = client.list_containers(None).await?.containers.into_iter();
             let container = |it: ContainerView| (it.name, Some(format!("{} on {}", it.image, it.node)));
             runs.filter_map(run).chain(containers.map(container)).collect()
+        }
+        CompletionKind::Projects => {
+            unique(client.list_projects().await?.into_iter().map(|it| it.name).collect())
+        }
+        CompletionKind::Secrets => {
+            unique(client.list_secrets().await?.into_iter().map(|it| it.name).collect())
         }
         CompletionKind::Registries => {
             let registries = client.list_registries().await?.into_iter();

@@ -309,7 +309,15 @@ pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<
                 let ids: String = operations.iter().map(|operation| format!("{}\n", operation.id)).collect();
                 return session.print(&ids);
             }
-            session.show(args.list.format, &operations, |list, colour| render_list(list, now_ms, colour))
+            // The list is worth showing without them.
+            let projects =
+                match args.list.format == Format::Table && operations.iter().any(view::is_of_a_deploy) {
+                    true => session.client.list_projects().await.unwrap_or_default(),
+                    false => Vec::new(),
+                };
+            session.show(args.list.format, &operations, |list, colour| {
+                render_list(list, &projects, now_ms, colour)
+            })
         }
         OpCommand::Inspect { id, format } => {
             let operation = session.client.inspect_operation(&id).await.map_err(with_list_hint)?;

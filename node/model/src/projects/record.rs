@@ -6,9 +6,9 @@ use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use super::service::{Pin, Service, set_versions};
+use super::service::{Copies, Pin, Service, set_versions};
 use crate::control::Secrets;
-use crate::operations::{CopyId, SessionId};
+use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId};
 
 /// Most projects of one group.
 pub const PROJECTS_MAX: usize = 64;
@@ -170,6 +170,24 @@ impl Project {
     /// The data that keeps the project on a host, with that host.
     pub fn pins(&self) -> BTreeMap<Pin, NodeId> {
         self.services.iter().flat_map(|service| self.data_of(service)).collect()
+    }
+
+    /// The services that have fewer containers than they should, between deploys. One that was
+    /// stopped is as its user wants it, and the wait for a volume is a problem of its own.
+    pub fn short_services(&self, operations: &Operations, is_alive: impl Fn(NodeId) -> bool) -> Vec<&str> {
+        let is_short = |service: &&Service| {
+            let of_service = |run: &&Kept| run.service().is_some_and(|setup| setup.service == service.name);
+            let counts = |run: &Kept, copy: &KeptCopy| match copy.state {
+                CopyState::Up { .. } => run.stopped || is_alive(copy.node) || !run.volumes().is_empty(),
+                _ => run.stopped || copy.state == CopyState::Completed,
+            };
+            let runs = operations.of_project(&self.name).filter(of_service);
+            let there: usize =
+                runs.map(|run| run.wanted().filter(|(_, copy)| counts(run, copy)).count()).sum();
+            there < if let Copies::Replicas(wanted) = service.copies { wanted as usize } else { 1 }
+        };
+        let settled = self.services.iter().filter(|_| !self.phase.is_rolling());
+        settled.filter(is_short).map(|service| service.name.as_str()).collect()
     }
 
     /// The services with the present values of the fleet's secrets. `None`: the last deploy has

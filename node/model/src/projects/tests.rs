@@ -384,3 +384,15 @@ fn paths_cannot_leave_the_folder_of_their_project() {
         );
     }
 }
+
+#[test]
+fn services_are_short_if_their_containers_are_on_a_dead_host() {
+    let mut fleet = Fleet::new(3);
+    let short = |fleet: &Fleet, is_alive: bool| {
+        fleet.info().project.short_services(fleet.state.operations(), |_| is_alive).join(" ")
+    };
+    fleet.begin(vec![database("db"), service("web", "web", 2), service("off", "web", 0)]);
+    assert_eq!(short(&fleet, true), "", "the deploy is under way");
+    fleet.rounds(150);
+    assert_eq!([short(&fleet, true), short(&fleet, false)], ["", "web"]);
+}

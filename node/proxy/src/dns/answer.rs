@@ -76,6 +76,7 @@ mod tests {
             project: project.into(),
             subnet: format!("172.{net}.0.0/16"),
             gateway: [172, net, 0, 1].into(),
+            uses_names: true,
         };
         let (services, bridges) =
             (vec![service("shop", 1), service("blog", 2)], vec![bridge("shop", 20), bridge("blog", 21)]);

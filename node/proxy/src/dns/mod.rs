@@ -23,6 +23,10 @@ use crate::table::{DNS_ADDRESS, DNS_PORT};
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 4096;
 /// Most queries that wait for an upstream. Further ones get SERVFAIL.
 const FORWARDS_MAX: usize = 512;
+/// The node names a network only after its first container has started, and may have asked. So
+/// this many queries of unknown clients wait for this long.
+const STRANGERS_MAX: usize = 128;
+const NEW_NETWORK_TIMEOUT: Duration = Duration::from_secs(3);
 /// As in the C library.
 const UPSTREAMS_MAX: usize = 3;
 /// Docker's own server gives up after 4 s.
@@ -42,11 +46,13 @@ pub(crate) enum Transport {
 pub(crate) struct Resolver {
     upstreams: Mutex<Vec<SocketAddr>>,
     forwards: Semaphore,
+    strangers: Semaphore,
 }
 
 impl Resolver {
     pub(crate) fn new() -> Self {
-        Self { upstreams: Mutex::default(), forwards: Semaphore::new(FORWARDS_MAX) }
+        let (forwards, strangers) = (Semaphore::new(FORWARDS_MAX), Semaphore::new(STRANGERS_MAX));
+        Self { upstreams: Mutex::default(), forwards, strangers }
     }
 
     /// Uses `configured`, or else the servers in `/etc/resolv.conf`.
@@ -69,7 +75,13 @@ impl Resolver {
         query: &[u8],
         over: Transport,
     ) -> Option<Vec<u8>> {
-        let decision = decide(&router.table(), client, query);
+        let mut table = router.table();
+        if !table.is_inside(client) {
+            let _permit = self.strangers.try_acquire().ok()?;
+            table = Runtime::timeout(NEW_NETWORK_TIMEOUT, router.table_with(client)).await.ok()?;
+        }
+        let decision = decide(&table, client, query);
+        drop(table);
         match decision {
             Decision::Ignore => None,
             Decision::Reply(reply) => Some(reply),

@@ -28,7 +28,7 @@ async fn a_port_in_use_is_reported_and_served_once_it_is_free() {
     let twin = ServiceRoutes { project: "blog".into(), published: vec![first], ..Default::default() };
     host.routes.services.push(twin);
     let conflicts = host.set_backends(&[&echo('a').await]).await.conflicts;
-    let user = port_user(address.port()).unwrap();
+    let user = port_user(host.folder.path(), address.port()).await.unwrap().unwrap();
     assert!(user.starts_with("proxy-") && user.ends_with(&format!(" (process {})", std::process::id())));
     let conflicts: Vec<_> = conflicts.into_iter().map(|it| (it.project, it.port, it.why)).collect();
     let by_twin = ("blog".into(), PORT, "it is in use by service web of project shop".into());

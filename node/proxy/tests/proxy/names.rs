@@ -25,7 +25,8 @@ async fn host() -> Host {
     (host.web().address, host.web().exposed) = (Some(WEB), vec![80]);
     host.web().backends[0].ports = [(80, (host.web().backends[0].ip, TARGET).into())].into();
     let gateway = [172, 20, 0, 1].into();
-    host.routes.bridges = vec![Bridge { project: "shop".into(), subnet: "172.20.0.0/16".into(), gateway }];
+    host.routes.bridges =
+        vec![Bridge { project: "shop".into(), subnet: "172.20.0.0/16".into(), gateway, uses_names: false }];
     host
 }
 
@@ -88,7 +89,7 @@ async fn names_lead_containers_but_not_neighbours_to_a_service() {
     }
     add_clients();
     let mut host = host().await;
-    assert_eq!(host.apply().await.problems, [""; 0]);
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
     for _ in 0..2 {
         for reply in [ask_udp(CONTAINER, "web").await, ask_tcp(CONTAINER, "WEB.shop.internal.").await] {
             assert_eq!(reply.answers[0].data, RData::A(WEB.into()));
@@ -154,7 +155,7 @@ async fn a_published_wildcard_and_a_service_address_share_a_port() {
     for services in [vec![&web], vec![&web, &other], vec![&other], vec![&web, &other], vec![&web]] {
         host.routes.services = services.iter().copied().cloned().collect();
         let status = host.apply().await;
-        assert!(status.conflicts.is_empty() && status.problems.is_empty(), "{status:?}");
+        assert!(status.conflicts.is_empty() && status.name_problems.is_empty(), "{status:?}");
         assert_eq!(reach(CONTAINER, (WEB, 80)).await, services.contains(&&web).then_some('a'));
         assert_eq!(reach(NEIGHBOUR, (NEIGHBOUR, 80)).await, services.contains(&&other).then_some('b'));
     }
@@ -181,8 +182,11 @@ async fn wildcards_of_other_programs_are_reported_and_survive_their_restart() {
         [TcpListener::bind("0.0.0.0:53").await.unwrap(), TcpListener::bind("0.0.0.0:80").await.unwrap()]
     };
     let (others, host) = (listen().await, host().await);
-    let problems = host.apply().await.problems;
-    assert!(problems.len() == 2 && problems.iter().all(|it| it.contains("in use by proxy-")), "{problems:?}");
+    let problems = host.apply().await.name_problems;
+    assert!(
+        problems.len() == 1 && problems[0].contains("port 80 of its service: it is in use by proxy-"),
+        "{problems:?}"
+    );
     assert_eq!(ask_udp(CONTAINER, "web").await.answers.len(), 1);
     drop(others);
     host.apply().await;
@@ -195,11 +199,11 @@ async fn without_the_capability_published_ports_still_work() {
         return;
     }
     let mut host = host().await;
-    let problems = host.apply().await.problems;
+    let problems = host.apply().await.name_problems;
     assert!(problems.len() == 1 && problems[0].contains("CAP_NET_ADMIN"), "{problems:?}");
     assert_eq!(host.served_by().await, 'a');
     host.web().address = None;
-    assert_eq!(host.apply().await.problems, [""; 0]);
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
 }
 
 #[tokio::test]
@@ -210,10 +214,53 @@ async fn an_existing_interface_is_used_and_goes_with_the_last_address() {
     let mut host = host().await;
     // Not every kernel has dummy interfaces.
     shell("ip link add longshore0 up type dummy || ip link add longshore0 up type bridge");
-    assert_eq!(host.apply().await.problems, [""; 0]);
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
     assert!(shell("ip address show longshore0").contains("198.19.255.254/32"));
     assert_eq!(exchange(TcpStream::connect((WEB, 80)).await.unwrap()).await.unwrap(), 'a');
     host.web().address = None;
-    assert_eq!(host.apply().await.problems, [""; 0]);
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
     assert!(!shell("ip link").contains("longshore0"));
+}
+
+#[tokio::test]
+async fn query_from_a_new_network_is_answered_once_the_routes_have_it() {
+    if !is_isolated("") {
+        return;
+    }
+    add_clients();
+    let mut host = host().await;
+    let bridges = std::mem::take(&mut host.routes.bridges);
+    host.apply().await;
+    let mut asked = std::pin::pin!(ask_udp(CONTAINER, "web"));
+    stays_pending(&mut asked).await;
+    host.routes.bridges = bridges;
+    host.apply().await;
+    assert_eq!(asked.await.answers[0].data, RData::A(WEB.into()));
+}
+
+#[tokio::test]
+async fn firewall_is_reported_for_as_long_as_nothing_passes_it() {
+    if !is_isolated("") {
+        return;
+    }
+    add_clients();
+    let mut host = host().await;
+    host.routes.bridges[0].uses_names = true;
+    let open = Bridge {
+        subnet: "172.21.0.0/16".into(),
+        gateway: [172, 21, 0, 1].into(),
+        ..host.routes.bridges[0].clone()
+    };
+    host.routes.bridges.push(open);
+    // A rule of the routing drops packets as a firewall does, and needs no further program.
+    shell(
+        "for n in 20 21; do ip link add br-$n up type bridge && ip address add 172.$n.0.1/16 dev br-$n; done &&
+         ip rule add pref 9 table local && ip rule del pref 0 && ip rule add pref 1 iif br-20 blackhole",
+    );
+    until(async || host.apply().await.name_problems.concat().contains("ufw allow to 198.18.0.0/15")).await;
+    // A bridge loses its carrier with its last port, so its test has ended.
+    until(async || shell("ip link show br-21").contains("NO-CARRIER")).await;
+    ask_udp(CONTAINER, "web").await;
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
+    assert!(!shell("ip link").contains("longshore-test"));
 }

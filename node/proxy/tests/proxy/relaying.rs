@@ -135,3 +135,29 @@ async fn proxy_headers_are_believed_from_balancers_only_and_sent_on_request() {
         assert_reset(&mut client).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_do_not_read_hold_few_pipes_and_delay_no_other() {
+    if !is_isolated("") {
+        return;
+    }
+    let mut host = Host::start(&fleet(), 1).await;
+    host.set_backends(&[&echo('a').await]).await;
+    let mut stuck = join_all((0..24).map(|_| async { established(host.connect().await).await })).await;
+    let data = vec![0; 1 << 20];
+    // Each writes until all buffers on the way are full.
+    join_all(stuck.iter_mut().map(async |it| {
+        while longshore_core::Runtime::timeout(std::time::Duration::from_millis(300), it.write_all(&data))
+            .await
+            .is_ok()
+        {}
+    }))
+    .await;
+    let files =
+        std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|it| std::fs::read_link(it.ok()?.path()).ok());
+    let pipes: std::collections::BTreeSet<_> =
+        files.filter(|it| it.to_string_lossy().starts_with("pipe:")).collect();
+    // The process has up to three of its own.
+    assert!((1..=16 + 3).contains(&pipes.len()), "{pipes:?}");
+    assert_echoes(&mut established(host.connect().await).await).await;
+}

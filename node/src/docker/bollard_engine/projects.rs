@@ -1,11 +1,12 @@
 //! What projects need of the real engine: networks, volumes, and details of containers.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use bollard::models::{
     ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, HealthConfig, HealthStatusEnum, Ipam,
-    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, VolumeCreateRequest,
+    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, PortBinding, PortMap, VolumeCreateRequest,
 };
 use bollard::query_parameters::{
     InspectNetworkOptions, ListNetworksOptionsBuilder, RenameContainerOptionsBuilder,
@@ -37,14 +38,37 @@ fn missing(what: &str, name: &str) -> EngineError {
     EngineError::Host { reason }
 }
 
+fn span(ns: Option<i64>) -> Option<Duration> {
+    ns.and_then(|ns| u64::try_from(ns).ok()).filter(|ns| *ns > 0).map(Duration::from_nanos)
+}
+
+fn count(number: Option<i64>) -> Option<u32> {
+    number.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0)
+}
+
 fn health_limit(check: &HealthConfig) -> Duration {
-    let span = |ns: Option<i64>| {
-        ns.and_then(|ns| u64::try_from(ns).ok()).filter(|ns| *ns > 0).map(Duration::from_nanos)
-    };
-    let retries = check.retries.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0);
     let one = [check.interval, check.timeout].map(|ns| span(ns).unwrap_or(HEALTH_DEFAULT));
-    let all = one[0].saturating_add(one[1]).saturating_mul(retries.unwrap_or(RETRIES_DEFAULT));
+    let all = one[0].saturating_add(one[1]).saturating_mul(count(check.retries).unwrap_or(RETRIES_DEFAULT));
     span(check.start_period).unwrap_or_default().saturating_add(all)
+}
+
+/// Checks that time out take longer than this says.
+fn unhealthy_for(check: &HealthConfig, failures: u32) -> Duration {
+    let further = failures.saturating_sub(count(check.retries).unwrap_or(RETRIES_DEFAULT));
+    span(check.interval).unwrap_or(HEALTH_DEFAULT).saturating_mul(further)
+}
+
+fn udp_ports(ports: &PortMap) -> Vec<u16> {
+    let bindings = ports.iter().filter(|(port, _)| port.ends_with("/udp")).flat_map(|(_, it)| it).flatten();
+    bindings.filter_map(|it| it.host_port.as_ref()?.parse().ok()).collect()
+}
+
+fn loopback_ports(ports: PortMap) -> BTreeMap<u16, u16> {
+    let one = |(port, bindings): (String, Option<Vec<PortBinding>>)| {
+        let on_loopback = bindings?.into_iter().find(|it| it.host_ip.as_deref() == Some("127.0.0.1"))?;
+        Some((port.strip_suffix("/tcp")?.parse().ok()?, on_loopback.host_port?.parse().ok()?))
+    };
+    ports.into_iter().filter_map(one).collect()
 }
 
 fn bridge(endpoint: &EndpointSettings) -> Option<(IpAddr, String)> {
@@ -60,8 +84,8 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
     let (state, config) = (found.state.unwrap_or_default(), found.config.unwrap_or_default());
     let is_running = matches!(convert::state(&state), ContainerState::Running | ContainerState::Paused);
     let started = state.started_at.as_deref().and_then(unix_time).filter(|_| is_running);
-    let mut networks: Vec<_> =
-        found.network_settings.and_then(|it| it.networks).into_iter().flatten().collect();
+    let settings = found.network_settings.unwrap_or_default();
+    let mut networks: Vec<_> = settings.networks.into_iter().flatten().collect();
     // The host can reach a network with a gateway. It cannot reach a macvlan or an internal one.
     networks.sort_by_key(|(name, endpoint)| (bridge(endpoint).is_none(), name.clone()));
     let health = state.health.unwrap_or_default();
@@ -69,9 +93,16 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
     let exposed = config.exposed_ports.into_iter().flatten();
     let mut exposed: Vec<u16> = exposed.filter_map(|port| port.strip_suffix("/tcp")?.parse().ok()).collect();
     exposed.sort_unstable();
+    let failing = config.healthcheck.as_ref().zip(count(health.failing_streak)).filter(|_| is_running);
+    let name_servers = found.host_config.and_then(|it| it.dns).into_iter().flatten();
     ContainerDetails {
+        unhealthy_ms: failing.map(|(check, failures)| unhealthy_for(check, failures).as_millis() as u64),
+        udp_ports: settings.ports.as_ref().map(udp_ports).unwrap_or_default(),
+        loopback_ports: settings.ports.map(loopback_ports).unwrap_or_default(),
+        name_servers: name_servers.filter_map(|server| server.parse().ok()).collect(),
         address: networks.iter().find_map(|(_, endpoint)| endpoint.ip_address.as_ref()?.parse().ok()),
         bridges: networks.iter().filter_map(|(_, endpoint)| bridge(endpoint)).collect(),
+        started_unix_ms: started.map(|at| at.as_millis() as u64),
         running_ms: started.map(|at| now.saturating_sub(at).as_millis() as u64),
         has_exited: state.finished_at.as_deref().and_then(unix_time).is_some_and(|at| !at.is_zero()),
         health: match health.status {
@@ -213,6 +244,11 @@ impl BollardEngine {
         self.request(Subject::of(name), self.limits.silence, rename).await
     }
 
+    pub(crate) async fn is_rootless(&self) -> Result<bool, EngineError> {
+        let info = self.query(self.connect().await?.docker.info()).await?.unwrap_or_default();
+        Ok(info.security_options.iter().flatten().any(|option| option == "name=rootless"))
+    }
+
     pub(crate) async fn container_details(
         &self,
         container: &str,
@@ -237,5 +273,19 @@ mod tests {
         assert_eq!((details.address, &details.exposed[..]), (Some([172, 18, 0, 3].into()), &[][..]));
         assert_eq!(details.running_ms, Some(32_000));
         assert_eq!(details.bridges, [([172, 18, 0, 1].into(), "172.18.0.0/16".to_owned())]);
+    }
+
+    #[test]
+    fn loopback_ports_come_from_a_reply_of_a_rootless_engine() {
+        let reply =
+            r#"{"NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "32768"}]}}}"#;
+        let details = details_of(serde_json::from_str(reply).unwrap(), Duration::ZERO);
+        assert_eq!(details.loopback_ports, [(80, 32_768)].into());
+    }
+
+    #[test]
+    fn container_is_unhealthy_from_its_last_allowed_failure() {
+        let check = HealthConfig { interval: Some(2_000_000_000), ..HealthConfig::default() };
+        assert_eq!([1, 3, 8].map(|failures| unhealthy_for(&check, failures).as_secs()), [0, 0, 10]);
     }
 }

@@ -51,13 +51,13 @@ pub async fn containers_conform(engine: &dyn ContainerEngine, fixture: &Containe
     suite.foreign_architecture_is_reported().await;
 }
 
-pub(super) struct Suite<'a> {
-    pub(super) engine: &'a dyn ContainerEngine,
-    pub(super) fixture: &'a ContainerFixture,
+pub(crate) struct Suite<'a> {
+    pub(crate) engine: &'a dyn ContainerEngine,
+    pub(crate) fixture: &'a ContainerFixture,
 }
 
 impl Suite<'_> {
-    pub(super) fn container(&self, name: &str, script: &str) -> NewContainer {
+    pub(crate) fn container(&self, name: &str, script: &str) -> NewContainer {
         let mut spec = ContainerSpec::of(self.fixture.image.clone());
         spec.command = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
         spec.network = self.fixture.network.clone();
@@ -65,7 +65,7 @@ impl Suite<'_> {
         NewContainer { name: format!("conformance-{name}"), spec, labels }
     }
 
-    pub(super) async fn create(&self, new: &NewContainer) -> String {
+    pub(crate) async fn create(&self, new: &NewContainer) -> String {
         self.engine.create(new).await.unwrap_or_else(|error| panic!("cannot create {}: {error}", new.name))
     }
 
@@ -75,12 +75,12 @@ impl Suite<'_> {
         id
     }
 
-    pub(super) async fn inspect(&self, key: &str) -> Container {
+    pub(crate) async fn inspect(&self, key: &str) -> Container {
         let found = self.engine.inspect_container(key).await.expect("inspect");
         found.unwrap_or_else(|| panic!("{key} does not exist"))
     }
 
-    pub(super) async fn remove(&self, key: &str) {
+    pub(crate) async fn remove(&self, key: &str) {
         self.engine.remove(key, true).await.expect("anything can be removed by force");
         assert_eq!(self.engine.inspect_container(key).await.expect("inspect"), None, "{key} still exists");
     }

@@ -17,8 +17,10 @@ use std::sync::Arc;
 use longshore_model::image::ImageReference;
 
 pub use builds::{BuildFixture, buildkit_conforms, builds_conform, context_of};
+pub(crate) use containers::Suite;
 pub use containers::{ContainerFixture, containers_conform};
 pub use images::{Fixture, conforms};
+pub(crate) use scripts::STOPS_ON_TERM;
 pub use scripts::{commands, programs};
 
 use super::OnProgress;

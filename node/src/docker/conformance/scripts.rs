@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::super::{Container, EngineError, ExecResult, ExecSpec, NewContainer, Output, Program, Stream};
 
 /// Runs until SIGTERM.
-pub(super) const STOPS_ON_TERM: &str =
+pub(crate) const STOPS_ON_TERM: &str =
     "trap 'echo bye; exit 0' TERM; echo up; while true; do sleep 0.1; done";
 /// Runs until SIGKILL.
 pub(super) const IGNORES_TERM: &str = "trap '' TERM; echo up; while true; do sleep 0.1; done";

@@ -28,6 +28,8 @@ pub(super) struct FakeContainer {
     pub(super) bound: Vec<PublishedPort>,
     pub(super) anonymous: Vec<String>,
     pub(super) health: Option<String>,
+    /// When `health` was last set.
+    pub(super) health_unix_ms: u64,
     /// Files copied into it, by path.
     pub(super) files: BTreeMap<String, Vec<u8>>,
 }

@@ -153,9 +153,14 @@ impl Containers {
         Ok(())
     }
 
-    pub(super) fn set_health(&mut self, key: &str, health: Option<String>) -> Result<(), EngineError> {
+    pub(super) fn set_health(
+        &mut self,
+        key: &str,
+        health: Option<String>,
+        now_ms: u64,
+    ) -> Result<(), EngineError> {
         let container = self.get_mut(key)?;
-        container.health = health;
+        (container.health, container.health_unix_ms) = (health, now_ms);
         let id = container.id.clone();
         self.changed(Changed::Container(id));
         Ok(())
@@ -206,6 +211,7 @@ impl Containers {
             bound: Vec::new(),
             anonymous,
             health: None,
+            health_unix_ms: 0,
             files: BTreeMap::new(),
             request,
         };

@@ -90,7 +90,7 @@ impl FakeEngine {
     }
 
     pub fn set_health(&self, container: &str, health: Option<&str>) -> Result<(), EngineError> {
-        self.change(|state, _| state.containers.set_health(container, health.map(str::to_owned)))
+        self.change(|state, now_ms| state.containers.set_health(container, health.map(str::to_owned), now_ms))
     }
 
     /// Occupies a host port on all addresses, as a process outside of containers does.

@@ -28,6 +28,7 @@ impl FakeEngine {
             address: is_up.then(|| [172, 17, 0, 2].into()),
             bridges: Vec::new(),
             running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),
+            started_unix_ms: is_up.then_some(found.started_unix_ms),
             has_exited: found.run > u64::from(is_up),
             health: match found.health.as_deref() {
                 Some("healthy") => Health::Healthy,
@@ -36,7 +37,12 @@ impl FakeEngine {
             },
             health_limit_ms: 0,
             health_output: String::new(),
+            unhealthy_ms: (is_up && found.health.as_deref() == Some("unhealthy"))
+                .then(|| Runtime::unix_time_ms().saturating_sub(found.health_unix_ms)),
             exposed: Vec::new(),
+            loopback_ports: Default::default(),
+            udp_ports: Vec::new(),
+            name_servers: Vec::new(),
         }))
     }
 

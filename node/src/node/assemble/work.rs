@@ -52,8 +52,8 @@ impl Base<'_> {
         BuildRunner::new(self.core.clone(), self.intake.contexts.clone(), self.transport.clone())
     }
 
-    fn start_projects(&self, hosting: Arc<Hosting>) -> Arc<Projects> {
-        let projects = Projects::new(ProjectParts {
+    fn projects(&self, hosting: Arc<Hosting>) -> Arc<Projects> {
+        Projects::new(ProjectParts {
             core: self.core.clone(),
             replicas: self.replicas.clone(),
             transport: self.transport.clone(),
@@ -61,10 +61,7 @@ impl Base<'_> {
             offers: self.intake.offers.clone(),
             expected: self.intake.expected.clone(),
             shutdown_notices: self.intake.shutdown_notices.clone(),
-        });
-        self.intake.projects.open(&projects);
-        run_until_stopped("project controller", &self.tasks, projects.clone().run());
-        projects
+        })
     }
 
     pub(super) fn start_work(
@@ -89,19 +86,27 @@ impl Base<'_> {
             run_until_stopped("node lease", tasks, leases.clone().keep());
         }
         run_until_stopped("lease watch", tasks, LeaseWatch::new(core.clone(), fence).run());
+        let projects = self.projects(hosting.clone());
+        let asked = projects.clone();
         let reconciler = ContainerReconciler::new(
             core.clone(),
             self.router(),
             intake.expected.clone(),
-            (leases.clone(), hosting.clone()),
+            (
+                leases.clone(),
+                hosting.clone(),
+                Box::new(move |name, origin| Box::pin(asked.clone().do_all_fail(name, origin))),
+            ),
             tasks.clone(),
         );
         if let Some(reconciler) = reconciler {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
         let (points, scaler) = (self.start_points(volumes, leases.clone()), self.start_scaler());
-        let pools = self.start_operations(leases, hosting.clone());
-        Work { usage, points, scaler, pools, projects: self.start_projects(hosting) }
+        let pools = self.start_operations(leases, hosting);
+        intake.projects.open(&projects);
+        run_until_stopped("project controller", tasks, projects.clone().run());
+        Work { usage, points, scaler, pools, projects }
     }
 
     /// Passes events of the engine to all parts that need them. Returns what containers use.

@@ -5,6 +5,7 @@
 mod changes;
 mod deploying;
 mod images;
+mod problems;
 mod secrets;
 mod services;
 mod views;

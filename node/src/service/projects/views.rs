@@ -166,8 +166,7 @@ impl Service {
         let (mut problems, mut served) = (BTreeMap::<String, Vec<String>>::new(), BTreeSet::new());
         for (node, proxy) in proxies {
             let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
-            let general =
-                proxy.problems.iter().filter(|_| uses_names || proxy.is_down && !ports.is_empty()).cloned();
+            let general = proxy.problems.iter().filter(|_| uses_names || !ports.is_empty()).cloned();
             for problem in
                 conflicts().map(|(_, port, why)| format!("port {port} is not served: {why}")).chain(general)
             {

@@ -1,18 +1,44 @@
 //! Renders operations as text: a table of all, or one in detail.
 
+use comfy_table::Color;
+
 use super::super::output::{self, Text};
-use crate::api::types::{BuildView, MissingNode, OperationView, SubOperationView};
+use crate::api::types::{BuildView, MissingNode, OperationView, ProjectState, ProjectView, SubOperationView};
 
 /// Maximum number of images or containers named in a row. The others are counted.
 const ABOUT_MAX: usize = 4;
 
-pub(in crate::cli) fn render_list(operations: &[OperationView], now_ms: u64, colour: bool) -> String {
+fn reason(operation: &OperationView) -> &str {
+    operation.sub_operations.first().and_then(|sub| sub.why.as_deref()).unwrap_or_default()
+}
+
+pub(super) fn is_of_a_deploy(operation: &OperationView) -> bool {
+    reason(operation).starts_with("deploy ")
+}
+
+/// The start of a container has succeeded, even if its deploy has then been rolled back. A project
+/// knows that of its last deploy only.
+fn state_in_list(operation: &OperationView, projects: &[ProjectView]) -> Text {
+    let mut failed =
+        projects.iter().filter(|it| matches!(it.state, ProjectState::RollingBack | ProjectState::RolledBack));
+    match failed.any(|it| reason(operation) == format!("deploy {} of {}", it.revision, it.name)) {
+        true => Text("rolled back".to_owned(), Some(Color::Yellow)),
+        false => output::operation_state(operation.state),
+    }
+}
+
+pub(in crate::cli) fn render_list(
+    operations: &[OperationView],
+    projects: &[ProjectView],
+    now_ms: u64,
+    colour: bool,
+) -> String {
     let rows = operations.iter().map(|operation| {
         let ended = operation.sub_operations.iter().filter(|sub| sub.ended_at_ms.is_some()).count();
         vec![
             operation.id.as_str().into(),
             operation.kind.as_str().into(),
-            output::operation_state(operation.state),
+            state_in_list(operation, projects),
             Text(format!("{ended} of {}", operation.sub_operations.len()), None),
             about(operation).into(),
             operation.client.as_deref().unwrap_or(&operation.submitted_by).into(),

@@ -77,6 +77,16 @@ fn current_names_are_offered() {
 }
 
 #[test]
+fn projects_and_secrets_are_asked_for() {
+    for (words, call) in [(["deploy", "logs", "s"], "list_projects"), (["secret", "rm", "s"], "list_secrets")]
+    {
+        let site = TestServer::new();
+        offered(&site, &words);
+        assert!(format!("{:?}", site.fleet.calls()).contains(call), "{words:?}");
+    }
+}
+
+#[test]
 fn users_and_roles_are_offered() {
     let site = TestServer::new();
     site.run(&["access", "user", "add", "alice", "--role", "viewer"]).ok();

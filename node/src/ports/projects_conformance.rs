@@ -1,0 +1,98 @@
+//! Tests of a [`ProjectHost`] together with its engine.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
+use longshore_model::projects::Health;
+
+use super::{InUse, Place, ProjectHost};
+use crate::docker::conformance::{ContainerFixture, STOPS_ON_TERM, Suite};
+use crate::docker::{ContainerDetails, ContainerEngine, EngineError};
+
+const PROJECT: &str = "conformance";
+
+/// Runs all tests but those of the proxy. Pulls the image, and removes the containers afterwards.
+pub async fn project_host_conforms(
+    host: &dyn ProjectHost,
+    engine: &dyn ContainerEngine,
+    fixture: &ContainerFixture,
+) {
+    engine.pull(&fixture.image, Arc::new(|_| {})).await.expect("the image is in the registry");
+    external_things_must_exist(host).await;
+    containers_have_details_and_names(host, &Suite { engine, fixture }).await;
+    files_go_when_unused_and_data_stays(host).await;
+}
+
+fn network(name: &str, is_external: bool) -> NetworkSpec {
+    NetworkSpec { name: format!("conformance-{name}"), is_external, ..NetworkSpec::default() }
+}
+
+async fn external_things_must_exist(host: &dyn ProjectHost) {
+    let volume =
+        |is_external| VolumeSpec { name: "conformance-project".into(), is_external, ..Default::default() };
+    let ensure = async |is_external| {
+        [
+            host.ensure_network(PROJECT, &network("a", is_external)).await,
+            host.ensure_volume(&volume(is_external)).await,
+        ]
+    };
+    for missing in ensure(true).await {
+        assert!(matches!(missing, Err(EngineError::Host { .. })), "{missing:?}");
+    }
+    for is_external in [false, false, true] {
+        ensure(is_external).await.into_iter().for_each(|made| made.expect("it exists now"));
+    }
+}
+
+async fn containers_have_details_and_names(host: &dyn ProjectHost, suite: &Suite<'_>) {
+    let [mut first, mut second] = ["first", "second"].map(|name| suite.container(name, STOPS_ON_TERM));
+    (first.spec.network, second.spec.network) =
+        (Some(network("a", false).name), Some(network("a", false).name));
+    let (id, other) = (suite.create(&first).await, suite.create(&second).await);
+    let further = Attachment { network: network("b", false), ..Attachment::default() };
+    host.ensure_network(PROJECT, &further.network).await.expect("a further network");
+    host.connect(&id, &further).await.expect("the container has not started");
+
+    // Whether it runs, has an address, and has ever exited.
+    let state = async || {
+        let ContainerDetails { running_ms, address, has_exited, health, unhealthy_ms, .. } =
+            host.details(&id).await.expect("the engine answers").expect("the container exists");
+        assert_eq!((health, unhealthy_ms), (Health::Unchecked, None));
+        (running_ms.is_some(), address.is_some(), has_exited)
+    };
+    assert_eq!(state().await, (false, false, false));
+    suite.engine.start(&id).await.expect("it starts");
+    assert_eq!(state().await, (true, true, false));
+    suite.engine.stop(&id, Some(std::time::Duration::ZERO)).await.expect("it stops");
+    assert_eq!(state().await, (false, false, true));
+    suite.engine.start(&id).await.expect("it starts again");
+    assert_eq!(state().await, (true, true, true));
+
+    host.rename(&id, &second.name).await.expect_err("the name is taken");
+    suite.remove(&other).await;
+    host.rename(&id, &second.name).await.expect("the name is free");
+    assert_eq!(suite.inspect(&second.name).await.id, id);
+    suite.remove(&id).await;
+    assert_eq!(host.details(&id).await.expect("the engine answers"), None);
+}
+
+async fn files_go_when_unused_and_data_stays(host: &dyn ProjectHost) {
+    let files = |version| Place::Files { project: PROJECT.into(), version, number: 0 };
+    let places = [files(1), files(2), Place::Data { project: PROJECT.into(), path: "a/b".into() }];
+    let find = async |place| host.find(place).await.expect("it can look");
+    for place in &places {
+        assert_eq!(find(place).await, None);
+        let path = host.create(place, None).await.expect("an empty folder");
+        assert!(path.starts_with('/'), "{path}");
+        assert_eq!(find(place).await, Some(path));
+    }
+    let second = InUse { versions: [2].into(), ..InUse::default() };
+    let all = BTreeMap::from([(PROJECT.to_owned(), second)]);
+    for (in_use, are_left) in [(all, [false, true, true]), (BTreeMap::new(), [false, false, true])] {
+        host.collect(&in_use).await.expect("no container uses anything");
+        for (place, is_left) in places.iter().zip(are_left) {
+            assert_eq!(find(place).await.is_some(), is_left, "{place:?}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Tells a sick container from a service whose containers all fail for one reason, such as a
+//! database that is down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use longshore_core::NodeId;
+use longshore_model::operations::{CopyState, Origin, SubOperationId};
+
+use super::Projects;
+use super::calls::{Call, Failing};
+
+/// After this time one container is restarted all the same: all of them may hang.
+const PATIENCE_MS: u64 = 600_000;
+/// Most other containers whose hosts are asked.
+const ASKED_MAX: usize = 8;
+
+fn is_common(own: SubOperationId, others: &[SubOperationId], failing: &Failing) -> bool {
+    !others.is_empty()
+        && others.iter().all(|part| failing.contains_key(part))
+        && failing.get(&own).is_some_and(|unhealthy_ms| *unhealthy_ms < PATIENCE_MS)
+}
+
+impl Projects {
+    /// Whether the last health checks of the service's other containers have failed too, so that a
+    /// restart would not help. False if the group or a living host does not answer.
+    pub(crate) async fn do_all_fail(self: Arc<Self>, project: String, origin: Origin) -> bool {
+        let (core, Ok(name)) = (&self.parts.core, project.parse()) else { return false };
+        let Ok(Some(info)) = self.router.project(&name).await else { return false };
+        let runs = info.runs.iter().filter(|run| origin.kept.is_some_and(|copy| copy.run == run.run));
+        let others = runs.flat_map(|run| &run.copies).filter(|copy| {
+            copy.part != origin.sub && matches!(copy.state, CopyState::Up { .. }) && core.is_alive(copy.node)
+        });
+        let (others, mut nodes): (Vec<_>, BTreeSet<NodeId>) =
+            others.take(ASKED_MAX).map(|copy| (copy.part, copy.node)).unzip();
+        nodes.insert(core.me);
+        let ask = |node| self.ask::<Failing>(node, Call::Failing(project.clone()));
+        let answers = join_all(nodes.into_iter().map(ask)).await;
+        is_common(origin.sub, &others, &answers.into_iter().flatten().flatten().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_is_common_if_all_others_have_it_and_only_for_a_while() {
+        let [own, second, third] =
+            [0, 1, 2].map(|index| SubOperationId { operation: "op-5-8-0".parse().unwrap(), index });
+        let failing = |own_ms| Failing::from([(own, own_ms), (second, 0)]);
+        assert!(is_common(own, &[second], &failing(PATIENCE_MS - 1)));
+        assert!(!is_common(own, &[second], &failing(PATIENCE_MS)), "all may hang");
+        assert!(!is_common(own, &[second, third], &failing(0)), "one is healthy");
+        assert!(!is_common(own, &[], &failing(0)), "it is the only one");
+    }
+}

@@ -1,0 +1,43 @@
+//! What `health` says about projects and the proxy. It asks no other node.
+
+use std::collections::BTreeSet;
+
+use crate::service::Service;
+use crate::service::problems::{Code, Problem};
+use crate::service::views::list_names;
+
+impl Service {
+    /// Those of this host's proxy, and of the projects in groups with a replica here.
+    pub(in crate::service) fn project_problems(&self) -> Vec<Problem> {
+        let proxy = self.work.projects.own_proxy();
+        let ports = proxy.conflicts.first().map(|(project, port, why)| {
+            let more = match proxy.conflicts.len() - 1 {
+                0 => String::new(),
+                more => format!("; nor are {more} more"),
+            };
+            let what = format!("port {port} of the project {project} is not served: {why}{more}");
+            Problem::new(Code::PortUnserved, what, "free the port, or publish another one")
+        });
+        let others = (!proxy.problems.is_empty())
+            .then(|| Problem::new(Code::ProxyFails, proxy.problems.join("; "), ""));
+        let own = ports.into_iter().chain(others).map(|problem| problem.of([self.core.me]));
+        own.chain(self.short_services()).collect()
+    }
+
+    fn short_services(&self) -> Option<Problem> {
+        let mut names = BTreeSet::new();
+        for (_, replica) in self.replicas.all() {
+            replica.with_state(|state| {
+                for project in state.projects().all() {
+                    let short = project.short_services(state.operations(), |node| self.core.is_alive(node));
+                    names.extend(short.into_iter().map(|service| format!("{}/{service}", project.name)));
+                }
+            });
+        }
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        (!names.is_empty()).then(|| {
+            let what = format!("services lack containers: {}", list_names(&names));
+            Problem::new(Code::ServicesShort, what, "`longshore deploy ls` says why")
+        })
+    }
+}
