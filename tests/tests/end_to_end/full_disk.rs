@@ -46,7 +46,8 @@ fn a_full_disk_is_reported_and_writes_succeed_again_when_there_is_space() {
     let _machine = machine::lock_shared();
     let sandbox = Sandbox::new("full-disk");
     let disk = SmallDisk::mount(&sandbox.path("p1"), "size=500m");
-    let mut fleet = Fleet::in_sandbox(sandbox, 1, with_usual_floor);
+    // In this order, the disk is unmounted before the sandbox is removed.
+    let (mut fleet, disk) = (Fleet::in_sandbox(sandbox, 1, with_usual_floor), disk);
     let (filler, full) = (disk.0.join("filler"), "the disk of node p1 is full");
     fill(&filler);
     wait_warning(&fleet.peers[0], full, true);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use longshore_core::FormatLevel;
 use longshore_tests::keys::{self, Writers};
 use longshore_tests::peer::{Peer, PeerSpec, Start};
 use longshore_tests::probe::now_us;
@@ -15,12 +16,20 @@ use longshore_tests::{Fleet, measuring};
 
 /// Names the binary of the earlier release.
 const FROM_VARIABLE: &str = "LONGSHORE_UPGRADE_FROM";
-/// The hint that a program gets that is too old for the fleet.
-const INSTALL: &str = concat!("install longshore ", env!("CARGO_PKG_VERSION"), " or later on this host");
 const PACE: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time between two acknowledged writes of a key, on a machine that does nothing else.
 const GAP_MAX: Duration = Duration::from_millis(1_500);
+
+/// The release that has introduced this program's formats.
+fn newest_formats() -> &'static str {
+    FormatLevel::LATEST.release().expect("the program knows its own formats")
+}
+
+/// The hint that a program gets that is too old for the fleet.
+fn install_hint() -> String {
+    format!("install longshore {} or later on this host", newest_formats())
+}
 
 /// Changes the settings of a peer so that it runs the earlier release.
 fn earlier(mut spec: PeerSpec) -> PeerSpec {
@@ -41,7 +50,7 @@ fn upgrade(peer: &mut Peer) {
 
 /// Waits until the fleet and every group use the formats of this release.
 fn wait_formats_raised(fleet: &Fleet) {
-    let release = env!("CARGO_PKG_VERSION");
+    let release = newest_formats();
     eventually_value("the formats to be raised", TIMEOUT, || {
         for peer in fleet.running() {
             let formats = peer.http().status().map_err(|error| error.to_string())?.formats;
@@ -69,7 +78,7 @@ fn assert_earlier_release_refuses(folder: &Path, spec: PeerSpec) {
     assert_eq!(peer.wait_exit(TIMEOUT), 1);
     let log = peer.stderr();
     // The second is what release 0.1.0 prints.
-    let advice = [INSTALL, "run the newer longshore"];
+    let advice = [install_hint(), "run the newer longshore".to_owned()];
     assert!(advice.iter().any(|advice| log.contains(advice)), "{log}");
     let differs = Command::new("diff")
         .args(["-r", "--exclude=*.sock", "--exclude=lock"])
@@ -121,6 +130,6 @@ fn upgrading_a_fleet_node_by_node_loses_no_write() {
     let seeds = vec![fleet.peers[0].spec.seed()];
     let mut late = earlier(fleet.sandbox.spec(4)).spawn(&Start::Join { token: fleet.token.clone(), seeds });
     assert_eq!(late.wait_exit(TIMEOUT), 1);
-    assert!(late.stderr().contains(INSTALL), "{}", late.stderr());
+    assert!(late.stderr().contains(&install_hint()), "{}", late.stderr());
     fleet.wait_settled();
 }
