@@ -4,6 +4,8 @@
 
 # shellcheck source=common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=debian.sh
+source "$(dirname "${BASH_SOURCE[0]}")/debian.sh"
 
 if [[ -t 1 && -z "${NO_COLOR:-}" ]]; then
     bold=$'\e[1m' dim=$'\e[2m' red=$'\e[31m' green=$'\e[32m' plain=$'\e[0m'
@@ -116,3 +118,21 @@ install_redis_clients() {
 }
 REDIS_PY=8.2.1
 IOREDIS=6.2.0
+
+# Installs Docker Compose from conda-forge, if micromamba is there. Sets LONGSHORE_TEST_COMPOSE to the program.
+install_compose() {
+    local folder
+    folder="$(cache_directory)/compose"
+    if [[ ! -e "$folder/complete" ]]; then
+        missing="micromamba, to install conda-forge's docker-compose"
+        have micromamba || return 1
+        missing="conda-forge's docker-compose"
+        say "    installing $missing"
+        rm -rf "$folder"
+        micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge docker-compose >&2 || return 1
+        "$folder/bin/docker-compose" version >/dev/null || return 1
+        touch "$folder/complete"
+    fi
+    missing=''
+    export LONGSHORE_TEST_COMPOSE="$folder/bin/docker-compose"
+}

@@ -26,11 +26,40 @@ pub struct EnginesUnavailable(pub String);
 /// Checks that this machine can run engines. That takes root and the Debian packages that
 /// `scripts/docker-hosts install` installs.
 pub fn available() -> Result<(), EnginesUnavailable> {
-    let checked = script().arg("check").output().map_err(|error| EnginesUnavailable(error.to_string()))?;
-    if checked.status.success() {
-        return Ok(());
+    Engine::Default.available()
+}
+
+/// The Docker Engine that a test runs on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Engine {
+    /// The one that `LONGSHORE_ENGINE` names; else the modern one if it has been downloaded.
+    Default,
+    /// The engine of Debian unstable, with the containerd image store.
+    Modern,
+    /// The machine's own `dockerd`: 20.10 on Debian 12.
+    System,
+}
+
+impl Engine {
+    /// Checks that this machine can run this engine.
+    pub fn available(self) -> Result<(), EnginesUnavailable> {
+        let checked =
+            self.script().arg("check").output().map_err(|error| EnginesUnavailable(error.to_string()))?;
+        if checked.status.success() {
+            return Ok(());
+        }
+        Err(EnginesUnavailable(String::from_utf8_lossy(&checked.stderr).trim().to_owned()))
     }
-    Err(EnginesUnavailable(String::from_utf8_lossy(&checked.stderr).trim().to_owned()))
+
+    fn script(self) -> Command {
+        let mut command = script();
+        match self {
+            Self::Default => &mut command,
+            Self::Modern => command.env("LONGSHORE_ENGINE", "modern").env_remove("LONGSHORE_DOCKERD"),
+            Self::System => command.env("LONGSHORE_ENGINE", "system"),
+        };
+        command
+    }
 }
 
 /// Size of the large image: large enough that its pull can be slowed down, small enough to create
@@ -48,6 +77,8 @@ pub struct DockerHosts {
 
 #[derive(Debug, Deserialize)]
 struct State {
+    /// The version and the image store, in words.
+    engine: String,
     hosts: Vec<Host>,
     registry: Registry,
     images: Images,
@@ -76,22 +107,32 @@ struct Images {
 impl DockerHosts {
     /// Starts `count` engines without images and a registry with four images. Takes a few seconds.
     pub fn start(count: usize) -> Result<Self> {
-        Self::start_with(count, &[])
+        Self::start_on(Engine::Default, count)
     }
 
     /// As [`Self::start`], with a network namespace for each engine, so that containers on several
     /// engines can publish the same port. The registry listens on an address that all engines
     /// reach.
     pub fn with_bridges(count: usize) -> Result<Self> {
-        Self::start_with(count, &["--bridges"])
+        Self::with_bridges_on(Engine::Default, count)
     }
 
-    fn start_with(count: usize, options: &[&str]) -> Result<Self> {
-        available()?;
+    /// As [`Self::start`], with a chosen engine.
+    pub fn start_on(engine: Engine, count: usize) -> Result<Self> {
+        Self::start_with(engine, count, &[])
+    }
+
+    /// As [`Self::with_bridges`], with a chosen engine.
+    pub fn with_bridges_on(engine: Engine, count: usize) -> Result<Self> {
+        Self::start_with(engine, count, &["--bridges"])
+    }
+
+    fn start_with(engine: Engine, count: usize, options: &[&str]) -> Result<Self> {
+        engine.available()?;
         // Short names: the path of a unix socket has at most 107 bytes (unix(7)).
         let parent = tempfile::Builder::new().prefix("lsd-").tempdir().context("a folder for the engines")?;
         let dir = parent.path().join("d");
-        let mut up = script();
+        let mut up = engine.script();
         up.arg("up").arg(count.to_string()).arg("--dir").arg(&dir);
         up.args(["--no-install", "--format", "json", "--large-mib", &LARGE_IMAGE_MIB.to_string()]);
         up.args(["--until-exit-of", &std::process::id().to_string()]).args(options);
@@ -100,6 +141,7 @@ impl DockerHosts {
             dir,
             _parent: parent,
             state: State {
+                engine: String::new(),
                 hosts: Vec::new(),
                 registry: Registry { address: String::new() },
                 images: placeholder_images(),
@@ -108,7 +150,13 @@ impl DockerHosts {
         let printed = run(&mut up)?;
         hosts.state =
             serde_json::from_str(&printed).with_context(|| format!("docker-hosts printed {printed:?}"))?;
+        eprintln!("the hosts run {}", hosts.state.engine);
         Ok(hosts)
+    }
+
+    /// Whether the engines keep their images in containerd, as the modern one does.
+    pub fn has_containerd_store(&self) -> bool {
+        self.state.engine.contains("containerd image store")
     }
 
     pub fn count(&self) -> usize {

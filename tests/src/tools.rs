@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::docker_hosts;
+use crate::docker_hosts::{self, Engine};
 
 /// A program or permission that some tests need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +14,10 @@ pub enum Tool {
     /// Docker Engine, a registry and busybox (Debian packages `docker.io`, `docker-registry` and
     /// `busybox-static`), and root.
     Docker,
+    /// As `Docker`, with the engine that `scripts/docker-hosts install` downloads.
+    ModernEngine,
+    /// Docker Compose, which [`compose`] finds.
+    Compose,
     Strace,
     Faketime,
     /// Prometheus and its `promtool`.
@@ -33,6 +37,8 @@ impl Tool {
     fn name(self) -> &'static str {
         match self {
             Self::Docker => "docker",
+            Self::ModernEngine => "modern-engine",
+            Self::Compose => "compose",
             Self::Strace => "strace",
             Self::Faketime => "faketime",
             Self::Prometheus => "prometheus",
@@ -50,6 +56,8 @@ impl Tool {
         let not_root = || (!rustix::process::geteuid().is_root()).then(|| "the test needs root".to_owned());
         match self {
             Self::Docker => docker_hosts::available().err().map(|why| why.to_string()),
+            Self::ModernEngine => Engine::Modern.available().err().map(|why| why.to_string()),
+            Self::Compose => compose().is_none().then(|| format!("{COMPOSE} does not name Docker Compose")),
             Self::Strace => lacks("strace", "strace"),
             Self::Prometheus => lacks("promtool", "prometheus"),
             Self::Browser => browser_python()
@@ -102,6 +110,14 @@ const CLIENTS: &str = "LONGSHORE_TEST_CLIENTS";
 /// The folder with `bin/python`, which has redis-py, and `node_modules` with ioredis.
 pub fn redis_clients() -> Option<PathBuf> {
     std::env::var_os(CLIENTS).map(PathBuf::from).filter(|path| path.join("bin/python").exists())
+}
+
+/// `scripts/test` sets this variable, too.
+const COMPOSE: &str = "LONGSHORE_TEST_COMPOSE";
+
+/// The program `docker-compose`.
+pub fn compose() -> Option<PathBuf> {
+    std::env::var_os(COMPOSE).map(PathBuf::from).filter(|path| path.exists())
 }
 
 /// The library that fakes the wall clock of a process when it is preloaded.

@@ -22,7 +22,7 @@ use longshore_node::docker::{
 };
 use longshore_tests::address::free_port;
 use longshore_tests::counting_proxy::CountingProxy;
-use longshore_tests::docker_hosts::DockerHosts;
+use longshore_tests::docker_hosts::{DockerHosts, Engine};
 use longshore_tests::registry::{RegistryProxy, UNLIMITED};
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{Stopwatch, eventually};
@@ -68,12 +68,37 @@ fn wait_downloading(registry: &RegistryProxy) {
     eventually("layers to be downloaded", TIMEOUT, || registry.downloaded_bytes() > before + 100_000);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn docker_conforms_and_gets_requests_in_the_negotiated_api_version() {
-    if !have(Tool::Docker) {
-        return;
-    }
-    let hosts = start(1);
+/// Runs each part of the conformance suite on both engines.
+macro_rules! on_both_engines {
+    ($($suite:ident),+ $(,)?) => {$(
+        mod $suite {
+            use super::{Engine, Tool, have};
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn on_the_modern_engine() {
+                if have(Tool::Docker) && have(Tool::ModernEngine) {
+                    super::$suite(Engine::Modern).await;
+                }
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn on_the_system_engine() {
+                if have(Tool::Docker) {
+                    super::$suite(Engine::System).await;
+                }
+            }
+        }
+    )+};
+}
+
+on_both_engines!(
+    docker_conforms_and_gets_requests_in_the_negotiated_api_version,
+    docker_conforms_with_containers,
+    docker_conforms_with_builds,
+);
+
+async fn docker_conforms_and_gets_requests_in_the_negotiated_api_version(kind: Engine) {
+    let hosts = DockerHosts::start_on(kind, 1).expect("engines start");
     let registry = RegistryProxy::start(hosts.registry(), 4_000_000).await.expect("a free port");
     let proxy = CountingProxy::start(hosts.dir().join("p"), hosts.socket(0)).expect("a socket");
     let engine = engine(proxy.socket());
@@ -99,12 +124,8 @@ async fn docker_conforms_and_gets_requests_in_the_negotiated_api_version() {
     assert_eq!((counts.active, counts.max_concurrent), (0, 2), "the suite ends with two concurrent pulls");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn docker_conforms_with_containers() {
-    if !have(Tool::Docker) {
-        return;
-    }
-    let hosts = start(1);
+async fn docker_conforms_with_containers(kind: Engine) {
+    let hosts = DockerHosts::start_on(kind, 1).expect("engines start");
     hosts.make_network(0, "ports").expect("a network");
     let engine = engine(hosts.socket(0));
     engine.pull(hosts.foreign_image(), ignore_progress()).await.expect("Docker pulls what it cannot run");
@@ -124,13 +145,9 @@ async fn docker_conforms_with_containers() {
     assert_eq!(engine.list_containers().await.expect("a list"), [], "the suites remove their containers");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn docker_conforms_with_builds() {
-    if !have(Tool::Docker) {
-        return;
-    }
+async fn docker_conforms_with_builds(kind: Engine) {
     // BuildKit runs build steps in the network `bridge`.
-    let hosts = DockerHosts::with_bridges(1).expect("engines start");
+    let hosts = DockerHosts::with_bridges_on(kind, 1).expect("engines start");
     let engine = engine(hosts.socket(0));
     for builder in [Builder::Classic, Builder::BuildKit] {
         let (base, missing) = (hosts.small_image().clone(), hosts.missing_image());
