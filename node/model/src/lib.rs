@@ -5,6 +5,7 @@
 //! Replicas would diverge. Time comes in as an argument: log time.
 
 pub mod access;
+pub mod added;
 pub mod audit;
 pub mod authorization;
 pub mod blocks;

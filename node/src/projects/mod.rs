@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use longshore_core::NodeId;
 use longshore_core::membership::NodeRecord;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::placement::{Candidate, Ineligible};
 use longshore_model::projects::{HostState, Hosts, Plan, ProjectInfo, Seen, plan};
 use longshore_raft::transport::TransportRef;
@@ -86,6 +86,7 @@ impl Projects {
 
     fn hosts_with(&self, outages: &Outages) -> Hosts {
         let (core, mut hosts) = (&self.parts.core, Hosts::default());
+        hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
             for node in control.membership.members() {

@@ -343,7 +343,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::Keys(batch) => batch.level(),
             PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
             PartitionCommand::Session(command) => command.change.level(),
-            PartitionCommand::Project(_) => FormatLevel::V0_14,
+            PartitionCommand::Project(command) => command.change.level(),
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)

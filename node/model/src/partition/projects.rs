@@ -45,8 +45,8 @@ impl PartitionState {
         let event = by.client.as_deref().map(|client| events::changed(client, &project, subject()));
         let id = OperationId { index: at.index, position: at.position, partition };
         let occasion = Occasion { id, now: at.time, unix_ms, by: by.node };
-        let around =
-            &mut Surroundings { occasion, operations: &mut self.operations, sessions: &self.sessions };
+        let (operations, sessions) = (&mut self.operations, &self.sessions);
+        let around = &mut Surroundings { occasion, level: at.level, operations, sessions };
         let replied = self.projects.apply(around, project, change);
         self.record_ended(at.time, unix_ms);
         let revision = replied?;

@@ -1,11 +1,12 @@
 //! Commands and reads of projects, and their replies.
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::record::{Failure, Project, Standby, Trial};
 use super::service::{Pin, Service};
+use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
 
 /// Most steps of one command. The operations that they create differ in eight bits of their ids.
@@ -43,6 +44,8 @@ pub struct Deployment {
     pub after: u64,
     pub origin: String,
     pub services: Vec<Service>,
+    /// It needs the formats and the rules of release 0.15.0.
+    pub is_of_0_15: Added<bool, 2>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
     /// Volumes that exist on these hosts.
@@ -89,6 +92,33 @@ pub enum Step {
     Standby(Standby),
     /// The deploy, its rollback, or the removal has ended.
     Finish,
+}
+
+impl ProjectChange {
+    /// The lowest format level that includes it.
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
+            Self::Steps { steps, .. } => steps.iter().map(Step::level).max().unwrap_or(FormatLevel::V0_14),
+            _ => FormatLevel::V0_14,
+        }
+    }
+}
+
+impl Step {
+    fn level(&self) -> FormatLevel {
+        match self {
+            Self::Move(_)
+            | Self::Add { .. }
+            | Self::Replace { .. }
+            | Self::Release(_)
+            | Self::Admit(_)
+            | Self::Expose { .. }
+            | Self::Fail { .. }
+            | Self::Standby(_)
+            | Self::Finish => FormatLevel::V0_14,
+        }
+    }
 }
 
 /// Why a command was refused. Only steps may have changed something.

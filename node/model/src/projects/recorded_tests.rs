@@ -65,6 +65,7 @@ fn setup() -> ServiceSetup {
         }],
         build: None,
         image_id: text("sha256:7"),
+        ..ServiceSetup::default()
     }
 }
 
@@ -104,7 +105,7 @@ fn project() -> Project {
         addresses: [("web".to_owned(), 122)].into(),
         exposed: [("web".to_owned(), vec![723])].into(),
         secrets_revision: 724,
-        name: "shop".parse().expect("a valid name"),
+        ..Project::named("shop".parse().expect("a valid name"))
     }
 }
 
@@ -129,6 +130,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         found: vec![(Pin::Volume("v".into()), NODE)],
         abandons_data: true,
         secrets_revision: 728,
+        ..Deployment::default()
     };
     each![
         ("change.deploy", ProjectChange::Deploy(Box::new(deployment))),

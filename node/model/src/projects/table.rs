@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionRange;
 
@@ -26,6 +27,7 @@ const ORIGIN_BYTES_MAX: usize = 4_096;
 /// What a command may use besides its project.
 pub(crate) struct Surroundings<'a> {
     pub(crate) occasion: Occasion,
+    pub(crate) level: FormatLevel,
     pub(crate) operations: &'a mut Operations,
     pub(crate) sessions: &'a Sessions,
 }

@@ -115,7 +115,8 @@ impl Fleet {
             is_suspect: false,
             unable: (*state != HostState::Ready).then(|| Ineligible::Away("is away".into())),
         };
-        Hosts { candidates: self.states.iter().map(candidate).collect(), states: self.states.clone() }
+        let candidates = self.states.iter().map(candidate).collect();
+        Hosts { candidates, states: self.states.clone(), know_0_15: true }
     }
 
     fn seen(&self, info: &ProjectInfo) -> BTreeMap<NodeId, Seen> {

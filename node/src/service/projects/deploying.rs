@@ -62,7 +62,8 @@ impl Service {
         if request.services.len() > SERVICES_MAX {
             return Err(invalid("a project has 1 to 100 services"));
         }
-        until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
+        // A node of an earlier release would delete the anonymous volumes of a replaced container.
+        until_agreed(&self.core, FormatLevel::V0_15).await.map_err(group_error)?;
         let mut tries = TRIES;
         loop {
             let (deployment, policy, view) = self.prepare_deploy(&name, &request).await?;
@@ -106,7 +107,9 @@ impl Service {
         let mut services = self.read_services(name, request.services.clone(), request.dry_run).await?;
         let (policy, must_pin) = self.authorize_services(name, &services).await?;
         let (after, origin) = (known.map_or(0, |it| it.revision), request.origin.clone());
-        let mut deployment = Deployment { after, origin, secrets_revision, ..Deployment::default() };
+        let is_of_0_15 = true.into();
+        let mut deployment =
+            Deployment { after, origin, secrets_revision, is_of_0_15, ..Deployment::default() };
         let node = self.place_project(&mut deployment, request, &services, known).await?;
         let notes = self.pin_images(&mut services, known, node).await;
         if let Some(it) =

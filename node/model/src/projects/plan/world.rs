@@ -28,6 +28,8 @@ pub struct Hosts {
     pub candidates: Vec<Candidate>,
     /// Has all members.
     pub states: BTreeMap<NodeId, HostState>,
+    /// All know the steps and requests of release 0.15.0.
+    pub know_0_15: bool,
 }
 
 /// The result of a container's health check.
