@@ -27,7 +27,7 @@ private_apt() {
 prepare_private_apt() {
     local folder="$1" mirror
     mirror="$(debian_mirror)" || { note "this machine's apt sources name no Debian mirror" && return 1; }
-    mkdir -p "$folder/lists/partial" "$folder/cache/archives/partial" || return 1
+    mkdir -p "$folder/empty" "$folder/lists/partial" "$folder/cache/archives/partial" || return 1
     : >"$folder/status"
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $2 main" >"$folder/sources.list"
     # apt reads the main file after the machine's apt.conf.d, so proxies still apply, and hooks can be cleared.
@@ -39,9 +39,9 @@ prepare_private_apt() {
 #clear APT::Default-Release;
 #clear Acquire::IndexTargets::deb::DEP-11;
 Dir::Etc::sourcelist "$folder/sources.list";
-Dir::Etc::sourceparts "-";
-Dir::Etc::preferences "-";
-Dir::Etc::preferencesparts "-";
+Dir::Etc::sourceparts "$folder/empty";
+Dir::Etc::preferences "$folder/none";
+Dir::Etc::preferencesparts "$folder/empty";
 Dir::State::lists "$folder/lists";
 Dir::State::status "$folder/status";
 Dir::Cache "$folder/cache";
