@@ -29,6 +29,11 @@ pub fn available() -> Result<(), EnginesUnavailable> {
     Engine::Default.available()
 }
 
+/// Checks that this machine can make images of real applications, by making the smallest.
+pub fn app_images_available() -> Result<()> {
+    run(script_named("app-images").args(["build", "nginx"])).map(drop)
+}
+
 /// The Docker Engine that a test runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
@@ -249,6 +254,13 @@ impl DockerHosts {
         Ok(())
     }
 
+    /// Pushes images of real applications to the registry; `scripts/app-images --help` lists the
+    /// names. Returns their prefix, which the files in `docs/examples` take as `REGISTRY`.
+    pub fn push_app_images(&self, names: &[&str]) -> Result<String> {
+        run(script_named("app-images").args(["push", self.registry()]).args(names))?;
+        Ok(format!("{}/library", self.registry()))
+    }
+
     fn docker(&self, engine: usize) -> Command {
         let mut docker = Command::new("docker");
         docker.arg("--host").arg(format!("unix://{}", self.socket(engine).display())).stdin(Stdio::null());
@@ -359,7 +371,11 @@ fn placeholder_images() -> Images {
 }
 
 fn script() -> Command {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/docker-hosts");
+    script_named("docker-hosts")
+}
+
+fn script_named(name: &str) -> Command {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts").join(name);
     let mut command = Command::new(path);
     command.stdin(Stdio::null());
     command

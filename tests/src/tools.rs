@@ -18,6 +18,8 @@ pub enum Tool {
     ModernEngine,
     /// Docker Compose, which [`compose`] finds.
     Compose,
+    /// Root and Debian's apt sources, from which `scripts/app-images` makes images.
+    AppImages,
     Strace,
     Faketime,
     /// Prometheus and its `promtool`.
@@ -39,6 +41,7 @@ impl Tool {
             Self::Docker => "docker",
             Self::ModernEngine => "modern-engine",
             Self::Compose => "compose",
+            Self::AppImages => "app-images",
             Self::Strace => "strace",
             Self::Faketime => "faketime",
             Self::Prometheus => "prometheus",
@@ -58,6 +61,7 @@ impl Tool {
             Self::Docker => docker_hosts::available().err().map(|why| why.to_string()),
             Self::ModernEngine => Engine::Modern.available().err().map(|why| why.to_string()),
             Self::Compose => compose().is_none().then(|| format!("{COMPOSE} does not name Docker Compose")),
+            Self::AppImages => docker_hosts::app_images_available().err().map(|why| format!("{why:#}")),
             Self::Strace => lacks("strace", "strace"),
             Self::Prometheus => lacks("promtool", "prometheus"),
             Self::Browser => browser_python()
