@@ -20,6 +20,7 @@ mod network;
 mod notify;
 mod process;
 mod project_files;
+mod project_secrets;
 mod projects;
 pub mod proxy;
 mod restore;

@@ -7,21 +7,18 @@
 //! | `longshore-HASH/NAME/files/VERSION/N` in `/dev/shm` | secrets |
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use longshore_core::Runtime;
-use longshore_model::container::SecretMount;
 use longshore_storage::BlobReader;
 
 use crate::ports::{InUse, Place};
 
 /// Every Linux host has a file system in memory there, and systemd does not hide it from units.
 const MEMORY: &str = "/dev/shm";
-/// Compose's default.
-const SECRET_MODE: u32 = 0o444;
 
 /// The two folders. Only the node's user can enter them; the engine mounts what is inside.
 #[derive(Debug, Clone)]
@@ -112,20 +109,11 @@ impl ProjectFiles {
         placed.map(|()| path)
     }
 
-    pub(super) fn write_secret(
-        &self,
-        place: &Place,
-        mount: &SecretMount,
-        value: &[u8],
-    ) -> io::Result<PathBuf> {
+    /// The path of a place in memory. Its folder exists afterwards.
+    pub(super) fn in_memory(&self, place: &Place) -> io::Result<PathBuf> {
         let path = self.memory.join(relative(place));
-        let partial = path.with_extension(format!("{:016x}", Runtime::random_u64()));
         make_private(&self.memory)?;
-        fs::create_dir_all(path.parent().unwrap_or(&path))?;
-        fs::write(&partial, value)?;
-        std::os::unix::fs::chown(&partial, mount.uid, mount.gid)?;
-        fs::set_permissions(&partial, Permissions::from_mode(mount.mode.unwrap_or(SECRET_MODE)))?;
-        fs::rename(&partial, &path).map(|()| path)
+        fs::create_dir_all(path.parent().unwrap_or(&path)).map(|()| path)
     }
 
     /// Removes the files and secrets of all other versions, and the folders that this leaves empty.
@@ -178,8 +166,9 @@ mod tests {
             .unwrap();
         let [old, new] =
             [1, 2].map(|version| files.create_from(&of(version), tar_of(&["site.conf"])).unwrap());
-        let secret = files.write_secret(&of(1), &SecretMount::default(), b"pw").unwrap();
-        assert_eq!([&new, &secret].map(|it| fs::metadata(it).unwrap().mode() & 0o777), [0o640, 0o444]);
+        let secret = files.in_memory(&of(1)).unwrap();
+        fs::write(&secret, "pw").unwrap();
+        assert_eq!(fs::metadata(&new).unwrap().mode() & 0o777, 0o640);
         assert!(
             files.create_from(&of(3), tar_of(&["a", "b"])).is_err() && files.find(&of(3)).unwrap().is_none()
         );
@@ -197,6 +186,6 @@ mod tests {
         let files = ProjectFiles { disk: folder.path().join("disk"), memory: folder.path().join("memory") };
         std::os::unix::fs::symlink(folder.path(), &files.memory).unwrap();
         let place = Place::Files { project: "shop".into(), version: 1, number: 0 };
-        assert!(files.write_secret(&place, &SecretMount::default(), b"pw").is_err());
+        assert!(files.in_memory(&place).is_err());
     }
 }

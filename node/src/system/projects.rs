@@ -10,6 +10,7 @@ use longshore_storage::BlobReader;
 use zeroize::Zeroizing;
 
 use super::project_files::ProjectFiles;
+use super::project_secrets;
 use super::proxy::ProxyProcess;
 use crate::docker::{BollardEngine, BoxFuture, ContainerDetails, EngineError};
 use crate::ports::{HostResult, InUse, Place, ProjectHost, proxy};
@@ -104,7 +105,8 @@ impl ProjectHost for LocalHost {
         value: &'a [u8],
     ) -> HostResult<'a, String> {
         let (place, mount, value) = (place.clone(), mount.clone(), Zeroizing::new(value.to_vec()));
-        Box::pin(self.with_files(move |files| files.write_secret(&place, &mount, &value).map(text)))
+        let write = move |path| project_secrets::write(path, &mount, &value);
+        Box::pin(self.with_files(move |files| files.in_memory(&place).and_then(write).map(text)))
     }
 
     fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {

@@ -1,0 +1,26 @@
+//! Writes the secrets of projects to files in memory. All calls block.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use longshore_core::Runtime;
+use longshore_model::container::SecretMount;
+
+/// Compose's default.
+const SECRET_MODE: u32 = 0o444;
+
+/// Replaces the file at `path` in one step. Its folder must be closed to other users.
+pub(super) fn write(path: PathBuf, mount: &SecretMount, value: &[u8]) -> io::Result<PathBuf> {
+    let partial = path.with_extension(format!("{:016x}", Runtime::random_u64()));
+    fs::write(&partial, value)?;
+    let mode = mount.mode.unwrap_or(SECRET_MODE);
+    let mode = match std::os::unix::fs::chown(&partial, mount.uid, mount.gid) {
+        // Only root can give a file away, and the container's user must still read it.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => mode | SECRET_MODE,
+        changed => changed.map(|()| mode)?,
+    };
+    fs::set_permissions(&partial, Permissions::from_mode(mode))?;
+    fs::rename(&partial, &path).map(|()| path)
+}
