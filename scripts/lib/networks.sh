@@ -20,7 +20,8 @@ make_bridge() {
     local bridge
     bridge="$(network_bridge)"
     ! ip link show "$bridge" >/dev/null 2>&1 || return 0
-    ip link add "$bridge" type bridge
+    # Otherwise the bridge borrows the hardware address of a host's link, and changes it when that link goes.
+    ip link add "$bridge" address 02:00:00:00:01:00 type bridge
     ip address add "$(network_gateway)/24" dev "$bridge"
     ip link set "$bridge" up
 }
@@ -31,7 +32,8 @@ make_network() {
     name="$(network_of "$1")"
     ! ip netns pids "$name" >/dev/null 2>&1 || return 0
     ip netns add "$name"
-    ip link add "$name" type veth peer name eth0 netns "$name"
+    # A fixed hardware address, which the other hosts still know when this one returns after `kill`.
+    ip link add "$name" type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#host-}")" netns "$name"
     ip link set "$name" master "$(network_bridge)" up
     ip -n "$name" link set lo up
     ip -n "$name" address add "$(network_address "$1")/24" dev eth0
