@@ -136,3 +136,24 @@ install_compose() {
     missing=''
     export LONGSHORE_TEST_COMPOSE="$folder/bin/docker-compose"
 }
+
+# Installs shellcheck, ruff and mypy, with the types that docs/examples needs. Sets LONGSHORE_TEST_LINTERS to the folder of the
+# latter two.
+install_linters() {
+    install_missing shellcheck=shellcheck '/usr/lib/python3*/ensurepip=python3-venv' || return 1
+    local folder
+    folder="$(cache_directory)/linters-$RUFF-$MYPY"
+    if [[ ! -e "$folder/complete" ]]; then
+        say "    installing ruff $RUFF and mypy $MYPY"
+        rm -rf "$folder"
+        if ! { python3 -m venv "$folder" && "$folder/bin/pip" install --quiet --no-compile --disable-pip-version-check \
+            "ruff==$RUFF" "mypy==$MYPY" "redis==$REDIS_PY" 'flask==3.*' 'types-psycopg2==2.9.*'; } >&2; then
+            missing="the Python packages ruff and mypy"
+            return 1
+        fi
+        touch "$folder/complete"
+    fi
+    export LONGSHORE_TEST_LINTERS="$folder/bin"
+}
+RUFF=0.17.8
+MYPY=2.5.0
