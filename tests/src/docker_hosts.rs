@@ -159,6 +159,12 @@ impl DockerHosts {
         Ok(hosts)
     }
 
+    /// The first number of the engines' version, such as 28.
+    pub fn major_version(&self) -> u32 {
+        let mut numbers = self.state.engine.split([' ', '.']).filter_map(|word| word.parse().ok());
+        numbers.next().expect("docker-hosts prints the version")
+    }
+
     /// Whether the engines keep their images in containerd, as the modern one does.
     pub fn has_containerd_store(&self) -> bool {
         self.state.engine.contains("containerd image store")

@@ -9,7 +9,7 @@ use longshore_model::image::ImageReference;
 
 use crate::cli::{CommandOutput, Running};
 use crate::counting_proxy::CountingProxy;
-use crate::docker_hosts::DockerHosts;
+use crate::docker_hosts::{DockerHosts, Engine};
 use crate::fleet::{Fleet, Sandbox};
 use crate::http::Http;
 use crate::peer::PeerSpec;
@@ -43,7 +43,18 @@ impl Testbed {
         bytes_per_second: u64,
         change: impl Fn(PeerSpec) -> PeerSpec,
     ) -> Self {
-        let hosts = DockerHosts::start(count as usize).expect("engines start");
+        Self::on(Engine::Default, count, label, bytes_per_second, change)
+    }
+
+    /// As [`Testbed::with`], with a chosen engine.
+    pub fn on(
+        engine: Engine,
+        count: u8,
+        label: &str,
+        bytes_per_second: u64,
+        change: impl Fn(PeerSpec) -> PeerSpec,
+    ) -> Self {
+        let hosts = DockerHosts::start_on(engine, count as usize).expect("engines start");
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()

@@ -9,6 +9,7 @@ use std::time::Duration;
 use longshore_client::api::types::{ContextList, OperationState, OperationView};
 use longshore_tests::binary;
 use longshore_tests::cli::{CommandOutput, clean_environment, exit_code};
+use longshore_tests::docker_hosts::Engine;
 use longshore_tests::procfs::resident_bytes;
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::Testbed;
@@ -17,6 +18,8 @@ use longshore_tests::{Fleet, eventually, eventually_value, machine};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
+/// The first engine that builds with BuildKit by default, and knows `COPY --link`.
+const BUILDKIT_SINCE: u32 = 23;
 
 /// Creates a folder with these files.
 fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
@@ -34,9 +37,17 @@ fn write(folder: &Path, path: &str, text: &str) {
 }
 
 fn build(testbed: &Testbed, peer: usize, folder: &Path, args: &[&str]) -> CommandOutput {
-    let words =
-        ["op", "build", folder.to_str().expect("the path is UTF-8")].into_iter().chain(args.iter().copied());
-    testbed.fleet.peers[peer].cli(words).start().wait(TIMEOUT)
+    // BuildKit runs build steps in the bridge network by default, and these engines have none.
+    let words = ["op", "build", folder.to_str().expect("the path is UTF-8"), "--network", "none"];
+    testbed.fleet.peers[peer].cli(words.into_iter().chain(args.iter().copied())).start().wait(TIMEOUT)
+}
+
+/// Whether a process on this machine has this argument. BuildKit's steps are in no list of Docker.
+fn is_running(argument: &str) -> bool {
+    let processes = fs::read_dir("/proc").expect("a list of processes").flatten();
+    processes
+        .filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok())
+        .any(|line| line.split('\0').any(|word| word == argument))
 }
 
 fn has_image(testbed: &Testbed, engine: usize, tag: &str) -> bool {
@@ -90,7 +101,9 @@ fn a_folder_is_sent_once_and_built_on_every_host() {
     }
     let id = testbed.fleet.peers[0].http().operations(1).expect("a list")[0].id.clone();
     let inspected = testbed.fleet.peers[0].cli(["op", "inspect", &id]).run();
-    for part in ["build", "docker/app", "sent to p2", "WHO", "5 of 5 steps"] {
+    // BuildKit counts neither ARG nor CMD.
+    let steps = if testbed.hosts.major_version() < BUILDKIT_SINCE { "5 of 5 steps" } else { "3 of 3 steps" };
+    for part in ["build", "docker/app", "sent to p2", "WHO", steps] {
         assert!(inspected.ok().contains(part), "{part}\n{inspected}");
     }
     assert!(
@@ -156,7 +169,8 @@ fn a_failed_build_reports_the_step_and_its_output() {
     }
 
     // Cancelling a build stops it in Docker.
-    let dir = folder(&[("Dockerfile", &format!("FROM {base}\nRUN sleep 600\n"))]);
+    let seconds = format!("600.{}", std::process::id());
+    let dir = folder(&[("Dockerfile", &format!("FROM {base}\nRUN [\"sleep\", \"{seconds}\"]\n"))]);
     let detached = build(&testbed, 0, dir.path(), &["-t", "bad:1", "--detach"]);
     let id = detached.ok().trim().to_owned();
     let containers = |engine: usize| {
@@ -165,9 +179,9 @@ fn a_failed_build_reports_the_step_and_its_output() {
             .expect("the engine answers");
         serde_json::from_slice::<Vec<serde_json::Value>>(&reply.body).expect("a list").len()
     };
-    eventually("the build step to run", TIMEOUT, || containers(0) == 1);
+    eventually("the build step to run", TIMEOUT, || is_running(&seconds));
     testbed.fleet.peers[1].cli(["op", "cancel", &id]).run().ok();
-    eventually("the build step to be stopped", TIMEOUT, || containers(0) == 0);
+    eventually("the build step to be stopped", TIMEOUT, || !is_running(&seconds) && containers(0) == 0);
 
     // One of two engines is down.
     testbed.hosts.stop(1).expect("the engine stops");
@@ -413,7 +427,7 @@ fn buildkit_features_are_built_or_refused_before_sending() {
         return;
     }
     let _machine = machine::lock_shared();
-    let testbed = Testbed::of(2, "buildkit", UNLIMITED);
+    let testbed = Testbed::on(Engine::System, 2, "buildkit", UNLIMITED, |spec| spec);
     let base = testbed.registry.image(testbed.hosts.small_image());
     let read_secret = "RUN --mount=type=secret,id=token,required wc -c < /run/secrets/token > /bytes";
     let use_cache = "RUN --mount=type=cache,target=/cache echo kept > /cache/file";
@@ -423,8 +437,7 @@ fn buildkit_features_are_built_or_refused_before_sending() {
     )]);
     let outside = folder(&[("token", SECRET)]);
     let secret = format!("id=token,src={}", outside.path().join("token").display());
-    // BuildKit runs build steps in the bridge network by default, and these engines have none.
-    let options = ["-t", "kit:1", "--on", "p2", "--network", "none", "--secret", &secret];
+    let options = ["-t", "kit:1", "--on", "p2", "--secret", &secret];
     let built = build(&testbed, 0, dir.path(), &options);
     built.ok();
     assert!(has_image(&testbed, 1, "kit:1") && !has_image(&testbed, 0, "kit:1"));
@@ -436,7 +449,11 @@ fn buildkit_features_are_built_or_refused_before_sending() {
 
     let sent = contexts(&testbed.fleet, 0).contexts.len();
     write(dir.path(), "Dockerfile", &format!("FROM {base}\nCOPY --link Dockerfile /\n"));
-    let refused = build(&testbed, 0, dir.path(), &["-t", "kit:2"]);
-    refused.fails(1, &["line 2 of Dockerfile (COPY --link)", "Docker Engine 23.0", "p1 has 20.10"], &[]);
+    let linked = build(&testbed, 0, dir.path(), &["-t", "kit:2"]);
+    if testbed.hosts.major_version() >= BUILDKIT_SINCE {
+        linked.ok();
+        return;
+    }
+    linked.fails(1, &["line 2 of Dockerfile (COPY --link)", "Docker Engine 23.0", "p1 has 20.10"], &[]);
     assert_eq!(contexts(&testbed.fleet, 0).contexts.len(), sent, "nothing was sent");
 }

@@ -11,6 +11,8 @@ use longshore_tests::testbed::Testbed;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{Peer, eventually, eventually_value, machine};
 
+/// These engines have no bridge, and Engine 28 cannot rename a container whose network is missing.
+const NO_NETWORK: &str = "--network=none";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time until a silent engine is noticed: nodes ping their engine every five seconds, and a listing
 /// waits up to ten seconds for it.
@@ -85,11 +87,8 @@ fn listings_come_from_the_inventory_and_not_from_the_engines() {
 
     // Changes made directly on the engine.
     let peers = &testbed.fleet.peers;
-    docker(
-        &testbed,
-        1,
-        &["run", "--detach", "--name", "by-hand", "--volume", "things:/data", &name, "sh", "-c", WAIT_SCRIPT],
-    );
+    let options = ["run", "--detach", NO_NETWORK, "--name", "by-hand", "--volume", "things:/data"];
+    docker(&testbed, 1, &[&options[..], &[&name, "sh", "-c", WAIT_SCRIPT]].concat());
     wait_listed(&peers[0], &["by-hand@p2"]);
     docker(&testbed, 1, &["rename", "by-hand", "renamed"]);
     docker(&testbed, 1, &["stop", "renamed"]);
@@ -224,7 +223,7 @@ fn a_lost_or_damaged_inventory_is_rebuilt() {
     let pulled = testbed.pull(0, &[&image], Strategy::Local);
     testbed.wait_ended(0, &pulled.id);
     let run = |testbed: &Testbed, name: &str, image: &str| {
-        docker(testbed, 0, &["run", "--detach", "--name", name, image, "sh", "-c", WAIT_SCRIPT]);
+        docker(testbed, 0, &["run", "--detach", NO_NETWORK, "--name", name, image, "sh", "-c", WAIT_SCRIPT]);
     };
     // Enough data to fill several pages.
     for number in 0..4 {

@@ -242,7 +242,9 @@ impl Suite<'_> {
         let image = images.iter().find(|image| image.tags.contains(&name)).expect("the image was pulled");
         let found =
             self.engine.inspect_image(&self.fixture.image).await.expect("inspect").expect("the image exists");
-        assert_eq!((&image.id, image.size_bytes), (&found.id, found.size_bytes));
+        assert_eq!(image.id, found.id);
+        // With images in containerd, an inspection counts only the compressed layers.
+        assert!((1..=image.size_bytes).contains(&found.size_bytes), "{found:?}, {image:?}");
         assert!(images.is_sorted_by_key(|image| image.id.clone()), "{images:?}");
 
         let before = self.volumes().await;
