@@ -176,7 +176,7 @@ pub struct Attachment {
 /// Something that a container shares with that of another service.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Share {
-    /// `pid`, `ipc` or `volumes-from`.
+    /// `pid`, `ipc` or `volumes-from`; or `link`, if the option `link` names the service.
     pub option: &'static str,
     pub service: String,
     pub read_only: bool,

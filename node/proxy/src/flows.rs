@@ -1,15 +1,19 @@
-//! Lets clients of a UDP port that the engine publishes reach its new container.
+//! Lets clients of a stable address, or of a UDP port that the engine publishes, reach a new
+//! container, and counts the connections that the kernel forwards.
 //!
 //! The kernel decides at the first datagram of a flow whether it goes to a container. A client that
 //! has sent one while there was none keeps that decision alive (moby/moby#8795).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use longshore_core::Runtime;
 use nix::ifaddrs::getifaddrs;
 use rustix::io::Errno;
 
-use crate::netlink::{self, attribute, find};
+use crate::netlink::{self, NLA_F_NESTED, attribute, find};
+use crate::routes::Forwarding;
 
 const IPCTNL_MSG_CT_GET: u16 = 0x101;
 const IPCTNL_MSG_CT_DELETE: u16 = 0x102;
@@ -22,7 +26,11 @@ const CTA_IP_SRC: [u16; 2] = [1, 3];
 const CTA_IP_DST: [u16; 2] = [2, 4];
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_DST_PORT: u16 = 3;
-const NLA_F_NESTED: u16 = 0x8000;
+/// The path to the state of a TCP flow.
+const CTA_PROTOINFO_TCP_STATE: [u16; 3] = [4, 1, 1];
+const SYN_SENT: u8 = 1;
+/// The states before both ends have closed.
+const OPEN: RangeInclusive<u8> = SYN_SENT..=5;
 const UDP: u8 = 17;
 /// The family, a version and an id precede the attributes of a flow.
 const FLOW_HEADER_BYTES: usize = 4;
@@ -39,7 +47,7 @@ impl Flows {
         self.0.clone_from(ports);
         if !new.is_empty() {
             Runtime::run_task("forget UDP flows", async move {
-                if let Ok(Err(error)) = Runtime::blocking(move || forget(&new)).await {
+                if let Ok(Err(error)) = Runtime::blocking(move || forget_ports(&new)).await {
                     tracing::warn!(%error, "cannot reset the flows of UDP ports; their clients may have to pause");
                 }
             });
@@ -67,13 +75,64 @@ fn own_addresses() -> BTreeSet<Vec<u8>> {
 }
 
 /// Deletes the flows that end at these ports of the host itself. Blocks.
-fn forget(ports: &BTreeSet<u16>) -> Result<(), Errno> {
-    let (listing, deleting, own) = (netlink::open_netfilter()?, netlink::open_netfilter()?, own_addresses());
-    netlink::dump(&listing, IPCTNL_MSG_CT_GET, &[0; FLOW_HEADER_BYTES], |message| {
-        let Some((header, flow)) = message.split_at_checked(FLOW_HEADER_BYTES) else { return Ok(()) };
-        let is_stale = destination(flow).is_some_and(|(ip, port)| ports.contains(&port) && own.contains(ip));
+fn forget_ports(ports: &BTreeSet<u16>) -> Result<(), Errno> {
+    let own = own_addresses();
+    forget(|flow| destination(flow).is_some_and(|(ip, port)| ports.contains(&port) && own.contains(ip)))
+}
+
+/// Where the client of a flow sends to, and who gets that.
+fn translation(flow: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
+    let address = |tuple, kind| <[u8; 4]>::try_from(find(flow, &[tuple, CTA_TUPLE_IP, kind])?).ok();
+    Some((address(CTA_TUPLE_ORIG, CTA_IP_DST[0])?.into(), address(CTA_TUPLE_REPLY, CTA_IP_SRC[0])?.into()))
+}
+
+fn tcp_state(flow: &[u8]) -> Option<u8> {
+    find(flow, &CTA_PROTOINFO_TCP_STATE)?.first().copied()
+}
+
+/// Deletes the flows from a stable address to what is no longer its target, except TCP connections
+/// that were accepted. Returns at once.
+pub(crate) fn forget_misled(targets: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) {
+    let is_misled = move |flow: &[u8]| {
+        let is_old = |(address, target)| targets.get(&address).is_some_and(|now| !now.contains(&target));
+        translation(flow).is_some_and(is_old) && tcp_state(flow).is_none_or(|state| state == SYN_SENT)
+    };
+    Runtime::run_task("forget flows to old containers", async move {
+        if let Ok(Err(error)) = Runtime::blocking(move || forget(is_misled)).await {
+            tracing::debug!(%error, "cannot reset the flows to old containers");
+        }
+    });
+}
+
+/// The open TCP connections through stable addresses to each container that is leaving. Blocks.
+pub(crate) fn count_open(forwarding: &Forwarding) -> Result<BTreeMap<String, u32>, Errno> {
+    let mut counts = BTreeMap::new();
+    each_flow(|_, flow| {
+        if let Some((address, target)) = translation(flow)
+            && let Some(id) = forwarding.leaving.get(&target)
+            && forwarding.targets.contains_key(&address)
+            && tcp_state(flow).is_some_and(|state| OPEN.contains(&state))
+        {
+            *counts.entry(id.clone()).or_default() += 1;
+        }
+        Ok(())
+    })?;
+    Ok(counts)
+}
+
+/// Passes the header and the attributes of each flow to `visit`. Blocks.
+fn each_flow(mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Errno>) -> Result<(), Errno> {
+    netlink::dump(&netlink::open_netfilter()?, IPCTNL_MSG_CT_GET, &[0; FLOW_HEADER_BYTES], |message| {
+        message.split_at_checked(FLOW_HEADER_BYTES).map_or(Ok(()), |(header, flow)| visit(header, flow))
+    })
+}
+
+/// Blocks.
+fn forget(is_stale: impl Fn(&[u8]) -> bool) -> Result<(), Errno> {
+    let deleting = netlink::open_netfilter()?;
+    each_flow(|header, flow| {
         // Without a tuple, the request would delete all flows.
-        let Some(tuple) = find(flow, &[CTA_TUPLE_ORIG]).filter(|_| is_stale) else { return Ok(()) };
+        let Some(tuple) = find(flow, &[CTA_TUPLE_ORIG]).filter(|_| is_stale(flow)) else { return Ok(()) };
         let body = [header, &attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, tuple)].concat();
         netlink::request(&deleting, IPCTNL_MSG_CT_DELETE, 0, &body, Errno::NOENT)
     })

@@ -5,12 +5,13 @@
 //! The modules, from the top:
 //! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
 //! - `listeners`, `udp` and `addresses` keep sockets and addresses as the routes need them;
-//! - `flows` resets the UDP flows that would miss a new container;
+//! - `forwarder` lets the kernel forward stable addresses;
+//! - `flows` resets the flows that would miss a new container;
 //! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket;
 //! - `table`, `subnet` and `header` are pure;
-//! - `sockets`, `netlink` and `port_users` wrap the kernel.
+//! - `sockets`, `netlink`, `nftables` and `port_users` wrap the kernel.
 
 mod addresses;
 mod connection;
@@ -20,10 +21,12 @@ mod error;
 mod firewall;
 mod flows;
 mod folder;
+mod forwarder;
 mod handover;
 mod header;
 mod listeners;
 mod netlink;
+mod nftables;
 mod port_users;
 mod relay;
 mod router;

@@ -11,7 +11,9 @@ pub(crate) const NLM_F_CREATE_EXCL: u16 = 0x600;
 pub(crate) const IFLA_LINKINFO: u16 = 18;
 pub(crate) const IFLA_INFO_KIND: u16 = 1;
 pub(crate) const IFF_UP: u32 = 1;
+pub(crate) const NLA_F_NESTED: u16 = 0x8000;
 
+const NLM_F_REQUEST: u16 = 0x1;
 const NLM_F_REQUEST_ACK: u16 = 0x5;
 const IFLA_IFNAME: u16 = 3;
 const NLM_F_REQUEST_DUMP: u16 = 0x301;
@@ -58,10 +60,27 @@ pub(crate) fn find<'a>(mut attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8
     }
 }
 
-fn send(socket: &OwnedFd, kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let len = (HEADER_BYTES + body.len()) as u32;
-    let message = [&len.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat();
-    rustix::net::send(socket, &message, SendFlags::empty()).map(drop)
+    [&len.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat()
+}
+
+fn send(socket: &OwnedFd, kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
+    rustix::net::send(socket, &message(kind, flags, body), SendFlags::empty()).map(drop)
+}
+
+/// Sends requests, each with its kind, flags and body, in one datagram. Returns the first error.
+pub(crate) fn batch(socket: &OwnedFd, all: impl Iterator<Item = (u16, u16, Vec<u8>)>) -> Result<(), Errno> {
+    let bytes: Vec<u8> =
+        all.flat_map(|(kind, flags, body)| message(kind, flags | NLM_F_REQUEST, &body)).collect();
+    // If it is refused, the usual buffer holds some hundred requests.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(socket, bytes.len());
+    rustix::net::send(socket, &bytes, SendFlags::empty())?;
+    let mut answer = [0; HEADER_BYTES + 4];
+    match rustix::net::recv(socket, &mut answer, RecvFlags::DONTWAIT) {
+        Err(Errno::AGAIN) => Ok(()),
+        received => received.and_then(|_| result_of(&answer[HEADER_BYTES..])),
+    }
 }
 
 /// What the body of an acknowledgement, or of the end of a dump, says.

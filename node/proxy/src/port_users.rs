@@ -33,7 +33,7 @@ pub(crate) async fn explain(protocol: Protocol, failures: &[(u16, &io::Error)]) 
             format!("it is in use by {}", found.get(&port).map_or(UNKNOWN, String::as_str))
         }
         io::ErrorKind::PermissionDenied => "the proxy lacks CAP_NET_BIND_SERVICE".into(),
-        io::ErrorKind::AddrNotAvailable => "this host does not have its address".into(),
+        io::ErrorKind::AddrNotAvailable => crate::routes::FOREIGN_ADDRESS.into(),
         _ => error.to_string(),
     };
     failures.iter().map(why).collect()

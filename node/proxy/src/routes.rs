@@ -18,6 +18,30 @@ pub struct Routes {
     pub balancers: Vec<String>,
     /// The UDP ports that the engine publishes, each with the start of its container in Unix ms.
     pub udp_ports: BTreeMap<u16, u64>,
+    pub forwarding: Forwarding,
+    /// The node does not know its containers yet, so the last `forwarding` still applies.
+    pub keeps_forwarding: bool,
+}
+
+/// The stable addresses of names on the bridges of this host. The kernel forwards them, with all
+/// ports and protocols.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Forwarding {
+    /// For each stable address, the addresses that get its new connections in turn.
+    pub targets: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
+    /// For the address of a container, the stable one that its connections come from. Those of
+    /// other containers come from the bridge's gateway.
+    pub sources: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The ids of the containers whose open connections the status must count, by their addresses.
+    pub leaving: BTreeMap<Ipv4Addr, String>,
+}
+
+impl Forwarding {
+    /// The addresses that the host answers for. A client of another one gets "no route to host".
+    pub(crate) fn served(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.targets.iter().filter(|(_, targets)| !targets.is_empty()).map(|(address, _)| *address)
+    }
 }
 
 /// One service of a project.
@@ -90,7 +114,12 @@ pub struct Status {
     pub problems: Vec<String>,
     /// The same for what matters only to containers that ask the proxy for names.
     pub name_problems: Vec<String>,
+    /// The kernel has the rules of [`Routes::forwarding`].
+    pub forwards: bool,
 }
+
+/// The [`Conflict::why`] of a port that is published on the address of another host.
+pub const FOREIGN_ADDRESS: &str = "this host does not have its address";
 
 /// A published port that a host cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

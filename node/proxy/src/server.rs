@@ -18,10 +18,11 @@ use crate::connection::Shared;
 use crate::control::{self, List, Request, in_time};
 use crate::error::Error;
 use crate::flows::Flows;
+use crate::forwarder::Forwarder;
 use crate::handover::{self, Inheritance, Predecessor, Role};
 use crate::listeners::{ACCEPT_PAUSE, Listeners};
 use crate::port_users::port_user;
-use crate::routes::Status;
+use crate::routes::{Forwarding, Status};
 use crate::table::Table;
 use crate::udp::{DnsSocket, TunnelSocket};
 use crate::{folder, sockets};
@@ -101,6 +102,7 @@ struct Server {
     is_saved: bool,
     addresses: Addresses,
     flows: Flows,
+    forwarder: Forwarder,
     listeners: Listeners,
     dns: DnsSocket,
     tunnel: TunnelSocket,
@@ -132,7 +134,11 @@ impl Server {
                 _ => {}
             }
         }
-        let addresses = Addresses::new(shared.router.table().addresses.clone());
+        let forwarding = list.as_ref().map(|list| list.routes.forwarding.clone()).unwrap_or_default();
+        let addresses = Addresses::new(
+            shared.router.table().addresses.iter().copied().chain(forwarding.served()).collect(),
+        );
+        let forwarder = Forwarder::new(&folder, forwarding);
         let predecessor = predecessor.map(|stream| Predecessor::new(stream, &shared.abort));
         let (is_saved, problems, name_problems) = (false, Vec::new(), Vec::new());
         Ok((
@@ -143,6 +149,7 @@ impl Server {
                 is_saved,
                 addresses,
                 flows: Flows::default(),
+                forwarder,
                 listeners,
                 dns,
                 tunnel,
@@ -244,7 +251,10 @@ impl Server {
         Ok(())
     }
 
-    fn set_list(&mut self, list: List) {
+    fn set_list(&mut self, mut list: List) {
+        if let Some(last) = self.list.as_ref().filter(|_| list.routes.keeps_forwarding) {
+            list.routes.forwarding.clone_from(&last.routes.forwarding);
+        }
         if self.list.as_ref() != Some(&list) {
             // Peers first: the new table wakes connections that ask for them.
             self.tunnel.set_peers(&list);
@@ -258,7 +268,11 @@ impl Server {
         let Some(list) = &self.list else { return };
         let (shared, table) = (&self.shared, self.shared.router.table());
         let mut problems = Vec::from_iter(self.tunnel.update(list, shared).await.err());
-        let addresses = self.addresses.set(&table.addresses).await;
+        problems.extend(self.forwarder.set(&list.routes.forwarding).await.err());
+        // Without its rules, a stable address would lead to the host's own programs.
+        let stable = list.routes.forwarding.served().filter(|_| self.forwarder.works());
+        let wanted = table.addresses.iter().copied().chain(stable).collect();
+        let addresses = self.addresses.set(&wanted).await;
         let has_addresses = addresses.is_ok() && !table.addresses.is_empty();
         let mut name_problems = Vec::from_iter(addresses.err());
         if has_addresses {
@@ -297,7 +311,9 @@ impl Server {
             connections: self.shared.router.connections(),
             problems: [&table.problems[..], &self.problems, self.shared.overload().as_slice()].concat(),
             name_problems: self.name_problems.clone(),
+            forwards: self.forwarder.works(),
         };
+        self.forwarder.count(&mut status.connections).await;
         self.listeners.report(&table, &mut status);
         self.predecessor.take_if(|predecessor| predecessor.gone.is_cancelled());
         if let (Some(predecessor), Some(list)) = (&mut self.predecessor, &self.list) {
@@ -319,7 +335,8 @@ impl Server {
 
     async fn shut_down(&mut self, claim: Claim) {
         self.stop_listening().await;
-        if let Err(problem) = self.addresses.set(&BTreeSet::new()).await {
+        let addresses = self.addresses.set(&BTreeSet::new()).await;
+        if let Err(problem) = addresses.and(self.forwarder.set(&Forwarding::default()).await) {
             tracing::warn!("{problem}");
         }
         folder::forget_list(&self.folder);

@@ -229,6 +229,8 @@ pub struct ContainerDetails {
     pub address: Option<IpAddr>,
     /// Its networks: the gateway, and the subnet in CIDR notation.
     pub bridges: Vec<(IpAddr, String)>,
+    /// By network, while it runs: its address there, and its aliases and host name in lower case.
+    pub endpoints: BTreeMap<String, (std::net::Ipv4Addr, Vec<String>)>,
     /// Since its last start. `None`: it does not run.
     pub running_ms: Option<u64>,
     /// Its last start on the engine's clock. `None`: it does not run.

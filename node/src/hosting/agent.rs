@@ -4,15 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use longshore_core::{Instant, NodeId, Runtime};
+use longshore_model::container::{ContainerSpec, ServiceSetup};
 use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 
 use super::containers::Hosted;
-use super::{Hosting, PROJECT_LABEL, ProxyIdentity, VERSION_LABEL};
-use crate::docker::Container;
+use super::{Hosting, PROJECT_LABEL, ProxyIdentity, VERSION_LABEL, stable};
+use crate::docker::{Container, EngineError};
 use crate::ports::{InUse, proxy};
 
 /// How often the proxy gets its routes without a change. That restarts one that has died.
@@ -38,6 +40,11 @@ pub(crate) struct ProxyState {
 }
 
 impl ProxyState {
+    /// The conflicts, without the ports that are meant for the address of another host.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &(String, u16, String)> {
+        self.conflicts.iter().filter(|(.., why)| why != proxy::FOREIGN_ADDRESS)
+    }
+
     /// `uses_names`: a container of this host asks the proxy for names.
     fn of(status: Result<proxy::Status, String>, uses_names: bool) -> Self {
         match status {
@@ -84,7 +91,7 @@ impl Hosting {
             let has_projects = self.table.groups().iter().any(|group| !group.projects.is_empty());
             let mut is_done = !has_projects;
             if self.table.was_used() {
-                let hosted = self.hosted().await;
+                let hosted = self.listed().await;
                 let error = self.route().await.err();
                 if let Some(error) = error.as_ref().filter(|_| error != last_error) {
                     tracing::warn!(error, "the proxy does not work; retrying");
@@ -152,17 +159,44 @@ impl Hosting {
         all
     }
 
+    /// Gives a new container the stable addresses of the names on its networks, if the proxy can
+    /// forward them. Otherwise Docker resolves the names to containers.
+    pub(super) async fn add_stable_names(
+        &self,
+        spec: &mut ContainerSpec,
+        setup: &ServiceSetup,
+    ) -> Result<(), EngineError> {
+        let addresses = self.promise_addresses(spec, setup).await?;
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        match self.route().await {
+            Ok(status) if status.forwards => stable::write(&addresses, spec),
+            answer => {
+                let why = answer.map_or_else(|error| error, |status| status.problems.join("; "));
+                let (project, service) = (&setup.project, &setup.service);
+                tracing::warn!(project, service, why, "a container must resolve names again after updates");
+                self.promised.lock().revoke(&addresses);
+                self.wake.notify_one();
+            }
+        }
+        Ok(())
+    }
+
     /// Gives the proxy the present routes. Without projects there is no proxy.
     async fn route(&self) -> Result<proxy::Status, String> {
         let (_routing, host) = (self.routing.lock().await, &self.parts.host);
+        let has_listed = self.has_listed.load(Ordering::SeqCst);
         let (groups, hosted) = (self.table.groups(), self.last_hosted());
         let projects: Vec<&ProjectRoutes> = groups.iter().flat_map(|group| &group.projects).collect();
-        if projects.iter().all(|project| project.services.is_empty()) {
+        // The first container of a project may come before its routes.
+        if projects.iter().all(|project| project.services.is_empty()) && !self.promised.lock().is_awaited() {
             host.end_proxy().await;
             *self.proxy.lock() = ProxyState::default();
             return Ok(proxy::Status::default());
         }
-        let (setup, routes) = self.routes(&projects, &hosted);
+        let (setup, mut routes) = self.routes(&projects, &hosted);
+        routes.keeps_forwarding = !has_listed;
         let status = host.route(&setup, &routes).await;
         *self.proxy.lock() = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
         status
@@ -199,7 +233,8 @@ impl Hosting {
         });
         // Nodes that share a host also share the address of the DNS server, so a test would fail.
         let bridges = bridges(hosted, default_ip.is_none());
-        let (services, balancers) = (services.collect(), self.parts.balancers.clone());
+        let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.balancers.clone());
+        let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
         let ProxyIdentity(key, certificate_pem, authority_pem) = &self.parts.identity;
         let setup = proxy::Setup {
             listen: proxy_of(own),
@@ -210,7 +245,18 @@ impl Hosting {
             upstreams: Vec::new(),
         };
         let udp_ports = hosted.iter().flat_map(Hosted::udp_ports).collect();
-        (setup, proxy::Routes { peers, services, bridges, balancers, udp_ports })
+        (
+            setup,
+            proxy::Routes {
+                peers,
+                services,
+                bridges,
+                balancers,
+                udp_ports,
+                forwarding,
+                keeps_forwarding: false,
+            },
+        )
     }
 
     fn service_routes(
@@ -253,7 +299,7 @@ impl Hosting {
     }
 
     /// Keeps new connections from a container that is about to be removed, and lets it finish the
-    /// open ones. Every connection passes the proxy of this host, so no other node needs to know.
+    /// open ones. The proxy of this host counts them all, so no other node needs to know.
     pub(crate) async fn withdraw(&self, container: &Container) {
         if !container.labels.contains_key(PROJECT_LABEL) {
             return;

@@ -6,6 +6,7 @@
 //! | [`preparation`] | images and files in advance, when a leader asks for them |
 //! | [`containers`] | what the engine shows of them |
 //! | [`table`] | the routes that leaders have sent |
+//! | [`stable`] | the stable addresses of names, and where they lead |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
 //! Must never: create or start a container, or remove data.
@@ -14,6 +15,7 @@ mod agent;
 mod containers;
 mod preparation;
 mod setup;
+mod stable;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +89,9 @@ pub(crate) struct Hosting {
     changing: tokio::sync::RwLock<()>,
     /// What containers have needed a moment ago, by project. They may not exist yet.
     recently_used: Mutex<BTreeMap<String, (Instant, InUse)>>,
+    promised: Mutex<stable::Promised>,
+    /// The engine has listed its containers since the node has started.
+    has_listed: std::sync::atomic::AtomicBool,
     preparations: Mutex<preparation::Preparations>,
     preparing: Semaphore,
     wake: Notify,
@@ -103,6 +108,8 @@ impl Hosting {
             proxy: Mutex::default(),
             changing: Default::default(),
             recently_used: Mutex::default(),
+            promised: Mutex::default(),
+            has_listed: false.into(),
             preparations: Mutex::default(),
             preparing: Semaphore::new(PREPARATIONS_MAX),
             wake: Notify::new(),

@@ -95,6 +95,7 @@ impl Hosting {
         } else if setup.uses_names {
             add(spec, "dns", proxy::DNS_ADDRESS);
         }
+        self.add_stable_names(spec, setup).await?;
         self.note_use(setup);
         Ok(())
     }

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, Runtime};
 use longshore_model::codec;
-use longshore_model::projects::ProjectRoutes;
+use longshore_model::projects::{Neighbour, ProjectRoutes};
 use longshore_storage::Disk;
 use parking_lot::Mutex;
 
@@ -36,6 +37,8 @@ pub(crate) struct GroupRoutes {
 #[derive(Default)]
 pub(super) struct Table {
     groups: Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
+    /// Rises after each change.
+    version: AtomicU64,
     saving: tokio::sync::Mutex<()>,
 }
 
@@ -55,6 +58,7 @@ impl Table {
         let is_new = groups.get(&routes.group).is_none_or(|known| known.age <= routes.age);
         if is_new {
             groups.insert(routes.group, Arc::new(routes));
+            self.version.fetch_add(1, Ordering::SeqCst);
         }
         is_new
     }
@@ -83,6 +87,20 @@ fn save(disk: &dyn Disk, routes: &GroupRoutes) -> io::Result<()> {
 }
 
 impl Hosting {
+    /// The projects that have a host and a network, by name.
+    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+        let groups = self.table.groups();
+        let projects = groups.iter().flat_map(|group| &group.projects);
+        let mut all: Vec<Neighbour> = projects.filter_map(ProjectRoutes::neighbour).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    /// Changes with [`Self::neighbours`].
+    pub(crate) fn routes_version(&self) -> u64 {
+        self.table.version.load(Ordering::SeqCst)
+    }
+
     /// A damaged file counts as missing: leaders send their routes again to a node that returns.
     pub(super) async fn load_routes(&self) {
         let disk = Arc::clone(&self.parts.disk);

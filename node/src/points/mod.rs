@@ -73,6 +73,7 @@ pub(crate) struct PointsOptions {
     pub(crate) router: PartitionRouter,
     pub(crate) transport: TransportRef,
     pub(crate) expected: Arc<ExpectedContainers>,
+    pub(crate) neighbours: Neighbours,
     pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -81,12 +82,16 @@ pub(crate) struct PointsOptions {
     pub(crate) stop: CancellationToken,
 }
 
+/// Lists the projects of all groups.
+pub(crate) type Neighbours = Box<dyn Fn() -> Vec<longshore_model::projects::Neighbour> + Send + Sync>;
+
 /// See the module's docs. One per node.
 pub(crate) struct Points {
     core: Arc<Core>,
     router: PartitionRouter,
     transport: TransportRef,
     expected: Arc<ExpectedContainers>,
+    neighbours: Neighbours,
     volumes: Option<Arc<dyn VolumeHost>>,
     leases: Arc<Leases>,
     timings: PointTimings,
@@ -103,13 +108,25 @@ pub(crate) struct Points {
 
 impl Points {
     pub(crate) fn new(options: PointsOptions) -> Arc<Self> {
-        let PointsOptions { core, router, transport, expected, volumes, leases, disk, floor, timings, stop } =
-            options;
+        let PointsOptions {
+            core,
+            router,
+            transport,
+            expected,
+            neighbours,
+            volumes,
+            leases,
+            disk,
+            floor,
+            timings,
+            stop,
+        } = options;
         Arc::new(Self {
             core,
             router,
             transport,
             expected,
+            neighbours,
             volumes,
             leases,
             timings,

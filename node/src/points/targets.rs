@@ -15,7 +15,8 @@ use crate::operations::{candidate, unable};
 
 impl Points {
     /// The nodes that meet the requirements of all runs, the best first: holders of the point, then
-    /// those in another zone than the node to `avoid`, then by free memory.
+    /// those in another zone than the node to `avoid`, then by free memory. Projects on one network
+    /// rank them alike.
     ///
     /// # Errors
     /// Why there is none.
@@ -53,6 +54,11 @@ impl Points {
                 Reverse(candidate.load.map(|load| load.memory_free_bytes)),
             )
         });
-        Ok(candidates.into_iter().map(|candidate| candidate.node).collect())
+        let mut nodes: Vec<NodeId> = candidates.into_iter().map(|candidate| candidate.node).collect();
+        if let Some(setup) = runs.iter().find_map(|run| run.spec.container.service.as_ref()) {
+            let all = (self.neighbours)();
+            all.iter().filter(|it| it.name == setup.project).for_each(|own| own.rank_hosts(&all, &mut nodes));
+        }
+        Ok(nodes)
     }
 }

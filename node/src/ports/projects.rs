@@ -1,6 +1,7 @@
 //! What projects need of a host besides containers: networks, files, and the proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
@@ -31,7 +32,12 @@ pub struct InUse {
 pub trait ProjectHost: Send + Sync + 'static {
     /// Creates a network for a project, unless it exists. Fails if an external one is missing.
     fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()>;
-    /// The same for a volume.
+    /// Addresses in the subnet of a network that the engine gives out last, the safest first. None
+    /// if the host cannot forward between the network's containers.
+    fn spare_addresses<'a>(&'a self, _network: &'a str) -> HostResult<'a, Vec<Ipv4Addr>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+    /// Like [`Self::ensure_network`], for a volume.
     fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()>;
     /// Connects a container that has not started to a further network.
     fn connect<'a>(&'a self, container: &'a str, attachment: &'a Attachment) -> HostResult<'a, ()>;

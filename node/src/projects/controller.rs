@@ -27,10 +27,10 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a plan was made from: the versions of the group's and the control state, and the nodes that
-/// were not well.
+/// What a plan was made from: the versions of the group's state, the control state and the routes,
+/// and the nodes that were not well.
 #[derive(Clone, PartialEq, Eq)]
-struct Basis(u64, u64, Arc<(Outages, Vec<NodeId>)>);
+struct Basis([u64; 3], Arc<(Outages, Vec<NodeId>)>);
 
 /// `None`: a task works on the project. Otherwise it has nothing to do while this holds.
 type Attention = Arc<Mutex<BTreeMap<SessionId, Option<Basis>>>>;
@@ -57,6 +57,7 @@ impl Projects {
     fn pass(self: &Arc<Self>, publishers: &mut BTreeMap<GroupId, Publisher>, attention: &Attention) -> bool {
         let core = &self.parts.core;
         let (outages, control) = (self.outages.lock().find(), core.group.version());
+        let routes = self.parts.hosting.routes_version();
         let members: Vec<NodeId> =
             core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
         let (mut alive, silent): (Vec<_>, Vec<_>) =
@@ -70,7 +71,7 @@ impl Projects {
         publishers.retain(|group, _| led.iter().any(|(other, _)| other == group));
         for (group, replica) in led {
             publishers.entry(group).or_default().publish(self, group, &replica, &alive);
-            let basis = Basis(replica.version(), control, Arc::clone(&unwell));
+            let basis = Basis([replica.version(), control, routes], Arc::clone(&unwell));
             for name in replica
                 .with_state(|state| state.projects().all().map(|it| it.name.clone()).collect::<Vec<_>>())
             {

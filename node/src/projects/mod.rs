@@ -25,7 +25,7 @@ use futures_util::{StreamExt, stream};
 use longshore_core::membership::NodeRecord;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::placement::{Candidate, Ineligible};
-use longshore_model::projects::{HostState, Hosts, Plan, ProjectInfo, Seen, plan};
+use longshore_model::projects::{HostState, Hosts, Neighbour, Plan, ProjectInfo, Seen, plan};
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
@@ -78,6 +78,11 @@ impl Projects {
         self.parts.hosting.last_proxy_state()
     }
 
+    /// The projects of all groups, as of their last routes.
+    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+        self.parts.hosting.neighbours()
+    }
+
     /// The hosts as this node knows them.
     pub(crate) fn hosts(&self) -> Hosts {
         let outages = self.outages.lock().find();
@@ -87,6 +92,7 @@ impl Projects {
     fn hosts_with(&self, outages: &Outages) -> Hosts {
         let (core, mut hosts) = (&self.parts.core, Hosts::default());
         hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
+        hosts.projects = self.neighbours();
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
             for node in control.membership.members() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::projects::ProjectRoutes;
 use parking_lot::Mutex;
@@ -28,8 +28,9 @@ struct Delivery {
 /// One for each group that this node leads, for as long as it does.
 #[derive(Default)]
 pub(super) struct Publisher {
-    /// The version of the replica's state that the routes were last read at.
-    read_at: Option<u64>,
+    /// The version of the replica's state that the routes were last read at, and whether all
+    /// nodes knew sites then.
+    read_at: Option<(u64, bool)>,
     routes: Vec<ProjectRoutes>,
     /// Rises with each change of the routes.
     generation: u64,
@@ -46,10 +47,17 @@ impl Publisher {
         replica: &PartitionReplica,
         alive: &[NodeId],
     ) {
-        let version = Some(replica.version());
+        let know_sites = projects.parts.core.formats.agreed() >= FormatLevel::V0_15;
+        let version = Some((replica.version(), know_sites));
         let is_stale = std::mem::replace(&mut self.read_at, version) != version;
         let (age, routes) = replica.with_state(|state| {
-            let read = || state.projects().all().map(|project| project.routes(state.operations())).collect();
+            let read = || {
+                let mut all: Vec<_> =
+                    state.projects().all().map(|it| it.routes(state.operations())).collect();
+                let services = all.iter_mut().flat_map(|project| &mut project.services);
+                services.filter(|_| !know_sites).for_each(|service| *service.site = None);
+                all
+            };
             (state.age(), is_stale.then(read))
         });
         if let Some(routes) = routes.filter(|routes| *routes != self.routes) {

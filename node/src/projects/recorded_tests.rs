@@ -19,6 +19,7 @@ fn routes() -> GroupRoutes {
     let service = ServiceRoutes {
         name: "web".into(),
         aliases: ["www".to_owned()].into(),
+        site: Default::default(),
         address: Some([198, 18, 0, 1].into()),
         published: vec![Published { ip: None, port: 803, target: 804, proxy_protocol: true }],
         exposed: vec![805],
@@ -70,5 +71,15 @@ fn requests_and_replies_are_encoded_as_recorded() {
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     let failing = vec![("failing-reply", Failing::from([(part(), 821)]))];
     records.check(failing, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let site = |hold| Site {
+        names: [("net".to_owned(), ["www".to_owned()].into())].into(),
+        hold,
+        home: Some(NodeId(822)),
+        standby: Some(NodeId(823)),
+    };
+    let with_site =
+        |hold| ServiceRoutes { site: Some(site(hold)).into(), ..routes().projects[0].services[0].clone() };
+    let sites = vec![("routes-with-sites", [Hold::Data, Hold::Settings, Hold::Nothing].map(with_site))];
+    records.check(sites, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     records.finish();
 }

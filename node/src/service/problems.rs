@@ -48,6 +48,7 @@ codes! {
     VolumeLost "volume-lost" Work Error "A container's volume was lost with its host.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
+    ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";
     PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
     ProxyFails "proxy-fails" Work Warning "A part of a host's proxy does not work.";
     WorkWaits "work-waits" Work Warning "Work has not started for a long time.";
@@ -67,6 +68,7 @@ impl Code {
                 | Self::AllPeersAway
                 | Self::NotProtected
                 | Self::ServicesShort
+                | Self::ProjectsApart
         )
     }
 }

@@ -146,6 +146,7 @@ impl Service {
             point: draft.source.as_ref().map(|(_, view)| view.clone()),
             runs: draft.runs.iter().map(name).collect(),
             discards: draft.discards.clone(),
+            along: Vec::new(),
         })
     }
 

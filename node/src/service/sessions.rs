@@ -87,7 +87,7 @@ impl SessionService for Service {
     async fn begin_job(&self, name: String, submission: JobSubmission) -> Result<JobPlan, ApiError> {
         match self.confirmed().await? {
             Some(confirmed) => confirmed.begin_job(name, submission).await,
-            None => self.submit_job(parse_session(&name)?, submission).await,
+            None => self.submit_jobs(parse_session(&name)?, submission).await,
         }
     }
 

@@ -72,6 +72,17 @@ impl ProjectHost for LocalHost {
         })
     }
 
+    fn spare_addresses<'a>(&'a self, network: &'a str) -> HostResult<'a, Vec<std::net::Ipv4Addr>> {
+        Box::pin(async move {
+            // The bridges of a rootless engine, and of one in a virtual machine, are not the host's.
+            let is_here = |gateway| std::net::UdpSocket::bind((gateway, 0)).is_ok();
+            let found =
+                self.engine()?.spare_addresses(network).await?.filter(|(gateway, _)| is_here(*gateway));
+            let is_rootless = self.is_rootless().await?;
+            Ok(found.filter(|_| !is_rootless).map(|(_, spare)| spare).unwrap_or_default())
+        })
+    }
+
     fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()> {
         Box::pin(async move { self.engine()?.ensure_volume(volume).await })
     }

@@ -66,6 +66,12 @@ pub fn add_to(request: &mut Value, options: &RunOptions) -> Result<(), OptionErr
         for value in values {
             let parsed =
                 (option.parse)(value).map_err(|why| OptionError(format!("--{name} {value}: {why}")))?;
+            // A user-defined network ignores the links of the container, and has its own.
+            if name == "link"
+                && let Ok(links) = field_of(request, &RunOption { path: "@.Links", ..*option })
+            {
+                merge(links, parsed.clone());
+            }
             merge(field_of(request, option)?, parsed);
         }
     }

@@ -24,17 +24,32 @@ struct Mapping<'a> {
     protocol: &'a str,
 }
 
+impl Mapping<'_> {
+    /// How many ports it publishes. Compose gives each replica one port of a range. The engine
+    /// cannot: the containers of a service are alike.
+    fn count(&self, replicas: usize) -> usize {
+        let is_proxied = !self.template.is_host_mode && !self.protocol.eq_ignore_ascii_case("udp");
+        match &self.published {
+            Some(range) if is_proxied && self.targets.len() == 1 => range.len().min(replicas.max(1)),
+            _ => self.targets.len(),
+        }
+    }
+}
+
 /// The ports of a service, each with the item that publishes it.
 pub(crate) fn published<'a>(context: &Context, service: &'a Node) -> Result<Vec<(Port, &'a Node)>> {
     let mut ports = Vec::new();
+    let replicas =
+        ["scale", "deploy.replicas"].into_iter().find_map(|key| service.given(key)?.text().parse().ok());
     for node in service.list("ports") {
         let mapping =
             if node.is_text() { short(node.text()).map_err(|why| node.invalid(why))? } else { long(node)? };
-        context.spend(mapping.targets.len() * PORT_BYTES, &node.place)?;
-        if ports.len() + mapping.targets.len() > PORTS_MAX {
+        let count = mapping.count(replicas.unwrap_or(1));
+        context.spend(count * PORT_BYTES, &node.place)?;
+        if ports.len() + count > PORTS_MAX {
             return Err(too_many(node));
         }
-        let expanded = expand(context, node, mapping)?;
+        let expanded = expand(context, node, mapping, count)?;
         ports.extend(
             expanded.map(|port| ((port.host_ip, port.published, port.target, port.is_udp), (port, node))),
         );
@@ -46,7 +61,12 @@ pub(super) fn too_many(node: &Node) -> Error {
     node.error(format!("the project publishes more than {PORTS_MAX} ports; use `network_mode: host`"))
 }
 
-fn expand(context: &Context, node: &Node, mapping: Mapping<'_>) -> Result<impl Iterator<Item = Port>> {
+fn expand(
+    context: &Context,
+    node: &Node,
+    mapping: Mapping<'_>,
+    count: usize,
+) -> Result<impl Iterator<Item = Port>> {
     let Mapping { mut template, mut published, targets, protocol } = mapping;
     template.host_ip.take_if(|ip| ip.is_unspecified());
     template.is_udp = match protocol.to_ascii_lowercase().as_str() {
@@ -59,6 +79,9 @@ fn expand(context: &Context, node: &Node, mapping: Mapping<'_>) -> Result<impl I
         return Err(node.error("the PROXY protocol is for TCP only; remove `x-longshore`"));
     }
     match published.as_ref().map(ExactSizeIterator::len) {
+        Some(2..) if targets.len() == 1 && count > 1 => {
+            node.note(context, format!("each of the first {count} ports of the range leads to all replicas"))
+        }
         Some(2..) if targets.len() == 1 => {
             node.note(context, "every host publishes the first port of the range")
         }
@@ -67,7 +90,7 @@ fn expand(context: &Context, node: &Node, mapping: Mapping<'_>) -> Result<impl I
         }
         _ => {}
     }
-    Ok(targets.map(move |target| Port {
+    Ok(targets.cycle().take(count).map(move |target| Port {
         published: published.as_mut().and_then(Iterator::next),
         target,
         ..template.clone()

@@ -23,7 +23,14 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
         implied.push(name.clone());
     }
     for link in node.list("links") {
-        implied.push(scope.service(split_link(link).0, link)?);
+        let (target, alias) = (scope.service(split_link(link).0, link)?, split_link(link).1);
+        // Docker's default bridge resolves no names, so the engine must link the containers.
+        if is_on_default_bridge(node) && is_on_default_bridge(scope.services[target.as_str()]) {
+            let names = BTreeSet::from([target.as_str(), alias]).into_iter().filter(|name| !name.is_empty());
+            options::add(&mut service.options, "link", names.map(|name| format!("{target}:{name}")));
+            service.shares.push(Share { option: "link", service: target.clone(), read_only: false });
+        }
+        implied.push(target);
     }
     service.depends_on.extend(implied.into_iter().map(|name| (name, Condition::Started)));
     for (name, dependency) in node.map("depends_on") {
@@ -128,6 +135,10 @@ fn condition(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Option<Condit
     Ok(Some(condition.unwrap_or(Condition::Started)))
 }
 
+fn is_on_default_bridge(service: &Node) -> bool {
+    service.given("network_mode").is_some_and(|mode| mode.text() == "bridge")
+}
+
 /// The service and its alias.
 fn split_link(link: &Node) -> (&str, &str) {
     link.text().split_once(':').unwrap_or((link.text(), link.text()))
@@ -138,7 +149,9 @@ pub(super) fn add_link_aliases(scope: &Scope<'_>, services: &mut BTreeMap<String
     for (name, node) in &scope.services {
         let own: BTreeSet<String> = attachments(services, name).iter().map(|(key, _)| key.clone()).collect();
         for link in node.list("links") {
-            let ((target, alias), mut is_reachable) = (split_link(link), false);
+            let (target, alias) = split_link(link);
+            let mut is_reachable = is_on_default_bridge(node)
+                && scope.services.get(target).is_some_and(|it| is_on_default_bridge(it));
             let networks = attachments(services, target);
             scope.context.spend(networks.len() * (ENTRY_BYTES + alias.len()), &link.place)?;
             for (_, attachment) in networks.iter_mut().filter(|(key, _)| own.contains(key)) {

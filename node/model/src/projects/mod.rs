@@ -8,6 +8,7 @@
 //! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
 
 mod command;
+mod neighbours;
 mod plan;
 mod record;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod table;
 mod tests;
 
 pub use command::*;
+pub use neighbours::{Hold, Neighbour, Site};
 pub use plan::{Health, HostState, Hosts, Plan, Preparation, Seen, SeenContainer, plan};
 pub use record::*;
 pub use routes::{ProjectRoutes, ServiceRoutes};

@@ -154,6 +154,8 @@ fn projects_are_encoded_as_recorded() {
     };
     records.check_stored(vec![("project", project())]);
     records.check_standard(vec![("info", info)]);
+    records
+        .check_stored(vec![("service.stays-home", Service { stays_home: Some(true).into(), ..service() })]);
     records.check_standard(changes());
     records.check_standard(each![
         ("error.unknown", ProjectError::Unknown),

@@ -6,8 +6,10 @@ use std::net::Ipv4Addr;
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 
+use super::neighbours::{Neighbour, Site};
 use super::record::{EXPOSED_MAX, Project};
 use super::service::{Published, Service};
+use crate::added::Added;
 use crate::operations::{CopyId, CopyState, Kept, Operations, SubOperationId};
 
 /// The range for benchmarks (RFC 2544), which no real host has. Each partition has 512 addresses.
@@ -30,6 +32,8 @@ pub struct ProjectRoutes {
 pub struct ServiceRoutes {
     pub name: String,
     pub aliases: BTreeSet<String>,
+    /// `None` until all nodes know release 0.15.0.
+    pub site: Added<Option<Site>, 5>,
     pub address: Option<Ipv4Addr>,
     pub published: Vec<Published>,
     pub exposed: Vec<u16>,
@@ -44,14 +48,20 @@ impl Project {
         let names: BTreeSet<&String> = self.all_services().map(|service| &service.name).collect();
         let setups =
             self.all_services().map(Service::setup).chain(runs.iter().filter_map(|run| run.service()));
+        let site_of = self.sites();
         ProjectRoutes {
             name: self.name.to_string(),
-            services: names.into_iter().filter_map(|name| self.routes_of(name, &runs)).collect(),
+            services: names.into_iter().filter_map(|name| self.routes_of(name, &runs, &site_of)).collect(),
             networks: setups.flat_map(|it| &it.networks).map(|it| it.network.name.clone()).collect(),
         }
     }
 
-    fn routes_of(&self, name: &str, runs: &[&Kept]) -> Option<ServiceRoutes> {
+    fn routes_of(
+        &self,
+        name: &str,
+        runs: &[&Kept],
+        site_of: impl Fn(&Service) -> Site,
+    ) -> Option<ServiceRoutes> {
         let (mut admitted, mut versions) = (Vec::new(), BTreeSet::new());
         for run in runs.iter().filter(|run| !run.stopped) {
             let Some(setup) = run.service().filter(|setup| setup.service == name) else { continue };
@@ -83,6 +93,7 @@ impl Project {
         Some(ServiceRoutes {
             name: name.to_owned(),
             aliases: aliases.cloned().collect(),
+            site: Some(site_of(service)).into(),
             address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
             published: service.published.clone(),
             exposed: exposed.into_iter().take(EXPOSED_MAX).collect(),
@@ -92,6 +103,11 @@ impl Project {
 }
 
 impl ProjectRoutes {
+    /// The project, as those on its networks see it. `None`: it is on none, or has no host.
+    pub fn neighbour(&self) -> Option<Neighbour> {
+        Neighbour::of(&self.name, self.services.iter().filter_map(|service| service.site.0.as_ref()))
+    }
+
     /// The containers on `node`, and those on the few nodes that follow it. So the update of a
     /// service with a thousand containers concerns a few nodes at a time.
     pub fn for_node(&self, node: NodeId) -> Self {
@@ -103,10 +119,11 @@ impl ProjectRoutes {
                 nodes.insert(*other);
                 nodes.len() <= 1 + NODES_MAX
             });
-            let ServiceRoutes { name, aliases, address, published, exposed, .. } = service;
+            let ServiceRoutes { name, aliases, site, address, published, exposed, .. } = service;
             ServiceRoutes {
                 name: name.clone(),
                 aliases: aliases.clone(),
+                site: site.clone(),
                 address: *address,
                 published: published.clone(),
                 exposed: exposed.clone(),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 
+use crate::added::Added;
 use crate::codec;
 use crate::container::{ContainerSpec, MountSource, ServiceSetup};
 use crate::operations::placement::PlacementConstraints;
@@ -19,6 +20,9 @@ pub struct Service {
     pub container: ContainerSpec,
     /// With several containers, `.1`, `.2` and so on are appended.
     pub container_name: String,
+    /// Its networks keep all its containers on the project's host. `None`: a release before 0.15.0
+    /// has deployed it. As [`Added`] needs it, the first byte of `copies` is 0 or 1.
+    pub stays_home: Added<Option<bool>, 5>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -149,6 +153,7 @@ impl Service {
         let is_free = || self.pins().is_empty() && self.shares.is_empty() && !self.is_shared_by(all);
         match self.copies {
             Copies::Global => true,
+            Copies::Replicas(_) if *self.stays_home == Some(true) => false,
             Copies::Replicas(count) => {
                 (count > 1 || self.places != PlacementConstraints::default()) && is_free()
             }

@@ -12,6 +12,8 @@ use crate::operations::{CopyState, OperationCommand, Origin, Progress, SessionId
 use crate::partition::{Command, Envelope, PartitionCommand, PartitionRange, PartitionState, Reply};
 use crate::sessions::{SessionChange, SessionCommand};
 
+mod neighbours;
+
 const STEP_MS: u64 = 1_000;
 
 /// A container of the image `bad` exits at once; the image `missing` cannot be pulled.
@@ -23,6 +25,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
         name: name.into(),
         container,
         container_name: format!("shop-{name}"),
+        stays_home: Default::default(),
         copies: Copies::Replicas(replicas),
         places: Default::default(),
         needs: Vec::new(),
@@ -48,6 +51,7 @@ struct Fleet {
     name: SessionId,
     at: ApplyContext,
     states: BTreeMap<NodeId, HostState>,
+    neighbours: Vec<Neighbour>,
     /// After each round: see [`Self::running`], and how many containers got connections.
     history: Vec<(Vec<String>, usize)>,
 }
@@ -59,6 +63,7 @@ impl Fleet {
             name: "shop".parse().unwrap(),
             at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
+            neighbours: Vec::new(),
             history: Vec::new(),
         }
     }
@@ -116,7 +121,7 @@ impl Fleet {
             unable: (*state != HostState::Ready).then(|| Ineligible::Away("is away".into())),
         };
         let candidates = self.states.iter().map(candidate).collect();
-        Hosts { candidates, states: self.states.clone(), know_0_15: true }
+        Hosts { candidates, states: self.states.clone(), know_0_15: true, projects: self.neighbours.clone() }
     }
 
     fn seen(&self, info: &ProjectInfo) -> BTreeMap<NodeId, Seen> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bollard::models::{
     ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, HealthConfig, HealthStatusEnum, Ipam,
-    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, PortBinding, PortMap, VolumeCreateRequest,
+    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, NetworkInspect, PortBinding, PortMap,
+    VolumeCreateRequest,
 };
 use bollard::query_parameters::{
     InspectNetworkOptions, ListNetworksOptionsBuilder, RenameContainerOptionsBuilder,
@@ -30,6 +31,12 @@ const SETTINGS_LABEL: &str = "dev.longshore.settings";
 /// Docker's defaults for the interval and the timeout of a health check, and for its retries.
 const HEALTH_DEFAULT: Duration = Duration::from_secs(30);
 const RETRIES_DEFAULT: u32 = 3;
+/// The engine gives out the lowest free address, so it reaches the last quarter of a subnet only
+/// with 190 containers or more, if that has this prefix at most.
+const SPARE_PREFIX_MAX: u32 = 24;
+const SPARE_MAX: usize = 4_096;
+/// The broadcast address, and those below it that people like to choose.
+const SPARE_SKIPPED: usize = 6;
 
 fn missing(what: &str, name: &str) -> EngineError {
     let reason = format!(
@@ -95,7 +102,12 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
     exposed.sort_unstable();
     let failing = config.healthcheck.as_ref().zip(count(health.failing_streak)).filter(|_| is_running);
     let name_servers = found.host_config.and_then(|it| it.dns).into_iter().flatten();
+    let endpoint = |(network, it): &(String, EndpointSettings)| {
+        let names = it.aliases.iter().flatten().chain(&config.hostname).map(|name| name.to_lowercase());
+        Some((network.clone(), (it.ip_address.as_ref()?.parse().ok()?, names.collect())))
+    };
     ContainerDetails {
+        endpoints: networks.iter().filter_map(endpoint).collect(),
         unhealthy_ms: failing.map(|(check, failures)| unhealthy_for(check, failures).as_millis() as u64),
         udp_ports: settings.ports.as_ref().map(udp_ports).unwrap_or_default(),
         loopback_ports: settings.ports.map(loopback_ports).unwrap_or_default(),
@@ -117,6 +129,39 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
         health_output: failed.and_then(|last| last.output).unwrap_or_default().trim().to_owned(),
         exposed,
     }
+}
+
+/// The first and the last address of a subnet of IPv4.
+fn bounds(subnet: &str) -> Option<(u32, u32)> {
+    let (base, prefix) = subnet.split_once('/')?;
+    let (base, rest) =
+        (base.parse::<Ipv4Addr>().ok()?.to_bits(), u32::MAX.checked_shr(prefix.parse().ok()?)?);
+    Some((base & !rest, base | rest))
+}
+
+/// The gateway of a bridge, and the addresses that nothing on it has or is about to get.
+fn spare_addresses(network: NetworkInspect) -> Option<(Ipv4Addr, Vec<Ipv4Addr>)> {
+    // Such a bridge is made to lead to other machines, which have addresses of their own.
+    let is_open = network.options.is_some_and(|it| it.contains_key("com.docker.network.bridge.inhibit_ipv4"));
+    if network.driver? != "bridge" || is_open {
+        return None;
+    }
+    let with_bounds = |it: IpamConfig| Some((bounds(it.subnet.as_ref()?)?, it));
+    let ((first, last), config) = network.ipam?.config?.into_iter().find_map(with_bounds)?;
+    let gateway =
+        config.gateway.and_then(|it| it.parse().ok()).unwrap_or(Ipv4Addr::from_bits(first.checked_add(1)?));
+    let containers = network.containers.into_iter().flatten().filter_map(|(_, it)| it.ipv4_address);
+    let used = containers.chain(config.auxiliary_addresses.into_iter().flatten().map(|(_, address)| address));
+    let used: Vec<Ipv4Addr> =
+        used.filter_map(|it| it.split('/').next()?.parse().ok()).chain([gateway]).collect();
+    let dynamic = config.ip_range.as_deref().and_then(bounds).filter(|range| *range != (first, last));
+    let is_spare = |bits: &u32| {
+        dynamic.is_none_or(|(from, to)| !(from..=to).contains(bits))
+            && !used.contains(&Ipv4Addr::from_bits(*bits))
+    };
+    let quarter = (last - (last - first) / 4..=last).rev().take(SPARE_MAX).skip(SPARE_SKIPPED);
+    let is_large = last - first >= u32::MAX >> SPARE_PREFIX_MAX;
+    is_large.then(|| (gateway, quarter.filter(is_spare).map(Ipv4Addr::from_bits).collect()))
 }
 
 fn network_request(spec: &NetworkSpec, own_labels: [(&str, &str); 3]) -> NetworkCreateRequest {
@@ -178,6 +223,16 @@ impl BollardEngine {
             .map(drop)
     }
 
+    /// The gateway of a network, and addresses for names. `None`: it is no bridge, or too small.
+    pub(crate) async fn spare_addresses(
+        &self,
+        name: &str,
+    ) -> Result<Option<(Ipv4Addr, Vec<Ipv4Addr>)>, EngineError> {
+        let connection = self.connect().await?;
+        let inspect = connection.docker.inspect_network(checked(name)?, None::<InspectNetworkOptions>);
+        Ok(self.query(inspect).await?.and_then(spare_addresses))
+    }
+
     /// Fails while a container in it runs.
     pub(crate) async fn remove_network(&self, name: &str) -> Result<(), EngineError> {
         let connection = self.connect().await?;
@@ -223,7 +278,15 @@ impl BollardEngine {
             ipv6_address: to.ipv6.map(|ip| ip.to_string()),
             ..Default::default()
         };
+        // Links apply on all networks, and the container was created with those of its first one.
+        let connection = self.connect().await?;
+        let found = self.find(&connection, container).await?.and_then(|it| it.network_settings?.networks);
         let settings = EndpointSettings {
+            links: found
+                .into_iter()
+                .flatten()
+                .find_map(|(_, it)| it.links)
+                .filter(|_| !to.aliases.is_empty()),
             aliases: Some(to.aliases.clone()),
             ipam_config: to.ipv4.or(to.ipv6).map(|_| addresses),
             mac_address: to.mac.clone(),
@@ -231,7 +294,6 @@ impl BollardEngine {
         };
         let request =
             NetworkConnectRequest { container: container.to_owned(), endpoint_config: Some(settings) };
-        let connection = self.connect().await?;
         let connect = connection.docker.connect_network(checked(&to.network.name)?, request);
         self.request(Subject::of(container), self.limits.silence, connect).await
     }
@@ -281,6 +343,31 @@ mod tests {
             r#"{"NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "32768"}]}}}"#;
         let details = details_of(serde_json::from_str(reply).unwrap(), Duration::ZERO);
         assert_eq!(details.loopback_ports, [(80, 32_768)].into());
+    }
+
+    #[test]
+    fn spare_addresses_are_in_the_last_quarter_and_unused() {
+        let spare = |driver: &str, config: &str| {
+            let reply = format!(
+                r#"{{"Driver": "{driver}", "IPAM": {{"Config": [{{"Subnet": "fd00::/64"}}, {{{config}}}]}},
+                    "Containers": {{"a": {{"IPv4Address": "10.0.0.249/24"}}}}}}"#
+            );
+            let (gateway, all) = spare_addresses(serde_json::from_str(&reply).unwrap())?;
+            Some([gateway, *all.first()?, *all.last()?].map(|it| it.octets()[3]))
+        };
+        assert_eq!(spare("bridge", r#""Subnet": "10.0.0.0/24""#), Some([1, 248, 192]));
+        assert_eq!(
+            spare("bridge", r#""Subnet": "10.0.0.0/24", "Gateway": "10.0.0.248""#),
+            Some([248, 247, 192])
+        );
+        assert_eq!(
+            spare("bridge", r#""Subnet": "10.0.0.0/24", "IPRange": "10.0.0.224/27""#),
+            Some([1, 223, 192])
+        );
+        assert_eq!(spare("macvlan", r#""Subnet": "10.0.0.0/24""#), None);
+        for subnet in ["10.0.0.0/25", "10.0.0.0/32", "10.0.0.0/99", "10.0.0.0", ""] {
+            assert_eq!(spare("bridge", &format!(r#""Subnet": "{subnet}""#)), None, "{subnet}");
+        }
     }
 
     #[test]

@@ -25,6 +25,7 @@ impl FakeEngine {
         let Ok(found) = state.containers.get(container) else { return Ok(None) };
         let is_up = found.state.is_up();
         Ok(Some(ContainerDetails {
+            endpoints: Default::default(),
             address: is_up.then(|| [172, 17, 0, 2].into()),
             bridges: Vec::new(),
             running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),

@@ -102,7 +102,8 @@ impl Base<'_> {
         if let Some(reconciler) = reconciler {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
-        let (points, scaler) = (self.start_points(volumes, leases.clone()), self.start_scaler());
+        let (points, scaler) =
+            (self.start_points(volumes, leases.clone(), hosting.clone()), self.start_scaler());
         let pools = self.start_operations(leases, hosting);
         intake.projects.open(&projects);
         run_until_stopped("project controller", tasks, projects.clone().run());
@@ -139,12 +140,18 @@ impl Base<'_> {
         usage
     }
 
-    fn start_points(&self, volumes: Option<Arc<dyn VolumeHost>>, leases: Arc<Leases>) -> Arc<Points> {
+    fn start_points(
+        &self,
+        volumes: Option<Arc<dyn VolumeHost>>,
+        leases: Arc<Leases>,
+        hosting: Arc<Hosting>,
+    ) -> Arc<Points> {
         let points = Points::new(PointsOptions {
             core: self.core.clone(),
             router: self.router(),
             transport: self.transport.clone(),
             expected: self.intake.expected.clone(),
+            neighbours: Box::new(move || hosting.neighbours()),
             volumes,
             leases,
             disk: self.disk.clone(),

@@ -33,22 +33,51 @@ pub(super) fn in_order(mut left: Vec<Service>) -> Result<Vec<Service>, String> {
     Ok(sorted)
 }
 
+/// Why a service cannot find those on other hosts, as the rest of a sentence.
+pub(super) fn blindness(service: &Service) -> Option<&'static str> {
+    let options = &service.container.more.options;
+    // With `ndots`, Docker passes on no name without a dot.
+    let has_ndots = options.get("dns-option").into_iter().flatten().any(|it| it.starts_with("ndots:"));
+    let reasons = [
+        (service.setup().networks.iter().all(|it| it.network.is_internal), "has only internal networks"),
+        (options.contains_key("dns"), "has name servers of its own in `dns`"),
+        (has_ndots, "has `ndots` in `dns_opt`"),
+    ];
+    reasons.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why)
+}
+
+/// The texts of a service that may contain the name of another one.
+fn texts(service: &Service) -> impl Iterator<Item = &String> {
+    let ContainerSpec { env, command, entrypoint, .. } = &service.container;
+    env.iter().map(|it| &it.value).chain(command).chain(entrypoint.iter().flatten())
+}
+
+fn aliases(service: &Service) -> impl Iterator<Item = &String> {
+    service.setup().networks.iter().flat_map(|it| &it.aliases)
+}
+
+fn depends_on(service: &Service, other: &Service) -> bool {
+    service.needs.iter().any(|(name, _)| *name == other.name)
+}
+
+/// Whether a service depends on another one, or has its name as a word in a variable or command.
+pub(super) fn names_other(service: &Service, other: &Service) -> bool {
+    let mut words =
+        texts(service).flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)));
+    depends_on(service, other) || words.any(|word| aliases(other).any(|alias| alias == word))
+}
+
 /// Whether a service may address one on another host. Only then its queries go through the proxy,
 /// which a firewall may forbid.
 fn needs_names(service: &Service, all: &[Service]) -> bool {
     let ServiceSetup { networks, files, .. } = service.setup();
-    let ContainerSpec { env, command, entrypoint, more, .. } = &service.container;
-    let texts = || env.iter().map(|it| &it.value).chain(command).chain(entrypoint.iter().flatten());
-    let mentions = |name: &str| texts().any(|text| text.replace("docker.internal", "").contains(name));
-    let may_use = |other: &&Service| {
-        let aliases = other.setup().networks.iter().flat_map(|it| &it.aliases);
-        !files.is_empty()
-            || service.needs.iter().any(|(name, _)| *name == other.name)
-            || aliases.into_iter().any(|it| mentions(it))
+    let mentions = |name: &str| texts(service).any(|text| text.replace("docker.internal", "").contains(name));
+    let may_use = |other: &Service| {
+        !files.is_empty() || depends_on(service, other) || aliases(other).any(|it| mentions(it))
     };
-    let is_far =
-        service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(|it| may_use(&it));
-    let can_ask = networks.iter().any(|it| !it.network.is_internal) && !more.options.contains_key("dns");
+    let is_far = service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(may_use);
+    let can_ask = networks.iter().any(|it| !it.network.is_internal)
+        && !service.container.more.options.contains_key("dns");
     can_ask && (all.len() > 1 && is_far || mentions(".internal"))
 }
 

@@ -9,7 +9,7 @@ use longshore_model::access::Permission;
 use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};
 use longshore_model::projects::{self as model, *};
 
-use super::{changes, invalid, project_error};
+use super::{changes, invalid, neighbours, networks, project_error};
 use crate::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
@@ -111,6 +111,9 @@ impl Service {
         let mut deployment =
             Deployment { after, origin, secrets_revision, is_of_0_15, ..Deployment::default() };
         let node = self.place_project(&mut deployment, request, &services, known).await?;
+        let others = neighbours::others(name, &all);
+        let chosen = (&mut deployment, request.on.is_some());
+        let node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
         let notes = self.pin_images(&mut services, known, node).await;
         if let Some(it) =
             services.iter().find(|it| must_pin.contains(&it.name) && it.container.image.digest().is_none())
@@ -132,6 +135,12 @@ impl Service {
             .collect();
         services.extend(left.iter().filter(|_| !request.prune).map(|service| (*service).clone()));
         deployment.services = changes::in_order(services).map_err(invalid)?;
+        let notes = notes.into_iter().chain(networks::keep_together(&mut deployment.services, &others));
+        networks::check_settings(&deployment.services, info)?;
+        networks::choose_orders(&mut deployment.services, info, &others);
+        if self.work.projects.hosts().states.len() > 1 {
+            networks::check_names(&deployment.services)?;
+        }
         changes::choose_name_servers(&mut deployment.services);
         set_versions(&mut deployment.services);
         deployment.check(name).map_err(|error| project_error(name, error))?;
@@ -148,12 +157,7 @@ impl Service {
         Ok((
             deployment,
             policy,
-            DeployView {
-                project: name.to_string(),
-                revision: after,
-                changes,
-                notes: notes.into_iter().collect(),
-            },
+            DeployView { project: name.to_string(), revision: after, changes, notes: notes.collect() },
         ))
     }
 

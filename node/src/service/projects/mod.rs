@@ -5,6 +5,9 @@
 mod changes;
 mod deploying;
 mod images;
+mod neighbours;
+mod networks;
+mod ports;
 mod problems;
 mod secrets;
 mod services;

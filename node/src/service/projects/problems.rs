@@ -10,8 +10,9 @@ impl Service {
     /// Those of this host's proxy, and of the projects in groups with a replica here.
     pub(in crate::service) fn project_problems(&self) -> Vec<Problem> {
         let proxy = self.work.projects.own_proxy();
-        let ports = proxy.conflicts.first().map(|(project, port, why)| {
-            let more = match proxy.conflicts.len() - 1 {
+        let conflicts: Vec<_> = proxy.faults().collect();
+        let ports = conflicts.first().map(|(project, port, why)| {
+            let more = match conflicts.len() - 1 {
                 0 => String::new(),
                 more => format!("; nor are {more} more"),
             };
@@ -21,7 +22,14 @@ impl Service {
         let others = (!proxy.problems.is_empty())
             .then(|| Problem::new(Code::ProxyFails, proxy.problems.join("; "), ""));
         let own = ports.into_iter().chain(others).map(|problem| problem.of([self.core.me]));
-        own.chain(self.short_services()).collect()
+        own.chain(self.short_services()).chain(self.projects_apart()).collect()
+    }
+
+    fn projects_apart(&self) -> Option<Problem> {
+        let all = self.work.projects.neighbours();
+        let what = all.iter().find_map(|own| self.apart(own, &all).into_iter().next())?;
+        let remedy = "move one with `longshore session move`, or deploy it again if it has no data";
+        Some(Problem::new(Code::ProjectsApart, what, remedy))
     }
 
     fn short_services(&self) -> Option<Problem> {

@@ -82,6 +82,14 @@ fn share(
             .get(service)
             .ok_or_else(|| invalid(format!("it uses {service}, which has no single container")))?;
         let value = match option.as_str() {
+            "link" => {
+                for link in container.options.get_mut(option).into_iter().flatten() {
+                    if let Some(alias) = link.strip_prefix(&format!("{service}:")) {
+                        *link = format!("{other}:{alias}");
+                    }
+                }
+                continue;
+            }
             "volumes-from" => format!("{other}{}", if *read_only { ":ro" } else { "" }),
             "network" | "pid" | "ipc" => format!("container:{other}"),
             _ => return Err(invalid(format!("containers cannot share {option:?}"))),
@@ -166,6 +174,7 @@ impl Service {
             (request.node_labels.iter().map(label).collect(), request.arch.as_deref().map(arch_of_go));
         Ok(model::Service {
             container: container(state, project, request, &container_name)?,
+            stays_home: Default::default(),
             copies: if request.global {
                 Copies::Global
             } else {

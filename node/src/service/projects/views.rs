@@ -9,6 +9,7 @@ use longshore_model::access::{Permission, Target};
 use longshore_model::operations::{CopyState, Kept, KeptCopy};
 use longshore_model::projects::{self as model, *};
 
+use super::ports;
 use crate::hosting::ProxyState;
 use crate::service::Service;
 use crate::service::views::list_names;
@@ -49,18 +50,6 @@ fn container_state(run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
     word.to_owned()
 }
 
-fn ports(service: &model::Service) -> Vec<String> {
-    let address = |ip: Option<std::net::IpAddr>, port: u16| {
-        ip.map_or(port.to_string(), |ip| std::net::SocketAddr::new(ip, port).to_string())
-    };
-    let published = service.published.iter().map(|it| format!("{}->{}", address(it.ip, it.port), it.target));
-    let of_engine = service.container.ports.iter().filter_map(|it| {
-        let udp = if it.protocol == longshore_model::container::Protocol::Udp { "/udp" } else { "" };
-        Some(format!("{}{udp}->{} (host)", address(it.ip, it.host_port?), it.port))
-    });
-    published.chain(of_engine).collect()
-}
-
 impl Service {
     pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
         let hosts = self.work.projects.hosts();
@@ -73,6 +62,8 @@ impl Service {
             let mut view = self.project_view(&info, hosts).await;
             if is_settled(&info) {
                 self.add_problems(&mut view, &info.project, proxies);
+                let own = info.project.neighbour();
+                view.problems.extend(own.iter().flat_map(|own| self.apart(own, &hosts.projects)));
             }
             view
         };
@@ -147,7 +138,7 @@ impl Service {
                 }
             },
             ready: containers.iter().filter(|it| READY.contains(&&*it.state)).count() as u32,
-            ports: ports(service),
+            ports: ports::describe(service),
             containers,
             waiting: None,
         }
@@ -167,9 +158,7 @@ impl Service {
         for (node, proxy) in proxies {
             let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
             let general = proxy.problems.iter().filter(|_| uses_names || !ports.is_empty()).cloned();
-            for problem in
-                conflicts().map(|(_, port, why)| format!("port {port} is not served: {why}")).chain(general)
-            {
+            for problem in ports::unserved(proxy, &view.name).into_iter().chain(general) {
                 problems.entry(problem).or_default().push(self.node_name(*node));
             }
             served.extend(

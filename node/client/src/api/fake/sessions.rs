@@ -77,6 +77,7 @@ impl SessionService for FakeFleet {
             point: Some(point()),
             runs: vec!["db".to_owned()],
             discards: Vec::new(),
+            along: Vec::new(),
         })
     }
 

@@ -97,7 +97,8 @@ pub enum ServiceCondition {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceShare {
-    /// `network`, `pid`, `ipc` or `volumes-from`.
+    /// `network`, `pid`, `ipc` or `volumes-from`; or `link`, if the container's option `link` names
+    /// the service.
     pub option: String,
     pub service: String,
     pub read_only: bool,

@@ -255,6 +255,19 @@ pub struct JobPlan {
     pub runs: Vec<String>,
     /// Changes of the state and the runs that it discards; one sentence each.
     pub discards: Vec<String>,
+    /// The projects with data that go along, because they share a network with this one.
+    #[serde(default)]
+    pub along: Vec<CompanionJob>,
+}
+
+/// The move or the failover of a project that follows another one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CompanionJob {
+    pub session: String,
+    /// `null` for a dry run, and if it is refused.
+    pub job: Option<String>,
+    /// Why it stays behind.
+    pub refusal: Option<String>,
 }
 
 /// A job, running or ended.

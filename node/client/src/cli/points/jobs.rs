@@ -73,6 +73,27 @@ pub(super) async fn run(
     finish(session, &plan, args).await
 }
 
+/// Follows a job of the session `name` to its end. `about`: the session that tells why it failed.
+async fn until_done(
+    session: &mut Session<'_>,
+    name: &str,
+    id: &str,
+    about: &str,
+) -> Result<(SessionView, JobView), CliError> {
+    let mut progress = Progress::default();
+    let ended = follow(session, name, id, &mut progress).await;
+    progress.end_line(session);
+    let (view, job) = ended?;
+    let Some(error) = &job.error else { return Ok((view, job)) };
+    let step = job.steps.get(job.step as usize).map_or("", String::as_str);
+    let message = format!(
+        "the {} has failed in the step `{step}`: {}",
+        render::kind(job.kind),
+        output::one_line(error)
+    );
+    Err(CliError::new(Exit::Failed, message).hint(format!("see `longshore session inspect {about}`")))
+}
+
 /// Follows the job of a plan, and prints the result.
 pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobArgs) -> Result<(), CliError> {
     let Some(id) = &plan.job else {
@@ -81,21 +102,11 @@ pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobA
     if args.detach {
         return session.show(args.format, plan, |_, _| format!("{id}\n"));
     }
-    let mut progress = Progress::default();
-    let ended = follow(session, &plan.session, id, &mut progress).await;
-    progress.end_line(session);
-    let (view, job) = ended?;
-    if let Some(error) = &job.error {
-        let step = job.steps.get(job.step as usize).map_or("", String::as_str);
-        let message = format!(
-            "the {} has failed in the step `{step}`: {}",
-            render::kind(job.kind),
-            output::one_line(error)
-        );
-        let about = plan.point.as_ref().map_or(&plan.session, |point| &point.session);
-        return Err(
-            CliError::new(Exit::Failed, message).hint(format!("see `longshore session inspect {about}`"))
-        );
+    let about = plan.point.as_ref().map_or(&plan.session, |point| &point.session);
+    let (view, job) = until_done(session, &plan.session, id, about).await?;
+    for (name, id) in plan.along.iter().filter_map(|other| Some((&other.session, other.job.as_ref()?))) {
+        session.terminal.report(&format!("{} of {name}\n", render::kind(plan.kind)));
+        until_done(session, name, id, name).await?;
     }
     if matches!(job.kind, JobKind::Point | JobKind::Import) {
         let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;

@@ -117,6 +117,13 @@ pub(super) fn plan(plan: &JobPlan) -> String {
             text += &format!("  writes of up to {minutes} are lost; the present volumes are retained\n");
         }
     }
+    for other in &plan.along {
+        let (name, kind) = (&other.session, kind(plan.kind));
+        text += &match &other.refusal {
+            None => format!("  {name} shares a network with it, and follows with a {kind} of its own\n"),
+            Some(why) => format!("  {name} shares a network with it, but stays behind: {}\n", one_line(why)),
+        };
+    }
     text + &plan
         .discards
         .iter()

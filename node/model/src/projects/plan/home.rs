@@ -7,10 +7,11 @@ use longshore_core::NodeId;
 use super::{HostState, Planner, Preparation};
 use crate::operations::placement::lot;
 use crate::projects::command::{Step, current_run, node_of_volumes};
+use crate::projects::neighbours::Neighbour;
 use crate::projects::record::{Phase, Standby};
 use crate::projects::service::{Copies, Service};
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     /// The ready hosts that could run all services that are not spread.
     fn possible_homes(&self) -> Result<Vec<NodeId>, String> {
         let all = &self.project.services;
@@ -24,11 +25,36 @@ impl Planner<'_> {
     pub(super) fn choose_home(&mut self) {
         let project = self.project;
         let pinned = node_of_volumes(self.info.runs.iter()).or(project.pins().into_values().next());
-        self.home = pinned.map_or_else(|| self.free_home(), Ok);
+        self.home = pinned.map(Ok).or_else(|| self.shared_home()).unwrap_or_else(|| self.free_home());
         if let Ok(home) = self.home
             && project.home != Some(home)
         {
             self.plan.steps.push(Step::Move(home));
+        }
+    }
+
+    /// The project that chooses the host for those on one network, unless this one does.
+    fn guide(&self) -> Option<&'a Neighbour> {
+        let is_lost = |node| self.hosts.state(node) == HostState::Lost;
+        self.project.neighbour()?.guide(&self.hosts.projects, is_lost)
+    }
+
+    /// The host of the guide, as far as this project can go there.
+    fn shared_home(&self) -> Option<Result<NodeId, String>> {
+        let (guide, present) = (self.guide()?, self.project.home);
+        let (home, is_apart) = (guide.home?, present.is_some() && present != guide.home);
+        let may_stay = present.is_some_and(|node| !self.hosts.state(node).must_be_left());
+        match self.hosts.state(home) {
+            // An upgrade moves nothing.
+            _ if is_apart && may_stay && self.project.is_of_0_14() => None,
+            HostState::Ready => self.possible_homes().ok()?.contains(&home).then_some(Ok(home)),
+            _ if is_apart => None,
+            HostState::Lost => Some(Err(format!(
+                "it stays with the project {} on {}, because of a shared network",
+                guide.name,
+                self.hosts.name(home)
+            ))),
+            _ => Some(Ok(home)),
         }
     }
 
@@ -101,8 +127,14 @@ impl Planner<'_> {
                 && (!is_pinned || service.setup().archives().next().is_some())
         };
         let needed: Vec<&Service> = project.services.iter().filter(is_needed).collect();
-        let is_fit =
-            |standby: &Standby| standby.node != home && !self.hosts.state(standby.node).must_be_left();
+        let of_guide = self
+            .guide()
+            .and_then(|guide| guide.standby)
+            .filter(|node| *node != home && self.possible_homes().is_ok_and(|able| able.contains(node)));
+        let is_fit = |standby: &Standby| match of_guide {
+            Some(node) => standby.node == node,
+            None => standby.node != home && !self.hosts.state(standby.node).must_be_left(),
+        };
         match project.standby.filter(is_fit) {
             _ if needed.is_empty() => true,
             Some(Standby { is_ready: true, .. }) => true,
@@ -120,8 +152,9 @@ impl Planner<'_> {
             None => {
                 let mut able = self.possible_homes().unwrap_or_default();
                 able.retain(|node| *node != home);
-                let standby =
-                    self.best(&able, &BTreeMap::new()).map(|node| Standby { node, is_ready: false });
+                let standby = of_guide
+                    .or_else(|| self.best(&able, &BTreeMap::new()))
+                    .map(|node| Standby { node, is_ready: false });
                 self.plan.steps.extend(standby.map(Step::Standby));
                 standby.is_none()
             }

@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 
 use crate::operations::Origin;
 use crate::operations::placement::{Candidate, PlacementConstraints, eligible};
+use crate::projects::neighbours::Neighbour;
 
 /// What a host can do for projects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Hosts {
     pub states: BTreeMap<NodeId, HostState>,
     /// All know the steps and requests of release 0.15.0.
     pub know_0_15: bool,
+    /// The projects of all groups, as of their last routes.
+    pub projects: Vec<Neighbour>,
 }
 
 /// The result of a container's health check.
