@@ -41,7 +41,9 @@ class Hosts(Fleet):
     def start(self, name: int, *command: str | Path) -> None:
         with open(self.folder / f"{name}.log", "a") as log:
             entered = ["nsenter", f"--net={self.networks[name - 1]}", *command]
-            self.processes.append(subprocess.Popen(entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            # A session of its own, as a service has: Linux shares the processors between sessions first.
+            process = subprocess.Popen(entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        self.processes.append(process)
 
     def start_guards(self) -> None:
         for number in NUMBERS:

@@ -16,11 +16,17 @@ services:
       - sh
       - -c
       - |
-        mkdir -p /www
+        mkdir -p /www/cgi-bin
         echo '{"version":"${VERSION}"}' >/www/index.html
-        echo P:/notes:db:8000/cgi-bin/notes >/httpd.conf
+        cat >/www/cgi-bin/notes <<'CGI'
+        #!/bin/sh
+        if [ "$$REQUEST_METHOD" = POST ]; then set -- --post-data "$$(head -c "$$CONTENT_LENGTH")"; fi
+        rows="$$(wget -qO- "$$@" http://db:8000/cgi-bin/notes)" || printf 'Status: 502 Bad Gateway\r\n'
+        printf 'Content-Type: text/plain\r\n\r\n%s\n' "$$rows"
+        CGI
+        chmod +x /www/cgi-bin/notes
         trap exit TERM
-        httpd -f -p 8000 -h /www -c /httpd.conf & wait
+        httpd -f -p 8000 -h /www & wait
     depends_on:
       db:
         condition: service_healthy
