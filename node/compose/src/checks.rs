@@ -28,7 +28,7 @@ fn check_order<'a>(
     chain: &mut Vec<&'a str>,
     done: &mut BTreeSet<&'a str>,
 ) -> Result<()> {
-    if done.contains(name) {
+    if done.contains(name) || !services.contains_key(name) {
         return Ok(());
     }
     if let Some(start) = chain.iter().position(|earlier| *earlier == name) {

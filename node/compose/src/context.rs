@@ -7,10 +7,15 @@ use crate::error::{Result, one_line};
 use crate::limits::{EXPANDED_BYTES_MAX, NOTES_MAX};
 use crate::place::Place;
 
+/// The path of the compose file that comes from standard input. All others are absolute.
+pub(crate) const STDIN: &str = "-";
+
 #[derive(Default)]
 pub(crate) struct Context {
     /// The working folder.
     pub folder: PathBuf,
+    /// The text of the compose file `-`.
+    pub stdin: Vec<u8>,
     ignore: Vec<String>,
     spent: Cell<usize>,
     /// Each with its subject.
@@ -18,8 +23,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(folder: PathBuf, ignore: Vec<String>) -> Self {
-        Self { folder, ignore, ..Self::default() }
+    pub(crate) fn new(folder: PathBuf, stdin: Vec<u8>, ignore: Vec<String>) -> Self {
+        Self { folder, stdin, ignore, ..Self::default() }
     }
 
     /// Counts memory that input makes us use.
@@ -56,6 +61,9 @@ impl Context {
 
     /// The name of a file in messages.
     pub(crate) fn name_of(&self, path: &Path) -> String {
+        if path == Path::new(STDIN) {
+            return "standard input".to_owned();
+        }
         let short = path.strip_prefix(&self.folder).ok().filter(|short| *short != Path::new(""));
         short.unwrap_or(path).display().to_string()
     }

@@ -84,6 +84,10 @@ impl EnvFile<'_> {
     fn set(&self, name: &str, value: Option<&str>, place: &Place, into: &mut Variables) -> Result<()> {
         if let Some(value) = value {
             self.context.spend(ENTRY_BYTES + value.len(), place)?;
+            if value.contains(char::REPLACEMENT_CHARACTER) {
+                let effect = "as in Compose, such letters become U+FFFD; save the file as UTF-8 to keep them";
+                self.context.note(place, format!("the value of {name} is not UTF-8; {effect}"));
+            }
             into.insert(name.to_owned(), value.to_owned());
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::context::Context;
+use crate::context::{Context, STDIN};
 use crate::dotenv::EnvFile;
 use crate::error::{Error, Result};
 use crate::limits::ENTRY_BYTES;
@@ -22,7 +22,7 @@ const OVERRIDES: [&str; 4] = [
 
 /// A file to read.
 pub(crate) struct Reference<'a> {
-    /// Absolute.
+    /// Absolute, or [`STDIN`].
     pub path: PathBuf,
     /// Where a compose file names it, if one does.
     pub node: Option<&'a Node>,
@@ -34,36 +34,55 @@ impl<'a> Reference<'a> {
         Self { path: clean(&context.folder.join(path)), node: None }
     }
 
+    /// Like [`Self::typed`]; `-` is standard input.
+    pub(crate) fn compose_file(context: &Context, path: &Path) -> Self {
+        match path == Path::new(STDIN) {
+            true => Self { path: path.to_owned(), node: None },
+            false => Self::typed(context, path),
+        }
+    }
+
     pub(crate) fn named_by(node: &'a Node) -> Result<Self> {
         Ok(Self { path: resolve(node, node.text())?, node: Some(node) })
     }
 
     /// The file's text, and its place for messages.
     pub(crate) fn read(&self, context: &Context) -> Result<(String, Place)> {
+        let (bytes, file) = self.read_bytes(context)?;
+        Ok((text::decode(&bytes, &file)?, file))
+    }
+
+    /// Like [`Self::read`], for a file of variables. Compose reads these in any encoding.
+    pub(crate) fn read_variables(&self, context: &Context) -> Result<(String, Place)> {
+        let (bytes, file) = self.read_bytes(context)?;
+        Ok((text::decode_lossy(&bytes, &file)?, file))
+    }
+
+    fn read_bytes(&self, context: &Context) -> Result<(Vec<u8>, Place)> {
         let file = Place::file(context.name_of(&self.path), PathBuf::new(), Default::default());
-        let text = text::read(context, &self.path, &file, |why| match self.node {
+        let bytes = text::read(context, &self.path, &file, |why| match self.node {
             Some(node) => node.error(format!("cannot read {}: {why}", node.shown())),
             None => file.error(format!("cannot read the file: {why}")),
         })?;
-        Ok((text, file))
+        Ok((bytes, file))
     }
 }
 
 /// The files of `COMPOSE_FILE`, or else the nearest file with a usual name and its override file.
-pub(crate) fn find(context: &Context, variables: &Variables) -> Result<Vec<Reference<'static>>> {
+pub(crate) fn find(context: &Context, from: &Path, variables: &Variables) -> Result<Vec<Reference<'static>>> {
     let given = |name: &str| variables.get(name).map(String::as_str).filter(|value| !value.is_empty());
     if let Some(list) = given("COMPOSE_FILE") {
         let paths = list.split(given("COMPOSE_PATH_SEPARATOR").unwrap_or(":"));
         return Ok(paths.map(|path| Reference::typed(context, path)).collect());
     }
-    for folder in context.folder.ancestors() {
+    for folder in from.ancestors() {
         if let Some(first) = preferred(context, folder, NAMES) {
             return Ok([Some(first), preferred(context, folder, OVERRIDES)].into_iter().flatten().collect());
         }
     }
     Err(Error::missing_file(format!(
         "no compose.yaml or docker-compose.yml in {} or its parents; name a file with `-f FILE`",
-        context.folder.display()
+        from.display()
     )))
 }
 
@@ -89,7 +108,7 @@ pub(crate) fn dot_env(context: &Context, folder: &Path) -> Vec<Reference<'static
 pub(crate) fn variables(context: &Context, outer: &Variables, files: &[Reference<'_>]) -> Result<Variables> {
     let mut variables = Variables::new();
     for reference in files {
-        let (text, file) = reference.read(context)?;
+        let (text, file) = reference.read_variables(context)?;
         EnvFile { context, file: &file, outer: &[outer] }.parse(&text, &mut variables)?;
         context
             .spend(outer.iter().map(|(name, value)| ENTRY_BYTES + name.len() + value.len()).sum(), &file)?;

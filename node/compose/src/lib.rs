@@ -35,3 +35,4 @@ mod yaml;
 pub use error::Error;
 pub use load::{Input, load, project_name};
 pub use project::*;
+pub use text::read_bounded;

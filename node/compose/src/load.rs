@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::context::Context;
-use crate::error::{Error, Result, quoted};
+use crate::context::{Context, STDIN};
+use crate::error::{Error, Result, quoted, suggestion};
 use crate::files::{self, Reference};
 use crate::limits::SERVICES_MAX;
 use crate::merge::drop_resets;
@@ -13,7 +13,7 @@ use crate::model::ModelReader;
 use crate::normalize::normalize;
 use crate::paths::{clean, parent};
 use crate::place::Variables;
-use crate::project::Project;
+use crate::project::{Copies, Project};
 use crate::schema::Shape;
 use crate::scope::Scope;
 use crate::tree::Node;
@@ -27,8 +27,18 @@ pub struct Input {
     /// Later files override earlier ones. Empty: `COMPOSE_FILE`, or else the file with a usual name
     /// in `folder` or its parents, and its override file.
     pub files: Vec<PathBuf>,
+    /// The text of the file `-`.
+    pub stdin: Vec<u8>,
     /// The working folder.
     pub folder: PathBuf,
+    /// Where relative paths begin. `None`: the folder of the first file, or else the working folder.
+    pub project_folder: Option<PathBuf>,
+    /// Only these services, with those that they depend on. Their profiles are active. Empty: all.
+    pub services: Vec<String>,
+    /// Of their dependencies, only those whose namespaces or volumes they use.
+    pub skips_dependencies: bool,
+    /// Numbers of containers, in place of those in the files.
+    pub replicas: BTreeMap<String, u32>,
     /// `None`: `COMPOSE_PROJECT_NAME`, the key `name`, or the name of the first file's folder.
     pub name: Option<String>,
     /// Empty: `COMPOSE_ENV_FILES`, or else `.env` beside the first file.
@@ -55,25 +65,40 @@ impl std::fmt::Debug for Input {
 pub fn load(input: &Input) -> Result<Project, Error> {
     let folder = std::path::absolute(Path::new(".").join(&input.folder))
         .map_err(|error| Error::new(format!("cannot find the working folder: {error}; change to another")))?;
-    let context = &Context::new(clean(&folder), input.ignore.clone());
-    let (files, mut variables) = sources(context, input)?;
-    let folder = parent(&files[0].path);
-    let name = name(context, input, &files, &variables)?;
+    let context = &Context::new(clean(&folder), input.stdin.clone(), input.ignore.clone());
+    let (sources, mut variables) = sources(context, input)?;
+    let name = name(context, input, &sources, &variables)?;
     variables.insert(NAME_VARIABLE.to_owned(), name.clone());
     let profiles = match &input.profiles[..] {
         [] => comma_list(&variables, "COMPOSE_PROFILES").map(str::to_owned).collect(),
         given => given.to_vec(),
     };
+    let Sources { files, env_files, folder } = sources;
+    let mut project = Project {
+        name,
+        folder: folder.clone(),
+        files: files.iter().map(|file| file.path.clone()).collect(),
+        env_files: env_files.into_iter().map(|file| file.path).collect(),
+        removes_orphans: is_on(&variables, "COMPOSE_REMOVE_ORPHANS"),
+        has_old_names: is_on(&variables, "COMPOSE_COMPATIBILITY"),
+        ..Project::default()
+    };
     let reader = ModelReader { context, base: &folder, variables: Rc::new(variables), including: &[] };
     let mut model = reader.read(&files)?;
     drop_resets(&mut model);
-    let active = active_services(&model, &profiles, &context.name_of(&files[0].path))?;
+    let active = active_services(&model, profiles, &input.services, &context.name_of(&files[0].path))?;
     let scope = Scope::new(context, &model, &folder, active);
-    let mut project = Project { name, folder: folder.clone(), ..Project::default() };
-    project.services = service::read_all(&scope)?;
+    service::add_all(&scope, (&input.services, input.skips_dependencies), &mut project)?;
+    for (name, count) in &input.replicas {
+        let unknown =
+            || Error::new(format!("{} is not a service of this deploy; correct `--scale`", quoted(name)));
+        project.services.get_mut(name).ok_or_else(unknown)?.copies = Copies::Replicas(*count);
+    }
     checks::check(&scope, &project.services)?;
     resources::add_used(&scope, &mut project)?;
+    let others: Vec<String> = project.others.iter().map(|name| format!(": services.{name}.")).collect();
     project.notes = context.take_notes();
+    project.notes.retain(|note| others.iter().all(|path| !note.contains(path)));
     Ok(project)
 }
 
@@ -88,35 +113,50 @@ fn comma_list<'a>(variables: &'a Variables, name: &str) -> impl Iterator<Item = 
     items.map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// The compose files, at least one, and the variables.
-fn sources(context: &Context, input: &Input) -> Result<(Vec<Reference<'static>>, Variables)> {
-    let typed =
-        |paths: &[PathBuf]| paths.iter().map(|path| Reference::typed(context, path)).collect::<Vec<_>>();
-    let mut env_files = typed(&input.env_files);
+/// As Compose reads its switches.
+fn is_on(variables: &Variables, name: &str) -> bool {
+    variables.get(name).is_some_and(|it| ["1", "t", "true", "y"].contains(&&*it.trim().to_lowercase()))
+}
+
+struct Sources {
+    /// At least one.
+    files: Vec<Reference<'static>>,
+    /// Those that were named.
+    env_files: Vec<Reference<'static>>,
+    /// The project's folder.
+    folder: PathBuf,
+}
+
+fn sources(context: &Context, input: &Input) -> Result<(Sources, Variables)> {
+    let mut env_files: Vec<_> = input.env_files.iter().map(|path| Reference::typed(context, path)).collect();
     if env_files.is_empty() {
         let paths = comma_list(&input.variables, "COMPOSE_ENV_FILES");
         env_files.extend(paths.map(|path| Reference::typed(context, path)));
     }
     let mut variables = files::variables(context, &input.variables, &env_files)?;
-    let add_dot_env = |variables: &Variables, folder: &Path| match env_files.is_empty() {
+    let reads_dot_env = env_files.is_empty() && !is_on(&input.variables, "COMPOSE_DISABLE_ENV_FILE");
+    let add_dot_env = |variables: &Variables, folder: &Path| match reads_dot_env {
         true => files::variables(context, variables, &files::dot_env(context, folder)),
         false => Ok(variables.clone()),
     };
-    let mut files = typed(&input.files);
+    let given = input.project_folder.as_ref().map(|folder| clean(&context.folder.join(folder)));
+    let start = given.as_ref().unwrap_or(&context.folder);
+    let mut files: Vec<_> = input.files.iter().map(|path| Reference::compose_file(context, path)).collect();
     if files.is_empty() {
         // The `.env` of the working folder may set COMPOSE_FILE.
-        variables = add_dot_env(&variables, &context.folder)?;
-        files = files::find(context, &variables)?;
+        variables = add_dot_env(&variables, start)?;
+        files = files::find(context, start, &variables)?;
     }
-    let folder = parent(&files[0].path);
-    if !input.files.is_empty() || folder != context.folder {
+    let first = files.iter().find(|file| file.path != Path::new(STDIN)).filter(|_| given.is_none());
+    let folder = first.map_or_else(|| start.clone(), |file| parent(&file.path));
+    if !input.files.is_empty() || folder != *start {
         variables = add_dot_env(&variables, &folder)?;
     }
-    Ok((files, variables))
+    Ok((Sources { files, env_files, folder }, variables))
 }
 
 /// The name is needed before the files are interpolated, because they can use it as a variable.
-fn name(context: &Context, input: &Input, files: &[Reference<'_>], variables: &Variables) -> Result<String> {
+fn name(context: &Context, input: &Input, sources: &Sources, variables: &Variables) -> Result<String> {
     let typed = input.name.as_ref().map(|name| (name, quoted(name)));
     let variable = variables.get(NAME_VARIABLE).filter(|name| !name.is_empty());
     if let Some((name, shown)) =
@@ -127,9 +167,9 @@ fn name(context: &Context, input: &Input, files: &[Reference<'_>], variables: &V
         return valid.ok_or_else(|| Error::new(format!("{shown} is not a valid name of a project; {rule}")));
     }
     // Its own context, so that the files do not count twice towards the size limit.
-    let context = &Context::new(context.folder.clone(), Vec::new());
-    let base = parent(&files[0].path);
-    let reader = ModelReader { context, base: &base, variables: Rc::new(variables.clone()), including: &[] };
+    let context = &Context::new(context.folder.clone(), context.stdin.clone(), Vec::new());
+    let Sources { files, folder: base, .. } = sources;
+    let reader = ModelReader { context, base, variables: Rc::new(variables.clone()), including: &[] };
     let mut written = Node::default();
     for file in files {
         let last = reader.parse(file)?.iter().rev().find_map(|document| document.entry("name").cloned());
@@ -146,7 +186,8 @@ fn name(context: &Context, input: &Input, files: &[Reference<'_>], variables: &V
 
 fn active_services<'a>(
     model: &'a Node,
-    profiles: &[String],
+    mut profiles: Vec<String>,
+    chosen: &[String],
     file: &str,
 ) -> Result<BTreeMap<&'a str, &'a Node>> {
     let Some(services) = model.get("services").filter(|services| services.entries().next().is_some()) else {
@@ -154,6 +195,13 @@ fn active_services<'a>(
     };
     if services.entries().count() > SERVICES_MAX {
         return Err(services.error(format!("there are more than {SERVICES_MAX}; split the project")));
+    }
+    for name in chosen {
+        let service = services.entry(name).ok_or_else(|| {
+            let hint = suggestion(name, services.entries().map(|(name, _)| name.as_str()));
+            services.error(format!("there is no service {}{hint}; name one of this file", quoted(name)))
+        })?;
+        profiles.extend(service.strings("profiles"));
     }
     let is_on = |profile: &Node| profiles.iter().any(|chosen| chosen == "*" || chosen == profile.text());
     let is_active = |own: &[Node]| own.is_empty() || own.iter().any(is_on);

@@ -1,6 +1,6 @@
 //! A project after interpolation and merging, with every short form expanded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -9,10 +9,21 @@ use std::path::PathBuf;
 pub struct Project {
     /// Of `a-z 0-9 _ -`, beginning with a letter or digit.
     pub name: String,
-    /// The folder of the first file. Relative paths begin there.
+    /// Relative paths begin here. Usually the folder of the first file.
     pub folder: PathBuf,
-    /// Those of the active profiles. Their dependencies exist, and have no cycle.
+    /// The compose files, with `-` for standard input, and the files of variables that were named.
+    pub files: Vec<PathBuf>,
+    pub env_files: Vec<PathBuf>,
+    /// The chosen ones of the active profiles. Their dependencies are in the files, and have no cycle.
     pub services: BTreeMap<String, Service>,
+    /// The names of the other services in the files.
+    pub others: BTreeSet<String>,
+    /// Those of them that build an image which `services` may need.
+    pub builders: BTreeMap<String, Service>,
+    /// `COMPOSE_REMOVE_ORPHANS`.
+    pub removes_orphans: bool,
+    /// `COMPOSE_COMPATIBILITY`: `_` joins the parts of names, as in Compose 1.
+    pub has_old_names: bool,
     /// Those that a service uses, by their keys in the file. `default` is among them if it is used.
     pub networks: BTreeMap<String, Network>,
     /// Those that a service uses, by their keys in the file.
@@ -32,6 +43,10 @@ pub struct Service {
     pub place: String,
     pub image: Option<String>,
     pub build: Option<Build>,
+    /// `pull_policy: build`. The other policies are the option `pull`.
+    pub always_builds: bool,
+    /// The period of a policy such as `daily`.
+    pub pull_after_ms: Option<u64>,
     pub container_name: Option<String>,
     /// `None`: that of the image.
     pub command: Option<Vec<String>>,
@@ -39,6 +54,8 @@ pub struct Service {
     pub entrypoint: Option<Vec<String>>,
     /// With the variables of `env_file`.
     pub environment: BTreeMap<String, String>,
+    /// Names in `environment` without a value. The container lacks them, even if its image has one.
+    pub unset: Vec<String>,
     pub labels: BTreeMap<String, String>,
     pub user: Option<String>,
     pub working_dir: Option<String>,
@@ -74,6 +91,8 @@ pub struct Service {
 pub struct Build {
     pub context: PathBuf,
     pub dockerfile: Dockerfile,
+    /// `additional_contexts`, by their names in the Dockerfile.
+    pub contexts: BTreeMap<String, NamedContext>,
     pub args: BTreeMap<String, String>,
     pub target: Option<String>,
     pub labels: BTreeMap<String, String>,
@@ -87,6 +106,15 @@ pub struct Build {
     pub secrets: BTreeMap<String, String>,
     pub no_cache: bool,
     pub pull: bool,
+}
+
+/// What a name in `FROM` or `--from` stands for.
+#[derive(Debug, Clone, PartialEq)]
+pub enum NamedContext {
+    Folder(PathBuf),
+    Image(String),
+    /// A key of [`Project::services`] or [`Project::builders`]. That service has a `build`.
+    Service(String),
 }
 
 /// The Dockerfile of a build.

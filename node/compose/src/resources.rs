@@ -27,6 +27,8 @@ pub(crate) fn add_used(scope: &Scope<'_>, project: &mut Project) -> Result<()> {
         secrets.extend(service.build.iter().flat_map(|build| build.secrets.values()));
         configs.extend(service.configs.iter().map(|grant| &grant.source));
     }
+    let builds = project.builders.values().flat_map(|service| &service.build);
+    secrets.extend(builds.flat_map(|build| build.secrets.values()));
     let (context, name) = (scope.context, &project.name);
     project.networks = read(scope, "networks", networks, |key, node| network(context, name, key, node))?;
     project.volumes = read(scope, "volumes", volumes, |key, node| volume(name, key, node))?;

@@ -129,7 +129,7 @@ pub(crate) const SERVICE: Table = &[
     ("profiles", TEXTS),
     ("provider", Refused("providers are plugins of Docker Compose; Longshore runs only containers")),
     ("pull_policy", Text),
-    ("pull_refresh_after", NoEffect("a tag is resolved at every deploy")),
+    ("pull_refresh_after", Text),
     ("read_only", Text),
     ("restart", Text),
     ("runtime", Text),
@@ -155,7 +155,7 @@ pub(crate) const SERVICE: Table = &[
 ];
 
 const BUILD: Table = &[
-    ("additional_contexts", Refused("a build has one context; copy the files into it")),
+    ("additional_contexts", Pairs),
     ("args", Pairs),
     ("cache_from", Unused),
     ("cache_to", Unused),

@@ -4,33 +4,32 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use crate::context::Context;
+use crate::context::{Context, STDIN};
 use crate::error::{Error, Result};
 use crate::limits::{FILE_BYTES_MAX, FILE_READ_BYTES};
 use crate::place::Place;
 
-/// Returns the text with `\n` as its line end. `unreadable` turns a reason into an error that
-/// points to where the file was named.
+/// `unreadable` turns a reason into an error that points to where the file was named.
 pub(crate) fn read(
     context: &Context,
     path: &Path,
     file: &Place,
     unreadable: impl Fn(String) -> Error,
-) -> Result<String> {
-    let bytes = read_bytes(path).map_err(|error| match error.kind() {
+) -> Result<Vec<u8>> {
+    let bytes = if path == Path::new(STDIN) { read_bounded(&context.stdin[..]) } else { read_file(path) };
+    let bytes = bytes.map_err(|error| match error.kind() {
         ErrorKind::NotFound => unreadable("it does not exist; create it or correct the path".to_owned()),
         ErrorKind::Other => unreadable(error.to_string()),
         _ => unreadable(format!("{error}; check the path and its permissions")),
     })?;
     context.spend(FILE_READ_BYTES + bytes.len(), file)?;
-    decode(&bytes, file)
+    Ok(bytes)
 }
 
-fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     // The usual way to say "no file of variables".
     if path == Path::new("/dev/null") {
-        return Ok(bytes);
+        return Ok(Vec::new());
     }
     // Before opening it: opening a FIFO waits for a writer.
     let metadata = path.metadata()?;
@@ -38,13 +37,34 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
         let kind = if metadata.is_dir() { "a folder" } else { "a pipe, socket or device" };
         return Err(io::Error::other(format!("it is {kind}; name a regular file")));
     }
-    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    read_bounded(File::open(path)?)
+}
+
+/// Reads a compose file, such as one from standard input. Fails if it is too large.
+pub fn read_bounded(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {} MiB; split it", FILE_BYTES_MAX >> 20)));
     }
     Ok(bytes)
 }
 
+/// Like [`decode`]. As in Compose, each byte that is not UTF-8 becomes U+FFFD: a password must stay
+/// the one that a database was created with.
+pub(crate) fn decode_lossy(bytes: &[u8], file: &Place) -> Result<String> {
+    if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return decode(bytes, file);
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    decode(text.as_bytes(), file)
+}
+
+/// Returns the text with `\n` as its line end.
 pub(crate) fn decode(bytes: &[u8], file: &Place) -> Result<String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes, file)?,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`setup`] | networks, files, secrets and images for a new container |
 //! | [`preparation`] | images and files in advance, when a leader asks for them |
+//! | [`compose`] | the labels, names and copied files that Docker Compose would give it |
 //! | [`containers`] | what the engine shows of them |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
@@ -12,6 +13,7 @@
 //! Must never: create or start a container, or remove data.
 
 mod agent;
+mod compose;
 mod containers;
 mod preparation;
 mod setup;
@@ -94,6 +96,7 @@ pub(crate) struct Hosting {
     has_listed: std::sync::atomic::AtomicBool,
     preparations: Mutex<preparation::Preparations>,
     preparing: Semaphore,
+    building: Mutex<preparation::Building>,
     wake: Notify,
 }
 
@@ -111,6 +114,7 @@ impl Hosting {
             promised: Mutex::default(),
             has_listed: false.into(),
             preparations: Mutex::default(),
+            building: Mutex::default(),
             preparing: Semaphore::new(PREPARATIONS_MAX),
             wake: Notify::new(),
         })

@@ -1,11 +1,13 @@
 //! Fetches the image and the archives of a service before a container needs them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
 use longshore_model::container::ContainerSpec;
+use longshore_model::image::ImageReference;
+use longshore_model::operations::BuildSpec;
 use longshore_model::projects::Preparation;
 
 use super::Hosting;
@@ -20,9 +22,12 @@ const KEPT_FOR: Duration = Duration::from_secs(3_600);
 /// By project, its revision, and the version of the service. With the time of the last news.
 pub(super) type Preparations = BTreeMap<(String, u64, u64), (Preparation, Instant)>;
 
+/// A lock for each image that is being built.
+pub(super) type Building = BTreeMap<ImageReference, Weak<tokio::sync::Mutex<()>>>;
+
 fn describe(spec: &ContainerSpec, progress: PullProgress) -> String {
     let PullProgress { layers_total, layers_done, current_bytes, total_bytes } = progress;
-    let is_built = spec.service.as_ref().is_some_and(|setup| setup.build.is_some());
+    let is_built = spec.service.as_ref().is_some_and(|setup| setup.builds().next().is_some());
     match (is_built, total_bytes >> 20) {
         (true, _) if layers_total > 0 => {
             format!("is being built (step {} of {layers_total})", layers_total.min(layers_done + 1))
@@ -97,26 +102,72 @@ impl Hosting {
         Ok(())
     }
 
-    /// Pulls or builds the image of a service, unless the engine has it.
+    /// Pulls or builds the images of a service, unless the engine has them.
     pub(crate) async fn get_image(
         &self,
         spec: &ContainerSpec,
         on_progress: &OnProgress,
     ) -> Result<(), EngineError> {
-        let (core, engine, image) = (&self.parts.core, self.engine()?, &spec.image);
-        if let Some(reason) = core.blocks(image) {
+        let Some(setup) = spec.service.as_deref() else { return Ok(()) };
+        let has_image = self.has_image(&spec.image).await?;
+        let mounted = &setup.compose.mounted_images;
+        for build in setup.builds().filter(|_| !has_image || !mounted.is_empty()) {
+            self.build(build, on_progress).await?;
+        }
+        if !has_image && setup.build.is_none() {
+            if spec.more.option("pull") == Some("never") {
+                return Err(EngineError::NoSuchImage { image: spec.image.familiar() });
+            }
+            self.pull(&spec.image, spec, on_progress).await?;
+        }
+        for name in mounted.keys() {
+            if let Ok(image) = name.parse()
+                && !self.has_image(&image).await?
+            {
+                self.pull(&image, spec, on_progress).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the policy blocks it.
+    async fn has_image(&self, image: &ImageReference) -> Result<bool, EngineError> {
+        if let Some(reason) = self.parts.core.blocks(image) {
             return Err(EngineError::Blocked { image: image.to_string(), reason });
         }
-        if engine.inspect_image(image).await?.is_some() {
+        Ok(self.engine()?.inspect_image(image).await?.is_some())
+    }
+
+    /// Builds the image unless the engine has its first name, which is a hash. Other builds and
+    /// mounts use its further names, which another version may have had since.
+    async fn build(&self, build: &BuildSpec, on_progress: &OnProgress) -> Result<(), EngineError> {
+        let (engine, Some((image, names))) = (self.engine()?, build.tags.split_first()) else {
             return Ok(());
+        };
+        let lock = {
+            let mut all = self.building.lock();
+            all.retain(|_, lock| lock.strong_count() > 0);
+            let lock = all.get(image).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(image.clone(), Arc::downgrade(&lock));
+            lock
+        };
+        let _alone = lock.lock().await;
+        if engine.inspect_image(image).await?.is_none() {
+            return self.parts.builds.build(engine, build.clone(), Arc::clone(on_progress)).await.map(drop);
         }
-        if let Some(build) = spec.service.as_ref().and_then(|setup| setup.build.clone()) {
-            return self.parts.builds.build(engine, build, Arc::clone(on_progress)).await.map(drop);
+        for name in names {
+            engine.tag(image, name).await?;
         }
-        if spec.more.option("pull") == Some("never") {
-            return Err(EngineError::NoSuchImage { image: image.familiar() });
-        }
-        let mut engine = allowed(core, engine, image);
+        Ok(())
+    }
+
+    async fn pull(
+        &self,
+        image: &ImageReference,
+        spec: &ContainerSpec,
+        on_progress: &OnProgress,
+    ) -> Result<(), EngineError> {
+        let mut engine = allowed(&self.parts.core, self.engine()?, image);
         if let Some(platform) = spec.more.option("platform") {
             engine = engine.for_platform(platform.to_owned());
         }

@@ -86,7 +86,11 @@ impl RunAttempt<'_> {
         labels.insert(SESSION_LABEL.to_owned(), session);
         let mut new = NewContainer { name, spec, labels };
         let id = match new.spec.service.clone() {
-            Some(setup) => self.create_service(&mut new, &setup).await?,
+            Some(setup) => {
+                let complete = Hosting::as_compose(&setup, kept.map_or(1, |it| it.copy + 1), &mut new);
+                let id = self.create_service(&mut new, &complete).await?;
+                self.hosting.copy_configs(&id, &setup).await.map(|()| id)?
+            }
             None => self.create(&new).await?,
         };
         self.lease.set_made(id.clone());

@@ -39,6 +39,15 @@ pub trait ProjectHost: Send + Sync + 'static {
     }
     /// Like [`Self::ensure_network`], for a volume.
     fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()>;
+    /// How a volume was created. `None`: there is none.
+    fn volume_settings<'a>(&'a self, name: &'a str) -> HostResult<'a, Option<VolumeSpec>>;
+    /// Writes a file into a container, with the target, owner and mode of `mount`.
+    fn copy_file<'a>(
+        &'a self,
+        container: &'a str,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, ()>;
     /// Connects a container that has not started to a further network.
     fn connect<'a>(&'a self, container: &'a str, attachment: &'a Attachment) -> HostResult<'a, ()>;
     /// Fails if the name is taken.

@@ -37,12 +37,15 @@ async fn external_things_must_exist(host: &dyn ProjectHost) {
             host.ensure_volume(&volume(is_external)).await,
         ]
     };
+    let found = async || host.volume_settings(&volume(false).name).await.expect("the engine answers");
+    assert_eq!(found().await, None);
     for missing in ensure(true).await {
         assert!(matches!(missing, Err(EngineError::Host { .. })), "{missing:?}");
     }
     for is_external in [false, false, true] {
         ensure(is_external).await.into_iter().for_each(|made| made.expect("it exists now"));
     }
+    assert_eq!(found().await.map(|it| it.name), Some(volume(false).name));
 }
 
 async fn containers_have_details_and_names(host: &dyn ProjectHost, suite: &Suite<'_>) {

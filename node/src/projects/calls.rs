@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::SubOperationId;
-use longshore_model::projects::{PROJECTS_MAX, SERVICES_MAX};
+use longshore_model::projects::{PINS_MAX, PROJECTS_MAX, SERVICES_MAX};
 
 use crate::hosting::GroupRoutes;
 use crate::wire::{self, Kind, Message};
@@ -24,10 +24,12 @@ pub(super) enum Call {
     Routes(GroupRoutes),
     /// `ProxyState`.
     Proxy,
-    /// [`Resolved`]. `asks_registry`: otherwise only the engine is asked.
+    /// [`Resolved`]. `asks_registry`: otherwise the digest is that of the engine's image.
     Resolve { image: ImageReference, asks_registry: bool },
     /// [`Failing`], for the project with this name. Since release 0.14.1.
     Failing(String),
+    /// `Vec<VolumeSpec>`: those of these volumes that exist. Since release 0.15.0.
+    Volumes(Vec<String>),
 }
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.
@@ -53,6 +55,7 @@ impl Message for Call {
                     .iter()
                     .try_for_each(|container| container.check().map_err(|error| error.to_string()))
             }
+            Self::Volumes(names) => wire::at_most(names.len(), PINS_MAX, "volumes"),
             Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
             Self::Look { .. } | Self::Output(_) | Self::Proxy | Self::Resolve { .. } | Self::Failing(_) => {
                 Ok(())

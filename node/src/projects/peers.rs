@@ -8,6 +8,7 @@ use bincode::Decode;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
+use longshore_model::container::VolumeSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::projects::{Project, Seen};
 use longshore_raft::transport::{Lane, Replier};
@@ -75,6 +76,7 @@ impl Projects {
             }
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
+            Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
             Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
             Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
             Call::Resolve { image, asks_registry } => {
@@ -88,9 +90,10 @@ impl Projects {
         let Some(engine) = &core.engine else {
             return Resolved { digest: Err("the node has no engine".to_owned()), local_id: None };
         };
-        let local_id = engine.inspect_image(image).await.ok().flatten().map(|local| local.id);
+        let local = engine.inspect_image(image).await.ok().flatten();
+        let local_id = local.as_ref().map(|local| local.id.clone());
         if !asks_registry {
-            return Resolved { digest: Err(String::new()), local_id };
+            return Resolved { digest: local.and_then(|it| it.digest).ok_or_else(String::new), local_id };
         }
         let digest = match Runtime::timeout(SLOW_TIMEOUT, allowed(core, engine, image).digest_of(image)).await
         {
@@ -109,6 +112,14 @@ impl Projects {
         let silent =
             || Resolved { digest: Err("the project's host does not answer".to_owned()), local_id: None };
         self.ask(node, Call::Resolve { image, asks_registry }).await.unwrap_or_else(silent)
+    }
+
+    /// Those of the volumes that a node has, if it answers.
+    pub(crate) async fn volumes(&self, node: NodeId, names: Vec<String>) -> Vec<VolumeSpec> {
+        if names.is_empty() {
+            return Vec::new();
+        }
+        self.ask(node, Call::Volumes(names)).await.unwrap_or_default()
     }
 
     /// The proxies of those nodes that answer.

@@ -59,6 +59,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("proxy", Call::Proxy),
         ("resolve", Call::Resolve { image: image(), asks_registry: true }),
         ("failing", Call::Failing("shop".into())),
+        ("volumes", Call::Volumes(vec!["shop_data".into()])),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {

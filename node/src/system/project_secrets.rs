@@ -1,4 +1,4 @@
-//! Writes the secrets of projects to files in memory. All calls block.
+//! Writes the secrets of projects to files in memory, and packs their configs.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -11,7 +11,7 @@ use longshore_model::container::SecretMount;
 /// Compose's default.
 const SECRET_MODE: u32 = 0o444;
 
-/// Replaces the file at `path` in one step. Its folder must be closed to other users.
+/// Replaces the file at `path` in one step. Its folder must be closed to other users. Blocks.
 pub(super) fn write(path: PathBuf, mount: &SecretMount, value: &[u8]) -> io::Result<PathBuf> {
     let partial = path.with_extension(format!("{:016x}", Runtime::random_u64()));
     fs::write(&partial, value)?;
@@ -23,4 +23,16 @@ pub(super) fn write(path: PathBuf, mount: &SecretMount, value: &[u8]) -> io::Res
     };
     fs::set_permissions(&partial, Permissions::from_mode(mode))?;
     fs::rename(&partial, &path).map(|()| path)
+}
+
+/// A tar with the file, for the root of a container. The engine creates missing folders.
+pub(super) fn tar_of(mount: &SecretMount, value: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    header.set_size(value.len() as u64);
+    header.set_mode(mount.mode.unwrap_or(SECRET_MODE));
+    header.set_uid(mount.uid.unwrap_or(0).into());
+    header.set_gid(mount.gid.unwrap_or(0).into());
+    header.set_mtime(Runtime::unix_time_ms() / 1_000);
+    tar.append_data(&mut header, mount.target.trim_start_matches('/'), value)?;
+    tar.into_inner()
 }

@@ -87,6 +87,24 @@ impl ProjectHost for LocalHost {
         Box::pin(async move { self.engine()?.ensure_volume(volume).await })
     }
 
+    fn volume_settings<'a>(&'a self, name: &'a str) -> HostResult<'a, Option<VolumeSpec>> {
+        Box::pin(async move { self.engine()?.volume_settings(name).await })
+    }
+
+    fn copy_file<'a>(
+        &'a self,
+        container: &'a str,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, ()> {
+        Box::pin(async move {
+            let tar = project_secrets::tar_of(mount, value).map_err(|error| EngineError::Host {
+                reason: format!("cannot write {}: {error}", mount.target),
+            })?;
+            self.engine()?.unpack_in(container, tar).await
+        })
+    }
+
     fn connect<'a>(&'a self, container: &'a str, attachment: &'a Attachment) -> HostResult<'a, ()> {
         Box::pin(async move { self.engine()?.connect_container(container, attachment).await })
     }

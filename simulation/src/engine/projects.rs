@@ -89,6 +89,15 @@ impl ProjectHost for SimulatedHost {
         self.with(|_| self.ensure(Made::Volume(volume.name.clone()), volume.is_external))
     }
 
+    fn volume_settings<'a>(&'a self, name: &'a str) -> HostResult<'a, Option<VolumeSpec>> {
+        let found = self.ensure(Made::Volume(name.to_owned()), true).ok();
+        self.with(|_| Ok(found.map(|()| VolumeSpec { name: name.to_owned(), ..VolumeSpec::default() })))
+    }
+
+    fn copy_file<'a>(&'a self, container: &'a str, _: &'a SecretMount, _: &'a [u8]) -> HostResult<'a, ()> {
+        self.with(|fake| fake.details(container).map(drop))
+    }
+
     fn connect<'a>(&'a self, container: &'a str, _: &'a Attachment) -> HostResult<'a, ()> {
         self.with(|fake| fake.details(container).map(drop))
     }

@@ -18,6 +18,7 @@ mod copies;
 mod damage;
 mod dashboard;
 mod deploy;
+mod deploy_compose;
 mod deploy_networks;
 mod docker_run;
 mod drain;

@@ -169,6 +169,7 @@ Examples:
 Examples:
   longshore deploy
   longshore deploy --dry-run
+  longshore deploy --build web
   longshore deploy -f compose.yaml -f prod.yaml --project shop --env-file prod.env
   longshore deploy ls
 

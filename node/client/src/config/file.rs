@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use longshore_model::policy::no_break_space;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -34,7 +35,10 @@ pub(super) fn parse(path: &Path, text: &str, problems: &mut Problems) -> Layer {
         Ok(table) => reader.table("", table.get_ref()),
         Err(error) => {
             let line = error.span().map_or(1, |span| reader.line(span.start));
-            let message = format!("{}; write a setting as name = \"ash\"", error.message());
+            let message = match error.span().and_then(|span| no_break_space(text, span.start)) {
+                Some(mistake) => mistake.to_owned(),
+                None => format!("{}; write a setting as name = \"ash\"", error.message()),
+            };
             reader.problems.push(Problem::Syntax { path: path.to_owned(), line, message });
         }
     }

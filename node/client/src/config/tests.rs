@@ -235,6 +235,7 @@ fn all_mistakes_in_a_file_are_reported_with_their_lines() {
         ("name = \n", &["longshore.toml:1: "]),
         ("{ \"name\": \"ash\" }\n", &["write a setting as name = \"ash\""]),
         ("name = \"a\"\nname = \"b\"\n", &["longshore.toml:2: duplicate key"]),
+        ("name\u{a0}= \"a\"\n", &["longshore.toml:1: the line has a no-break space"]),
         ("name = true\n", &["longshore.toml:1: `name` must be a string or a whole number"]),
         ("labels = [\"a=b\"]\n", &["longshore.toml:1: `labels` must be a table of strings"]),
         ("[join]\npeers = \"one\"\n", &["longshore.toml:2: `join.peers` must be an array of strings"]),

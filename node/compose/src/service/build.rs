@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use super::{environment, options};
+use super::{environment, image, options};
 use crate::error::Result;
 use crate::paths::{clean, is_remote, resolve};
-use crate::project::{Build, Dockerfile};
+use crate::project::{Build, Dockerfile, NamedContext};
 use crate::scalars::boolean;
 use crate::scope::Scope;
 use crate::tree::Node;
@@ -23,7 +23,9 @@ pub(super) fn read(scope: &Scope<'_>, node: &Node, service: &Node) -> Result<Bui
         let key = scope.defined("secrets", source.text(), source)?;
         Ok((grant.string("target").unwrap_or_else(|| key.clone()), key))
     };
+    let named = |(name, value): (&String, &Node)| Ok((name.clone(), named_context(scope, value)?));
     Ok(Build {
+        contexts: node.map("additional_contexts").map(named).collect::<Result<_>>()?,
         dockerfile: dockerfile(node, context.clone())?,
         context,
         args: environment::resolved(scope.context, node, "args")?,
@@ -32,11 +34,30 @@ pub(super) fn read(scope: &Scope<'_>, node: &Node, service: &Node) -> Result<Bui
         tags: node.strings("tags"),
         network: node.string("network"),
         hosts: options::hosts(node)?,
-        platform: service.string("platform").or_else(|| platform(scope, node)),
+        platform: image::platform(service).or_else(|| platform(scope, node)),
         secrets: node.list("secrets").iter().map(secret).collect::<Result<_>>()?,
         no_cache: node.parsed("no_cache", boolean)?.unwrap_or(false),
         pull: node.parsed("pull", boolean)?.unwrap_or(false),
     })
+}
+
+fn named_context(scope: &Scope<'_>, node: &Node) -> Result<NamedContext> {
+    let text = node.text();
+    if let Some(name) = text.strip_prefix("service:") {
+        let name = scope.defined("services", name, node)?;
+        return match scope.definition("services", &name).and_then(|service| service.get("build")) {
+            Some(_) => Ok(NamedContext::Service(name)),
+            None => Err(node.invalid("names a service without `build`; write docker-image://IMAGE")),
+        };
+    }
+    match text.strip_prefix("docker-image://") {
+        Some(image) if !image.is_empty() && !image.contains(char::is_whitespace) => {
+            Ok(NamedContext::Image(image.to_owned()))
+        }
+        _ if text.is_empty() || is_remote(text) => Err(node
+            .invalid("cannot be sent to a host; write a local folder, service:NAME or docker-image://IMAGE")),
+        _ => resolve(node, text).map(NamedContext::Folder),
+    }
 }
 
 fn dockerfile(node: &Node, context: PathBuf) -> Result<Dockerfile> {

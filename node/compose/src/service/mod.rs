@@ -5,34 +5,94 @@ mod deploy;
 mod devices;
 mod environment;
 mod grants;
+mod image;
 mod mounts;
 mod options;
 pub(crate) mod ports;
 mod relations;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Context;
 use crate::error::Result;
 use crate::limits::{ENTRY_BYTES, PORTS_MAX};
-use crate::project::Service;
+use crate::project::{NamedContext, Networking, Project, Service};
 use crate::scalars::{is_name, milliseconds};
 use crate::scope::Scope;
 use crate::tree::Node;
 use crate::words;
 
-pub(crate) fn read_all(scope: &Scope<'_>) -> Result<BTreeMap<String, Service>> {
-    let (mut services, mut port_count) = (BTreeMap::new(), 0);
+/// For the choice, see [`crate::Input`].
+pub(crate) fn add_all(
+    scope: &Scope<'_>,
+    (chosen, skips_dependencies): (&[String], bool),
+    project: &mut Project,
+) -> Result<()> {
+    let (mut services, mut errors, mut port_count) = (BTreeMap::new(), BTreeMap::new(), 0);
+    // The others are read too, since their `links` give names to the chosen ones.
     for (name, node) in &scope.services {
-        let service = read(scope, node)?;
-        port_count += service.ports.len();
+        match read(scope, node) {
+            Ok(service) => {
+                port_count += service.ports.len();
+                services.insert((*name).to_owned(), service);
+            }
+            Err(error) if chosen.is_empty() => return Err(error),
+            Err(error) => drop(errors.insert(*name, error)),
+        }
         if port_count > PORTS_MAX {
             return Err(ports::too_many(node.get("ports").unwrap_or(node)));
         }
-        services.insert((*name).to_owned(), service);
     }
     relations::add_link_aliases(scope, &mut services)?;
-    Ok(services)
+    let mut wanted = if chosen.is_empty() { services.keys().cloned().collect() } else { chosen.to_vec() };
+    while let Some(name) = wanted.pop() {
+        errors.remove(name.as_str()).map_or(Ok(()), Err)?;
+        if let Some(service) = services.remove(&name) {
+            let is_shared = |other: &String| {
+                service.networking == Networking::Service(other.clone())
+                    || service.shares.iter().any(|it| it.service == *other)
+            };
+            wanted
+                .extend(service.depends_on.keys().filter(|it| !skips_dependencies || is_shared(it)).cloned());
+            project.services.insert(name, service);
+        }
+    }
+    let names = scope.model.map("services").map(|(name, _)| name);
+    project.others = names.filter(|name| !project.services.contains_key(*name)).cloned().collect();
+    project.builders = services.into_iter().filter(|(_, service)| service.build.is_some()).collect();
+    add_named_builders(scope, project)
+}
+
+/// A build can use the image of a service whose profile is not active.
+fn add_named_builders(scope: &Scope<'_>, project: &mut Project) -> Result<()> {
+    let named = |service: &Service| {
+        let contexts = service.build.iter().flat_map(|build| build.contexts.values());
+        let name =
+            |it: &NamedContext| if let NamedContext::Service(name) = it { Some(name.clone()) } else { None };
+        contexts.filter_map(name).collect::<Vec<_>>()
+    };
+    let known = project.services.values().chain(project.builders.values());
+    let mut wanted: BTreeSet<String> = known.flat_map(named).collect();
+    while let Some(name) = wanted.pop_first() {
+        let is_known = project.services.contains_key(&name) || project.builders.contains_key(&name);
+        if let Some(node) = scope.definition("services", &name).filter(|_| !is_known) {
+            node.get("build").map_or(Ok(()), |build| build.check_remarks(scope.context))?;
+            let service = with_image(scope, node)?;
+            wanted.extend(named(&service));
+            project.builders.insert(name, service);
+        }
+    }
+    Ok(())
+}
+
+/// A service that has only what makes its image.
+fn with_image(scope: &Scope<'_>, node: &Node) -> Result<Service> {
+    Ok(Service {
+        place: node.place.to_string(),
+        image: node.given("image").map(image::name).transpose()?,
+        build: node.get("build").map(|build| build::read(scope, build, node)).transpose()?,
+        ..Service::default()
+    })
 }
 
 fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
@@ -40,9 +100,6 @@ fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
     node.check_remarks(context)?;
     let grace_ms = node.parsed("stop_grace_period", milliseconds)?;
     let mut service = Service {
-        place: node.place.to_string(),
-        image: node.given("image").map(image).transpose()?,
-        build: node.get("build").map(|build| build::read(scope, build, node)).transpose()?,
         container_name: node.given("container_name").map(container_name).transpose()?,
         command: node.get("command").map(|words| command(context, words)).transpose()?,
         entrypoint: node.get("entrypoint").map(|words| command(context, words)).transpose()?,
@@ -55,11 +112,13 @@ fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
         ports: ports::published(context, node)?.into_iter().map(|(port, _)| port).collect(),
         secrets: grants::read(scope, node, "secrets", "/run/secrets")?,
         configs: grants::read(scope, node, "configs", "/")?,
-        ..Service::default()
+        unset: environment::unset(node),
+        ..with_image(scope, node)?
     };
     if service.image.is_none() && service.build.is_none() {
         return Err(node.error("there is nothing to run; set `image` or `build`"));
     }
+    image::add_policy(node, &mut service)?;
     ports::add_exposed(context, node, &mut service)?;
     mounts::add(scope, node, &mut service)?;
     devices::add(node, &mut service)?;
@@ -67,15 +126,6 @@ fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
     relations::add(scope, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
     Ok(service)
-}
-
-/// Finds only what a variable that is not set leaves behind; the engine knows the whole grammar.
-fn image(node: &Node) -> Result<String> {
-    let text = node.text();
-    match text.split(['/', ':', '@']).any(str::is_empty) && !text.starts_with('[') {
-        true => Err(node.invalid("is not the name of an image; write one such as nginx:1.27")),
-        false => Ok(text.to_owned()),
-    }
 }
 
 fn container_name(node: &Node) -> Result<String> {

@@ -42,9 +42,7 @@ const SCALARS: &[(&str, &str, Convert)] = &[
     ("memswap_limit", "memory-swap", size_or_unlimited),
     ("oom_kill_disable", "oom-kill-disable", flag),
     ("oom_score_adj", "oom-score-adj", number),
-    ("platform", "platform", text),
     ("privileged", "privileged", flag),
-    ("pull_policy", "pull", pull),
     ("read_only", "read-only", flag),
     ("runtime", "runtime", text),
     ("shm_size", "shm-size", size),
@@ -104,9 +102,6 @@ pub(super) fn read(context: &Context, service: &Node) -> Result<Options> {
         add(&mut options, "security-opt", [security_option(context, item)?]);
     }
     add(&mut options, "add-host", hosts(service)?);
-    if let Some(policy) = service.given("pull_policy").filter(|policy| is_periodic(policy.text())) {
-        policy.note(context, "the image is pulled at every deploy, not periodically");
-    }
     if let Some(check) = service.get("healthcheck") {
         add_health_check(check, &mut options)?;
     }
@@ -209,20 +204,4 @@ fn microseconds(text: &str) -> Parsed<String> {
 
 fn time(text: &str) -> Parsed<String> {
     milliseconds(text).map(|ms| if ms % 1_000 == 0 { format!("{}s", ms / 1_000) } else { format!("{ms}ms") })
-}
-
-fn is_periodic(policy: &str) -> bool {
-    ["daily", "weekly", "refresh"].contains(&policy)
-        || policy.strip_prefix("every_").is_some_and(|period| duration(period).is_ok())
-}
-
-fn pull(policy: &str) -> Parsed<String> {
-    text(match policy {
-        "always" | "never" | "missing" | "" => policy,
-        "if_not_present" => "missing",
-        // A service with `build` is built in any case.
-        "build" => "",
-        _ if is_periodic(policy) => "always",
-        _ => return Err("is not a policy; write always, missing, never or build"),
-    })
 }

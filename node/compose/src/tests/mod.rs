@@ -1,5 +1,6 @@
 //! Tests through [`load`], and what they share.
 
+mod choices;
 mod files;
 mod parsers;
 mod refusals;

@@ -2,6 +2,7 @@
 //!
 //! Must never: call an engine, or interpret an option differently from `docker run`.
 
+mod compose;
 mod encoding;
 mod parse;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
 
+pub use self::compose::*;
 pub use self::service::*;
 use crate::image::ImageReference;
 

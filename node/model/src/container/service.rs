@@ -8,6 +8,8 @@ use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
 
+use super::compose::ComposeSetup;
+use crate::added::Added;
 use crate::build::{BuildContext, BuildSpec};
 
 /// Since release 0.14.0.
@@ -31,6 +33,7 @@ pub struct ServiceSetup {
     pub secrets: Vec<SecretMount>,
     /// How a host that lacks the image builds it.
     pub build: Option<BuildSpec>,
+    pub compose: Added<ComposeSetup, 3>,
     /// The id of an image that no registry has. It only counts for the version.
     pub image_id: Option<String>,
 }
@@ -130,10 +133,20 @@ impl std::fmt::Debug for SecretMount {
 }
 
 impl ServiceSetup {
+    /// All builds that a host may run for the container, in their order.
+    pub fn builds(&self) -> impl Iterator<Item = &BuildSpec> {
+        self.compose.earlier_builds.iter().chain(&self.build)
+    }
+
+    /// Whether it needs an image that only the host has on which the deploy has found it.
+    pub fn needs_local_image(&self) -> bool {
+        self.image_id.is_some() || self.compose.needs_local_image
+    }
+
     /// The archives that a host needs for the container.
     pub fn archives(&self) -> impl Iterator<Item = &BuildContext> {
         let seeds = self.folders.iter().filter_map(|folder| folder.seed.as_ref());
-        let context = self.build.as_ref().map(|build| &build.context);
+        let context = self.builds().map(|build| &build.context);
         self.files.iter().map(|file| &file.archive).chain(seeds).chain(context)
     }
 

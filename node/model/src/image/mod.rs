@@ -68,6 +68,12 @@ impl ImageReference {
         self.digest.as_deref()
     }
 
+    /// Whether it was written as `sha256:ID`, which names a local image and no repository.
+    pub fn is_id(&self) -> bool {
+        let is_hex = |tag: &str| tag.bytes().all(|it| it.is_ascii_hexdigit());
+        self.familiar_name() == "sha256" && self.digest.is_none() && self.tag().is_some_and(is_hex)
+    }
+
     /// Registry and repository without tag or digest: `docker.io/library/nginx`.
     pub fn name(&self) -> String {
         format!("{}/{}", self.registry, self.repository)

@@ -32,6 +32,7 @@ pub use document::{
 pub use error::{Mistake, PolicyError};
 pub use limits::{Limit, LimitReached, Limits, RATE_COUNT_MAX, Rate, RateError};
 pub use mounts::{MountError, MountRule};
+pub use parse::no_break_space;
 pub(crate) use pattern::canonical;
 pub use pattern::{ImagePattern, PatternError};
 pub use suggest::suggest;

@@ -59,11 +59,26 @@ impl Policy {
             }
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                reader.report(at, format!("this is not valid TOML: {}", error.message()));
+                reader.report(
+                    at,
+                    match no_break_space(text, at) {
+                        Some(mistake) => mistake.to_owned(),
+                        None => format!("this is not valid TOML: {}", error.message()),
+                    },
+                );
                 reader.finish(Self::default())
             }
         }
     }
+}
+
+/// The mistake, if the line of a TOML error at `offset` has a no-break space outside of quotes and
+/// comments. The parser then asks for quotes.
+pub fn no_break_space(text: &str, offset: usize) -> Option<&'static str> {
+    let start = text.get(..offset)?.rfind('\n').map_or(0, |at| at + 1);
+    let unquoted: String = text[start..].lines().next()?.split(['"', '\'']).step_by(2).collect();
+    let has_one = unquoted.split('#').next()?.contains(['\u{a0}', '\u{202f}']);
+    has_one.then_some("the line has a no-break space, as text from a web page can; type an ordinary one")
 }
 
 /// Checked first: other formats can have other keys.

@@ -78,6 +78,10 @@ fn files_are_read_as_editors_save_them() {
         assert_eq!(Policy::parse(&bytes), Err(PolicyError::Utf16));
     }
     assert_eq!(Policy::parse(b"format = 1\n# stra\xdfe"), Err(PolicyError::NotUtf8 { line: 2 }));
+    for line in ["mode\u{a0}= 'warn'", "mode =\u{a0}'warn'", "\u{a0}mode = 'warn'"] {
+        assert!(error(&format!("format = 1\n{line}")).starts_with("line 2: the line has a no-break space"));
+    }
+    assert!(error("format = 1\nmode = 'a\u{a0}b' c # \u{a0}").contains("not valid TOML"));
     assert_eq!(error("\u{feff}format = 1\r\n\r\nmode = 1"), "line 3: the value of `mode` must be in quotes");
 }
 

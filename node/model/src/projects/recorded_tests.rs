@@ -69,6 +69,36 @@ fn setup() -> ServiceSetup {
     }
 }
 
+fn compose() -> ComposeSetup {
+    let pair = |key: &str| [(key.to_owned(), "value".to_owned())].into();
+    let build = crate::build::BuildSpec {
+        context: BuildContext { digest: [8; 32], bytes: 760, holder: NODE },
+        tags: vec!["base:1".parse().expect("a valid name")],
+        dockerfile: "Dockerfile".into(),
+        args: Vec::new(),
+        target: None,
+        no_cache: true,
+        pull: false,
+        more: Default::default(),
+    };
+    ComposeSetup {
+        labels: pair("label"),
+        network_keys: pair("network"),
+        volume_keys: pair("volume"),
+        name_prefix: Some("shop-web-".into()),
+        published: vec![761],
+        recreated: 762,
+        copied: vec!["/s".into()],
+        is_left_alone: true,
+        pull_after_ms: 763,
+        pulled_ms: 764,
+        earlier_builds: vec![build],
+        bases: BaseImages { seen: pair("base"), node: Some(NODE), generation: "765".into() },
+        mounted_images: pair("mounted"),
+        needs_local_image: false,
+    }
+}
+
 fn service() -> Service {
     let mut service = super::tests::service("web", "web:1", 710);
     service.container.service = Some(Box::new(setup()));
@@ -157,6 +187,7 @@ fn projects_are_encoded_as_recorded() {
     records
         .check_stored(vec![("service.stays-home", Service { stays_home: Some(true).into(), ..service() })]);
     records.check_standard(changes());
+    records.check_stored(vec![("setup.compose", ServiceSetup { compose: compose().into(), ..setup() })]);
     records.check_standard(each![
         ("error.unknown", ProjectError::Unknown),
         ("error.outdated", ProjectError::Outdated),

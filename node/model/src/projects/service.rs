@@ -199,6 +199,7 @@ pub fn set_versions(services: &mut [Service]) {
         setup.files.iter_mut().for_each(|file| (file.archive.holder, file.archive.bytes) = (NodeId(0), 0));
         // The tag of the image stands for the build.
         setup.build = None;
+        setup.compose = setup.compose.for_version().into();
         let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
         let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
         codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);

@@ -289,8 +289,8 @@ impl Project {
     /// A deploy has succeeded only if the containers that it leaves alone are healthy too.
     fn try_unchanged(&mut self, operations: &Operations) {
         self.trials.retain(|_, trial| trial.kind != TrialKind::Unchanged);
-        let runs =
-            self.services.iter().filter_map(|it| current_run(self, it, operations.of_project(&self.name)));
+        let included = self.services.iter().filter(|it| !it.setup().compose.is_left_alone);
+        let runs = included.filter_map(|it| current_run(self, it, operations.of_project(&self.name)));
         let copies = runs.filter(|run| !run.stopped).flat_map(|run| {
             let running = run.wanted().filter(|(_, copy)| !matches!(copy.state, CopyState::Exited { .. }));
             running.map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 })

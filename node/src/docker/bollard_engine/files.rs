@@ -45,6 +45,16 @@ impl BollardEngine {
         Ok(0)
     }
 
+    /// Unpacks a small tar at the root of a container.
+    pub(crate) async fn unpack_in(&self, key: &str, tar: Vec<u8>) -> Result<(), EngineError> {
+        let connection = self.connect().await?;
+        let options =
+            UploadToContainerOptionsBuilder::new().path("/").no_overwrite_dir_non_dir("true").build();
+        let upload =
+            connection.docker.upload_to_container(key, Some(options), bollard::body_full(tar.into()));
+        self.request(Subject::of(key), self.limits.silence, upload).await
+    }
+
     /// Unpacks a tar from `input` into a folder of a container. Returns the exit code.
     pub(super) async fn write_files(
         &self,

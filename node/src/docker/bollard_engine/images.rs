@@ -192,6 +192,7 @@ fn pushed_digest(status: &str) -> Option<String> {
 /// The name under which the engine stores a pulled `image`.
 fn pinned_name(image: &ImageReference) -> String {
     match (image.digest(), image.tag()) {
+        _ if image.is_id() => image.familiar(),
         (Some(digest), _) => format!("{}@{digest}", image.name()),
         (None, Some(tag)) => format!("{}:{tag}", image.name()),
         (None, None) => unreachable!("a reference has a tag or a digest"),

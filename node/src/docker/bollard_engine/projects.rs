@@ -195,7 +195,9 @@ impl BollardEngine {
         spec: &NetworkSpec,
     ) -> Result<(), EngineError> {
         let (connection, name) = (self.connect().await?, checked(&spec.name)?);
-        let settings = blake3::hash(&codec::encode(spec).unwrap_or_default()).to_hex()[..16].to_owned();
+        let settings = blake3::hash(&codec::encode(&spec.without_compose_labels()).unwrap_or_default())
+            .to_hex()[..16]
+            .to_owned();
         match self.query(connection.docker.inspect_network(name, None::<InspectNetworkOptions>)).await? {
             None if spec.is_external => return Err(missing("network", name)),
             None => {}
@@ -266,6 +268,17 @@ impl BollardEngine {
         self.request(Subject::of(&spec.name), self.limits.silence, connection.docker.create_volume(request))
             .await
             .map(drop)
+    }
+
+    pub(crate) async fn volume_settings(&self, name: &str) -> Result<Option<VolumeSpec>, EngineError> {
+        let found = self.query(self.connect().await?.docker.inspect_volume(checked(name)?)).await?;
+        Ok(found.map(|it| VolumeSpec {
+            name: it.name,
+            is_external: false,
+            driver: Some(it.driver),
+            options: it.options.into_iter().collect(),
+            labels: it.labels.into_iter().collect(),
+        }))
     }
 
     pub(crate) async fn connect_container(

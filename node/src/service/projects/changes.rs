@@ -121,6 +121,8 @@ fn differences(old: &ContainerSpec, new: &Service) -> Vec<String> {
     let parts = [
         ("command", (&old.command, &old.entrypoint) != (&container.command, &container.entrypoint)),
         ("files", files(a) != files(b)),
+        ("new containers", a.compose.recreated != b.compose.recreated),
+        ("mounted image", a.compose.mounted_images != b.compose.mounted_images),
         ("secrets", a.secrets != b.secrets),
         ("labels", old.clone().without_marks().labels != container.clone().without_marks().labels),
         ("networks", (&a.networks, a.uses_names) != (&b.networks, b.uses_names)),

@@ -9,7 +9,8 @@ use longshore_model::access::Permission;
 use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};
 use longshore_model::projects::{self as model, *};
 
-use super::{changes, invalid, neighbours, networks, project_error};
+use super::builds::builds_of;
+use super::{changes, compose, invalid, neighbours, networks, project_error};
 use crate::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
@@ -54,8 +55,11 @@ impl Service {
         request: DeployRequest,
     ) -> Result<DeployView, ApiError> {
         let name: SessionId = name.parse().map_err(invalid)?;
-        let builds =
-            request.services.iter().any(|service| service.build.is_some()).then_some(Permission::Build);
+        let builds = request
+            .services
+            .iter()
+            .any(|service| builds_of(service).next().is_some())
+            .then_some(Permission::Build);
         let permissions: Vec<Permission> =
             [Permission::Run, Permission::Host].into_iter().chain(builds).collect();
         self.permit_project(&permissions, name.as_str()).await?;
@@ -104,7 +108,7 @@ impl Service {
                 "give this one another name with --project, or replace that one with --take-over",
             ));
         }
-        let mut services = self.read_services(name, request.services.clone(), request.dry_run).await?;
+        let mut services = self.read_services(name, request, known).await?;
         let (policy, must_pin) = self.authorize_services(name, &services).await?;
         let (after, origin) = (known.map_or(0, |it| it.revision), request.origin.clone());
         let is_of_0_15 = true.into();
@@ -114,7 +118,8 @@ impl Service {
         let others = neighbours::others(name, &all);
         let chosen = (&mut deployment, request.on.is_some());
         let node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
-        let notes = self.pin_images(&mut services, known, node).await;
+        let mut notes = self.pin_images(&mut services, known, node).await;
+        notes.extend(self.compose_notes(request, &services, node).await);
         if let Some(it) =
             services.iter().find(|it| must_pin.contains(&it.name) && it.container.image.digest().is_none())
         {
@@ -124,16 +129,12 @@ impl Service {
             );
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
-        if known.is_none_or(|it| it.home.is_none()) && services.iter().any(|it| it.setup().image_id.is_some())
+        if known.is_none_or(|it| it.home.is_none())
+            && services.iter().any(|it| it.setup().needs_local_image())
         {
             deployment.home.get_or_insert(node);
         }
-        let left: Vec<&model::Service> = known
-            .iter()
-            .flat_map(|it| &it.services)
-            .filter(|old| services.iter().all(|it| it.name != old.name))
-            .collect();
-        services.extend(left.iter().filter(|_| !request.prune).map(|service| (*service).clone()));
+        let left = compose::keep_others(&mut services, request, known);
         deployment.services = changes::in_order(services).map_err(invalid)?;
         let notes = notes.into_iter().chain(networks::keep_together(&mut deployment.services, &others));
         networks::check_settings(&deployment.services, info)?;
@@ -145,14 +146,7 @@ impl Service {
         set_versions(&mut deployment.services);
         deployment.check(name).map_err(|error| project_error(name, error))?;
         check_unique(name, &deployment.services, &all)?;
-        let new = deployment.services.iter().filter(|it| left.iter().all(|old| old.name != it.name));
-        let left = left.iter().map(|it| ServiceChangeView {
-            service: it.name.clone(),
-            change: if request.prune { ServiceChange::Removed } else { ServiceChange::Kept },
-            details: Vec::from_iter(
-                (!request.prune).then(|| "it is not in the file; --prune removes it".to_owned()),
-            ),
-        });
+        let new = deployment.services.iter().filter(|it| !it.setup().compose.is_left_alone);
         let changes = new.map(|service| changes::change_of(service, info)).chain(left).collect();
         Ok((
             deployment,
@@ -169,7 +163,7 @@ impl Service {
     ) -> Result<(PolicyResult, BTreeSet<String>), ApiError> {
         let (mut result, mut must_pin) = (PolicyResult::default(), BTreeSet::new());
         for service in services {
-            if let Some(build) = service.setup().build.clone() {
+            for build in service.setup().builds().cloned().collect::<Vec<_>>() {
                 self.authorize(&OperationKind::Build(Box::new(build)), name).await?;
             }
             let run =

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use longshore_core::NodeId;
+use longshore_core::{NodeId, Runtime};
 use longshore_model::image::ImageReference;
 use longshore_model::projects::{self as model, Project};
 
@@ -12,13 +12,46 @@ use crate::projects::Resolved;
 use crate::service::Service;
 
 /// Requests to registries at a time.
-const LOOKUPS_AT_ONCE: usize = 16;
+pub(super) const LOOKUPS_AT_ONCE: usize = 16;
 
-/// The tag of a service that has to be looked up, and whether in its registry.
-fn lookup(service: &model::Service) -> Option<(String, bool)> {
-    let container = &service.container;
-    let is_open = container.image.digest().is_none() && service.setup().build.is_none();
-    is_open.then(|| (container.image.to_string(), container.more.option("pull") != Some("never")))
+/// How the image of a service is found.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Lookup {
+    /// `pull_policy: never`.
+    Host,
+    /// The registry is asked only for a missing image. With the image and the local id of the last
+    /// deploy.
+    HostFirst {
+        pinned: Option<ImageReference>,
+        id: Option<String>,
+    },
+    Registry,
+}
+
+/// The service of the last deploy, if it had the same tag.
+fn with_same_tag<'a>(known: Option<&'a Project>, service: &model::Service) -> Option<&'a model::Service> {
+    let before = known?.service(&service.name).filter(|it| it.setup().build.is_none())?;
+    (before.container.unpinned().image == service.container.image).then_some(before)
+}
+
+/// `None`: it has no tag to look up.
+fn lookup(
+    service: &model::Service,
+    before: Option<&model::Service>,
+    now_ms: u64,
+) -> Option<(ImageReference, Lookup)> {
+    let (container, setup) = (&service.container, service.setup());
+    let due_ms =
+        before.map_or(0, |it| it.setup().compose.pulled_ms).saturating_add(setup.compose.pull_after_ms);
+    let lookup = match container.more.option("pull") {
+        Some("never") => Lookup::Host,
+        _ if setup.compose.pull_after_ms == 0 || due_ms <= now_ms => Lookup::Registry,
+        _ => Lookup::HostFirst {
+            pinned: before.filter(|it| it.container.is_pinned()).map(|it| it.container.image.clone()),
+            id: before.and_then(|it| it.setup().image_id.clone()),
+        },
+    };
+    (container.image.digest().is_none() && setup.build.is_none()).then(|| (container.image.clone(), lookup))
 }
 
 impl Service {
@@ -29,19 +62,56 @@ impl Service {
         known: Option<&Project>,
         node: NodeId,
     ) -> BTreeSet<String> {
-        let wanted = services.iter().filter_map(|it| Some((lookup(it)?, it.container.image.clone())));
-        let resolve = |(key, image): ((String, bool), ImageReference)| async move {
-            let resolved = self.work.projects.resolve(node, image, key.1).await;
+        let now_ms = Runtime::unix_time_ms();
+        let wanted: BTreeSet<_> =
+            services.iter().filter_map(|it| lookup(it, with_same_tag(known, it), now_ms)).collect();
+        let resolve = |key: (ImageReference, Lookup)| async move {
+            let resolved = self.find_digest(&key.0, &key.1, node).await;
             (key, resolved)
         };
-        let wanted: BTreeMap<_, _> = wanted.collect();
         let found: BTreeMap<_, _> =
             stream::iter(wanted).map(resolve).buffered(LOOKUPS_AT_ONCE).collect().await;
         let notes = services.iter_mut().filter_map(|service| {
-            let before = known.and_then(|project| project.service(&service.name));
-            pin(service, found.get(&lookup(service)?)?, before, &self.node_name(node))
+            let before = with_same_tag(known, service);
+            let key = lookup(service, before, now_ms)?;
+            let (found, compose) = (found.get(&key)?, &mut service.container.service.as_deref_mut()?.compose);
+            compose.pulled_ms = match key.1 {
+                Lookup::Registry if compose.pull_after_ms > 0 && found.digest.is_ok() => now_ms,
+                _ => before.map_or(0, |it| it.setup().compose.pulled_ms),
+            };
+            pin(service, found, before, &self.node_name(node))
         });
         notes.collect()
+    }
+
+    /// An empty reason for a missing digest means that the host's own image is wanted.
+    async fn find_digest(&self, tag: &ImageReference, lookup: &Lookup, node: NodeId) -> Resolved {
+        let projects = &self.work.projects;
+        let found = projects.resolve(node, tag.clone(), *lookup == Lookup::Registry).await;
+        let local = Resolved { digest: Err(String::new()), local_id: found.local_id.clone() };
+        let (pinned, id) = match lookup {
+            Lookup::Registry => return found,
+            Lookup::Host => return local,
+            Lookup::HostFirst { pinned, id } => (pinned, id),
+        };
+        if let Some(pinned) = pinned
+            && let Some(digest) = pinned.digest()
+            && (local.local_id.is_none()
+                || projects.resolve(node, pinned.clone(), false).await.local_id == local.local_id)
+        {
+            return Resolved { digest: Ok(digest.to_owned()), ..local };
+        }
+        if local.local_id.is_none() {
+            return projects.resolve(node, tag.clone(), true).await;
+        }
+        // Other hosts can pull the host's image if its registry has it.
+        let Some(pinned) =
+            found.digest.ok().and_then(|it| tag.with_digest(&it).ok()).filter(|_| local.local_id != *id)
+        else {
+            return local;
+        };
+        let digest = projects.resolve(node, pinned, true).await.digest.map_err(|_| String::new());
+        Resolved { digest, ..local }
     }
 }
 
@@ -52,7 +122,6 @@ fn pin(
     node: &str,
 ) -> Option<String> {
     let (tag, container) = (service.container.image.clone(), &mut service.container);
-    let before = before.filter(|it| it.container.unpinned().image == tag && it.setup().build.is_none());
     let (why, name) = match found.digest.as_ref().map(|digest| tag.with_digest(digest)) {
         Ok(Ok(pinned)) => {
             container.pin(pinned);

@@ -2,7 +2,9 @@
 //!
 //! Must never: return or log the value of a secret or a variable.
 
+mod builds;
 mod changes;
+mod compose;
 mod deploying;
 mod images;
 mod neighbours;

@@ -30,7 +30,7 @@ fn seal(state: &ControlState, name: &str, base64: &str) -> Result<Vec<u8>, ApiEr
 }
 
 pub(super) fn secret_mount(state: &ControlState, secret: &ServiceSecret) -> Result<SecretMount, ApiError> {
-    let ServiceSecret { name, value, target, uid, gid, mode, variable } = secret.clone();
+    let ServiceSecret { name, value, target, uid, gid, mode, variable, .. } = secret.clone();
     if let Some(variable) = variable.as_ref().filter(|it| it.is_empty() || it.contains(['=', '\0'])) {
         return Err(invalid(format!("{variable:?} is not the name of a variable")));
     }

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use longshore_client::api::types::*;
 use longshore_model::container::*;
 use longshore_model::control::ControlState;
+use longshore_model::image::ImageReference;
 use longshore_model::operations::placement::{
     LabelRequirement, PlacementConstraints, Requirements, arch_of_go,
 };
 use longshore_model::operations::{BuildSpec, SessionId};
-use longshore_model::projects::{self as model, Condition, Copies, Published, Update};
+use longshore_model::projects::{self as model, Condition, Copies, Project, Published, Update};
 
-use super::invalid;
+use super::builds::{builds_of, built_name, is_same_build};
 use super::secrets::secret_mount;
+use super::{compose, invalid};
 use crate::service::Service;
 use crate::service::contexts::unsent;
 use crate::service::placing::named;
@@ -102,34 +104,59 @@ fn share(
     Ok(())
 }
 
-/// The name of the image that a build makes. It changes with everything that makes the image.
-fn built_name(container_name: &str, ServiceBuild { build, content }: &ServiceBuild) -> String {
-    let plain = BuildRequest { context: content.clone(), secrets: Vec::new(), ..build.clone() };
-    let hash = blake3::hash(&serde_json::to_vec(&plain).unwrap_or_default()).to_hex();
-    let words: Vec<&str> =
-        container_name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
-    format!("{}:{}", words.join("-").to_lowercase(), &hash[..12])
+/// The name under which hosts build the image of a service, if they do.
+fn own_image(project: &SessionId, request: &ServiceRequest, inputs: &ComposeSetup) -> Option<String> {
+    let name = || built_name(&container_name(project, request), builds_of(request), &inputs.bases);
+    request.build.is_some().then(name)
+}
+
+/// Gives each build its first tag. One that is also a service's own gets the same, so it runs once.
+fn name_builds(project: &SessionId, requests: &mut [ServiceRequest], inputs: &[ComposeSetup]) {
+    let own =
+        requests.iter().zip(inputs).map(|(it, inputs)| it.build.clone().zip(own_image(project, it, inputs)));
+    let own: Vec<Option<(ServiceBuild, String)>> = own.collect();
+    for ((request, inputs), built) in requests.iter_mut().zip(inputs).zip(&own) {
+        let unnamed = request.earlier_builds.clone();
+        for (at, earlier) in request.earlier_builds.iter_mut().enumerate() {
+            let name = match own.iter().flatten().find(|(other, _)| is_same_build(other, earlier)) {
+                Some((_, name)) => name.clone(),
+                None => built_name(&format!("{project}-base"), &unnamed[..=at], &inputs.bases),
+            };
+            earlier.build.tags.insert(0, name);
+        }
+        if let Some((build, (_, name))) = request.build.as_mut().zip(built.as_ref()) {
+            build.build.tags.insert(0, name.clone());
+            request.container.image.clone_from(name);
+        }
+    }
 }
 
 impl Service {
-    /// The services in the order of the request, without versions. `is_dry`: archives need not
+    /// The services in the order of the request, without versions. In a dry run, archives need not
     /// exist.
     pub(super) async fn read_services(
         &self,
         project: &SessionId,
-        requests: Vec<ServiceRequest>,
-        is_dry: bool,
+        deploy: &DeployRequest,
+        known: Option<&Project>,
     ) -> Result<Vec<model::Service>, ApiError> {
+        let (mut requests, is_dry) = (deploy.services.clone(), deploy.dry_run);
+        let inputs = self.choose_builds(&mut requests, deploy.on.as_deref(), known).await;
+        name_builds(project, &mut requests, &inputs);
         let single = requests.iter().filter(|it| !it.global && it.replicas.unwrap_or(1) == 1);
         let names: BTreeMap<String, String> =
             single.map(|it| (it.name.clone(), container_name(project, it))).collect();
         let mut services = Vec::new();
-        for mut request in requests {
+        for (mut request, inputs) in requests.into_iter().zip(inputs) {
             let name = request.name.clone();
             let read = async {
                 share(&mut request.container, &request.shares, &names)?;
                 let mut service =
                     self.core.group.with_state(|state| self.read_service(state, project, &request))?;
+                if let Some(setup) = &mut service.container.service {
+                    setup.compose = inputs.into();
+                }
+                compose::describe(&mut service, &request, &deploy.compose, known);
                 self.add_archives(&mut service, request, is_dry).await.map(|()| service)
             };
             services.push(read.await.map_err(|error| ApiError {
@@ -208,7 +235,6 @@ impl Service {
         request: ServiceRequest,
         is_dry: bool,
     ) -> Result<(), ApiError> {
-        let image = service.container.image.to_string();
         let Some(setup) = service.container.service.as_deref_mut() else { return Ok(()) };
         let find = async |digest: &str| {
             if is_dry { unsent(digest, self.core.me) } else { self.context_named(digest).await }
@@ -220,11 +246,15 @@ impl Service {
             let seed = if let Some(digest) = archive { Some(find(&digest).await?) } else { None };
             setup.folders.push(FolderMount { path, target, read_only, seed });
         }
-        if let Some(ServiceBuild { mut build, .. }) = request.build {
+        let has_own = request.build.is_some();
+        for ServiceBuild { mut build, name, .. } in request.earlier_builds.into_iter().chain(request.build) {
             let context = find(&build.context).await?;
-            build.tags.insert(0, image);
-            setup.build = Some(BuildSpec { context, ..self.checked_build(build)? });
+            // Not every name of a project or a service makes a name of an image.
+            let name = name.filter(|it| !build.tags.contains(it) && it.parse::<ImageReference>().is_ok());
+            build.tags.extend(name);
+            setup.compose.earlier_builds.push(BuildSpec { context, ..self.checked_build(build)? });
         }
+        setup.build = setup.compose.earlier_builds.pop_if(|_| has_own);
         let targets =
             setup.files.iter().map(|it| &it.target).chain(setup.folders.iter().map(|it| &it.target));
         match targets.chain(setup.secrets.iter().map(|it| &it.target)).find(|target| !target.starts_with('/'))
@@ -242,11 +272,10 @@ fn container(
     name: &str,
 ) -> Result<ContainerSpec, ApiError> {
     let mut run = RunRequest { name: None, restart: None, keep: true, ..request.container.clone() };
-    run.image = request.build.as_ref().map_or(run.image, |build| built_name(name, build));
     run.network = request.networks.first().map(|network| network.name.clone()).or(run.network);
     // The digest decides whether an image is pulled.
     run.options.retain(|option, values| option != "pull" || *values == ["never"]);
-    if request.build.is_some() {
+    if request.build.is_some() || run.image.parse().is_ok_and(|image: ImageReference| image.is_id()) {
         run.options.insert("pull".to_owned(), vec!["never".to_owned()]);
     }
     let mut container = run_spec(run, 1)?.container;

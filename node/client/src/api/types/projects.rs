@@ -9,6 +9,10 @@ use utoipa::ToSchema;
 
 use super::{BuildRequest, RunRequest};
 
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// What a project should become.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -21,6 +25,11 @@ pub struct DeployRequest {
     pub services: Vec<ServiceRequest>,
     /// Removes the project's other services. Otherwise they stay.
     pub prune: bool,
+    /// Other services that stay despite `prune`, such as those of other profiles.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub compose: ComposeProject,
     /// Only tells the changes. The node need not have the archives.
     pub dry_run: bool,
     /// The node for the project.
@@ -29,15 +38,42 @@ pub struct DeployRequest {
     pub move_without_data: bool,
 }
 
+/// What Docker Compose writes into its labels and names. A change replaces no container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeProject {
+    /// Paths on the client's machine.
+    pub folder: String,
+    pub files: Vec<String>,
+    pub env_files: Vec<String>,
+    /// The keys in the file of the networks and volumes that are not external, by their names.
+    pub network_keys: BTreeMap<String, String>,
+    pub volume_keys: BTreeMap<String, String>,
+    /// `_` joins the parts of a container's name, as in Compose 1.
+    pub old_names: bool,
+}
+
 /// One service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceRequest {
     pub name: String,
     /// Its container, without `restart` and `keep`. The engine publishes its `ports`, on the host
-    /// of the container only. With `build`, its image is ignored.
+    /// of the container only. With `build`, its image only counts for `pull_first`.
     pub container: RunRequest,
     pub build: Option<ServiceBuild>,
+    /// The builds of the images that its own build or its mounts need, in their order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub earlier_builds: Vec<ServiceBuild>,
+    /// The images that the container mounts. A new one replaces it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mounted_images: Vec<String>,
+    /// With the option `pull` set to `always`: the least time between two looks at the registry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pull_after_ms: Option<u64>,
+    /// Its containers are replaced even if nothing has changed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recreate: bool,
     pub restart: ServiceRestart,
     /// Default: 1.
     pub replicas: Option<u32>,
@@ -72,6 +108,19 @@ pub struct ServiceBuild {
     pub build: BuildRequest,
     /// Stands for the content of the context. While it and the options stay, nothing is built.
     pub content: String,
+    /// A further name of the image, which does not count as a change.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub name: Option<String>,
+    /// The images from outside the project that it uses. It runs again when the host has another
+    /// one. A text that is no image's name stands for an input that cannot be watched.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bases: Vec<String>,
+    /// It also runs again if a registry has a newer base, or if its result cannot be foreseen.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub force: bool,
+    /// The container's image is pulled instead, if the host has built none and a registry has it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pull_first: bool,
 }
 
 /// Which exits of a container the fleet answers with a restart.
@@ -183,6 +232,9 @@ pub struct ServiceSecret {
     pub mode: Option<u32>,
     /// A variable that gets the value too.
     pub variable: Option<String>,
+    /// It is copied into the container, which can change it. Otherwise it is mounted from memory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied: bool,
 }
 
 impl fmt::Debug for ServiceSecret {
@@ -249,7 +301,7 @@ pub enum ServiceChange {
     Adjusted,
     Unchanged,
     Removed,
-    /// The request lacks it, and has no `prune`.
+    /// The request lacks it, and does not remove it.
     Kept,
 }
 

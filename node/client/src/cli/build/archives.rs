@@ -7,12 +7,16 @@ use longshore_compose::Dockerfile;
 
 use super::folder::{Entry, Folder, What};
 use super::pack::{HashingWriter, pack};
+use super::stages::{self, Replacements};
 use super::{check_size, dockerfile, failed, off_thread, send};
 use crate::cli::error::CliError;
 use crate::cli::session::Session;
 
 /// The name under which a Dockerfile is sent that is not in its context.
 const ADDED_DOCKERFILE: &str = ".longshore.Dockerfile";
+/// The folder beside it, for a context that is copied as a whole. BuildKit applies no
+/// `.dockerignore` to a tar, so nothing else keeps the Dockerfile out of the image.
+const MOVED_CONTEXT: &str = "context";
 
 /// A tar that a node has, or would get.
 #[derive(Debug, Clone, Default)]
@@ -20,23 +24,24 @@ pub(in crate::cli) struct Archive {
     pub(in crate::cli) digest: String,
     /// The digest without the times of the files.
     pub(in crate::cli) content: String,
-    /// Of a build context: the path of the Dockerfile, and whether that needs BuildKit.
+    /// Of a build context: the path and the text of the Dockerfile, and whether that needs BuildKit.
     pub(in crate::cli) dockerfile: String,
+    pub(in crate::cli) text: String,
     pub(in crate::cli) needs_buildkit: bool,
 }
 
 /// What is packed.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::cli) enum Packed {
-    Context(PathBuf, Dockerfile),
+    Context(PathBuf, Dockerfile, Replacements),
     /// A file or folder with its owners, and the mount points that it must contain: each relative,
     /// and whether it is a file.
     Mounted(PathBuf, Vec<(PathBuf, bool)>),
 }
 
 fn scan(packed: Packed) -> Result<Folder, CliError> {
-    let (root, dockerfile) = match packed {
-        Packed::Context(root, dockerfile) => (root, dockerfile),
+    let (root, dockerfile, replacements) = match packed {
+        Packed::Context(root, dockerfile, replacements) => (root, dockerfile, replacements),
         Packed::Mounted(path, mount_points) => {
             let mut folder = Folder::with_owners(&path)?;
             mount_points.iter().for_each(|(path, is_file)| add_mount_point(&mut folder, path, *is_file));
@@ -46,14 +51,31 @@ fn scan(packed: Packed) -> Result<Folder, CliError> {
         }
     };
     let is_inside = |path: &Path| Some(path.canonicalize().ok()?.starts_with(root.canonicalize().ok()?));
-    Ok(match dockerfile {
+    let mut folder = match dockerfile {
         Dockerfile::Usual => Folder::scan(&root, None)?,
         Dockerfile::Path(path) if is_inside(&path) != Some(false) => Folder::scan(&root, Some(&path))?,
         Dockerfile::Path(path) => {
-            Folder::with_dockerfile(&root, ADDED_DOCKERFILE, Folder::dockerfile_at(&path)?)?
+            Folder::for_dockerfile(&root, ADDED_DOCKERFILE, Folder::dockerfile_at(&path)?)?
         }
-        Dockerfile::Inline(text) => Folder::with_dockerfile(&root, ADDED_DOCKERFILE, text)?,
-    })
+        Dockerfile::Inline(text) => Folder::for_dockerfile(&root, ADDED_DOCKERFILE, text)?,
+    };
+    if !replacements.images.is_empty() {
+        folder.text = stages::with_images(&folder.text, &replacements);
+        folder.dockerfile = ADDED_DOCKERFILE.to_owned();
+    }
+    if folder.dockerfile == ADDED_DOCKERFILE {
+        add_dockerfile(&mut folder);
+    }
+    Ok(folder)
+}
+
+fn add_dockerfile(folder: &mut Folder) {
+    let entry = |path: &str, what, mode| Entry { path: path.into(), what, mode, modified: 0, owner: (0, 0) };
+    if let Some(text) = stages::with_context_in(&folder.text, MOVED_CONTEXT) {
+        (folder.text, folder.prefix) = (text, MOVED_CONTEXT.into());
+        folder.entries.insert(0, entry("", What::Folder, 0o755));
+    }
+    folder.entries.push(entry(ADDED_DOCKERFILE, What::Text(folder.text.clone()), 0o644));
 }
 
 /// The engine cannot create a mount point in a read-only mount.
@@ -107,5 +129,11 @@ pub(in crate::cli) async fn archive(
         digest = send(session, &folder, measured.bytes, measured.bytes < 1 << 20).await?.digest;
     }
     let needs_buildkit = dockerfile::needs(&folder.text).is_some();
-    Ok(Archive { digest, content, dockerfile: folder.dockerfile.clone(), needs_buildkit })
+    Ok(Archive {
+        digest,
+        content,
+        dockerfile: folder.dockerfile.clone(),
+        text: folder.text.clone(),
+        needs_buildkit,
+    })
 }

@@ -77,10 +77,18 @@ fn continued(line: &str, escape: char) -> Option<&str> {
     line.trim_end().strip_suffix(escape).filter(|part| !part.ends_with(escape))
 }
 
-impl Instructions<'_> {
+impl<'a> Instructions<'a> {
+    fn of(text: &'a str) -> Self {
+        let escape = directive(text, "escape").and_then(|value| value.chars().next()).unwrap_or('\\');
+        Self { lines: text.lines().enumerate(), escape }
+    }
+
     /// Skips the heredocs of the last instruction. Returns whether there were any. Without a line
     /// `EOF` below it, `<<EOF` is no heredoc: shells accept that, too.
     fn skip_heredocs(&mut self, text: &str) -> bool {
+        if !["RUN", "COPY", "ADD"].contains(&instruction(text).0.as_str()) {
+            return false;
+        }
         let mut has_any = false;
         for (end, is_indented) in text.split_whitespace().filter_map(heredoc) {
             let ends =
@@ -112,16 +120,33 @@ fn directives(text: &str) -> impl Iterator<Item = (String, &str)> {
     })
 }
 
+fn directive<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
+    directives(text).find(|(name, _)| name == wanted).map(|(_, value)| value)
+}
+
+/// Replaces each instruction for which `change` has a new text. The others keep their line numbers.
+pub(super) fn rewrite(text: &str, mut change: impl FnMut(&str) -> Option<String>) -> String {
+    let (mut instructions, mut lines) =
+        (Instructions::of(text), Vec::from_iter(text.lines().map(String::from)));
+    while let Some((first, text)) = instructions.next() {
+        let end = instructions.lines.clone().next().map_or(lines.len(), |(next, _)| next);
+        instructions.skip_heredocs(&text);
+        if let Some(changed) = change(&text) {
+            lines[first - 1..end].fill(String::new());
+            // A heredoc begins right after it.
+            lines[end - 1] = changed;
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
 /// The feature that needs the newest builder. `None` if every builder will do.
 pub(super) fn needs(text: &str) -> Option<BuilderRequirement> {
-    let directive = |wanted: &str| directives(text).find(|(name, _)| name == wanted).map(|(_, value)| value);
-    let escape = directive("escape").and_then(|value| value.chars().next()).unwrap_or('\\');
-    let mut instructions = Instructions { lines: text.lines().enumerate(), escape };
+    let mut instructions = Instructions::of(text);
     let mut most: Option<BuilderRequirement> = None;
     while let Some((line, text)) = instructions.next() {
         let mut found = needs_of(&text);
-        let takes_heredocs = ["RUN", "COPY", "ADD"].contains(&instruction(&text).0.as_str());
-        if takes_heredocs && instructions.skip_heredocs(&text) {
+        if instructions.skip_heredocs(&text) {
             found.push((HEREDOCS, "a heredoc".to_owned()));
         }
         for (buildkit, what) in found {
@@ -131,7 +156,7 @@ pub(super) fn needs(text: &str) -> Option<BuilderRequirement> {
         }
     }
     // A `syntax` directive loads a frontend that any BuildKit can run.
-    let has_own_frontend = directive("syntax").is_some();
+    let has_own_frontend = directive(text, "syntax").is_some();
     most.map(|need| BuilderRequirement {
         buildkit: if has_own_frontend { BuildKit::FIRST } else { need.buildkit },
         ..need
@@ -178,7 +203,7 @@ fn names_variable(text: &str, name: &str) -> bool {
     })
 }
 
-fn is_git(source: &str) -> bool {
+pub(super) fn is_git(source: &str) -> bool {
     let path = source.split('#').next().unwrap_or(source);
     source.starts_with("git@")
         || source.starts_with("git://")

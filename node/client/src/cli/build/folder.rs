@@ -32,6 +32,8 @@ const NAMED_MAX: usize = 5;
 pub(super) struct Folder {
     pub(super) root: Root,
     pub(super) entries: Vec<Entry>,
+    /// In the tar, all entries but [`What::Text`] are beneath this folder.
+    pub(super) prefix: PathBuf,
     /// Path of the Dockerfile in the folder.
     pub(super) dockerfile: String,
     /// Text of the Dockerfile. Comments in other encodings than UTF-8 are altered.
@@ -133,19 +135,11 @@ impl Folder {
         Self::context(root, (dockerfile, dockerfile_text), (ignore, ignore_file))
     }
 
-    /// Scans a folder, and adds a Dockerfile with this name and text.
-    pub(super) fn with_dockerfile(root: &Path, name: &str, text: String) -> Result<Self, FolderError> {
+    /// Scans a folder for a Dockerfile with this name and text, which the caller adds.
+    pub(super) fn for_dockerfile(root: &Path, name: &str, text: String) -> Result<Self, FolderError> {
         let (root, path) = open_root(root)?;
         let ignore = find_ignore(&root, &path, &path.join(name))?;
-        let mut folder = Self::context(root, (name.to_owned(), text.clone()), ignore)?;
-        folder.entries.push(Entry {
-            path: name.into(),
-            what: What::Text(text),
-            mode: 0o644,
-            modified: 0,
-            owner: (0, 0),
-        });
-        Ok(folder)
+        Self::context(root, (name.to_owned(), text), ignore)
     }
 
     /// The text of a Dockerfile anywhere.
@@ -171,6 +165,7 @@ impl Folder {
         let mut folder = Self {
             root,
             entries: Vec::new(),
+            prefix: PathBuf::new(),
             dockerfile: String::new(),
             text: String::new(),
             sockets: Vec::new(),
@@ -187,7 +182,8 @@ impl Folder {
         (dockerfile, text): (String, String),
         (ignore, ignore_file): (Ignore, String),
     ) -> Result<Self, FolderError> {
-        let mut folder = Self { root, entries: Vec::new(), dockerfile, text, sockets: Vec::new() };
+        let mut folder =
+            Self { root, entries: Vec::new(), prefix: PathBuf::new(), dockerfile, text, sockets: Vec::new() };
         folder.walk(Path::new(""), &ignore, &ignore_file)?;
         folder.entries.iter_mut().for_each(|entry| entry.owner = (0, 0));
         Ok(folder)

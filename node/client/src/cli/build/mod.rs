@@ -7,6 +7,7 @@ mod folder;
 mod ignore;
 mod options;
 mod pack;
+mod stages;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use longshore_model::image::ImageReference;
 use options::BuildOptions;
 use pack::{HashingWriter, PackError, pack};
 use parking_lot::Mutex;
+pub(super) use stages::{Replacements, images_of, is_same_image};
 use tokio::sync::mpsc;
 
 use super::error::{CliError, Exit};

@@ -69,14 +69,15 @@ fn append(tar: &mut Builder<impl Write>, folder: &Folder, entry: &Entry) -> Resu
     header.set_uid(entry.owner.0.into());
     header.set_gid(entry.owner.1.into());
     header.set_size(0);
+    let name = folder.prefix.join(&entry.path);
     match &entry.what {
         What::Folder => {
             header.set_entry_type(EntryType::Directory);
-            tar.append_data(&mut header, &entry.path, io::empty()).map_err(PackError::Out)
+            tar.append_data(&mut header, &name, io::empty()).map_err(PackError::Out)
         }
         What::Link(target) => {
             header.set_entry_type(EntryType::Symlink);
-            tar.append_link(&mut header, &entry.path, target).map_err(PackError::Out)
+            tar.append_link(&mut header, &name, target).map_err(PackError::Out)
         }
         What::Text(text) => {
             header.set_entry_type(EntryType::Regular);
@@ -94,7 +95,7 @@ fn append(tar: &mut Builder<impl Write>, folder: &Folder, entry: &Entry) -> Resu
             let file = file.ok_or_else(|| unreadable(io::Error::other("it is no longer a regular file")))?;
             let mut failed = None;
             let content = ExactReader { file, left: *bytes, failed: &mut failed, path: &entry.path };
-            let appended = tar.append_data(&mut header, &entry.path, content);
+            let appended = tar.append_data(&mut header, &name, content);
             appended.map_err(|error| failed.map_or(PackError::Out(error), PackError::Folder))
         }
     }

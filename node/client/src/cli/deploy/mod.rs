@@ -1,8 +1,10 @@
 //! `longshore deploy`: runs a compose file on the fleet.
 
+mod builds;
 mod follow;
 mod mounts;
 mod request;
+mod secrets;
 mod show;
 
 use std::path::PathBuf;
@@ -22,13 +24,19 @@ use crate::api::types::*;
 pub(super) struct DeployArgs {
     #[command(subcommand)]
     command: Option<DeployCommand>,
-    /// Compose file; may be repeated, and later ones override earlier ones [default: compose.yaml
-    /// or docker-compose.yml, with its override file]
+    /// Deploy only these services and those that they depend on; the others stay as they are
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Compose file, or - for standard input; may be repeated, and later ones override earlier ones
+    /// [default: compose.yaml or docker-compose.yml, with its override file]
     #[arg(long = "file", short, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Name of the project [default: `name` in the file, or its folder]
     #[arg(long, short, value_name = "NAME", alias = "project-name")]
     project: Option<String>,
+    /// Folder in which relative paths begin [default: that of the first file]
+    #[arg(long, value_name = "FOLDER")]
+    project_directory: Option<PathBuf>,
     /// File with variables for the compose file; may be repeated [default: .env beside it]
     #[arg(long = "env-file", value_name = "FILE")]
     env_files: Vec<PathBuf>,
@@ -38,6 +46,21 @@ pub(super) struct DeployArgs {
     /// Accept this unknown or unsupported key, without effect; may be repeated
     #[arg(long, value_name = "KEY")]
     ignore: Vec<String>,
+    /// Build images instead of pulling them, and look for newer base images
+    #[arg(long)]
+    build: bool,
+    /// Replace the containers of the named services, or of all, even if nothing has changed
+    #[arg(long)]
+    force_recreate: bool,
+    /// Leave out the services that the named ones depend on
+    #[arg(long)]
+    no_deps: bool,
+    /// Number of containers of a service, for this deploy; may be repeated
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = scale)]
+    scale: Vec<(String, u32)>,
+    /// Wait until all services are ready, also with --detach
+    #[arg(long)]
+    wait: bool,
     /// Show the changes, and make none
     #[arg(long)]
     dry_run: bool,
@@ -107,6 +130,11 @@ Examples:
     },
 }
 
+fn scale(text: &str) -> Result<(String, u32), &'static str> {
+    let parsed = text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
+    parsed.ok_or("write a service and a number, such as web=3")
+}
+
 pub(super) async fn deploy(session: &mut Session<'_>, mut args: DeployArgs) -> Result<(), CliError> {
     match args.command.take() {
         None => begin(session, args).await,
@@ -131,10 +159,20 @@ pub(super) async fn deploy(session: &mut Session<'_>, mut args: DeployArgs) -> R
     }
 }
 
-fn load(session: &Session<'_>, args: &DeployArgs) -> Result<Project, CliError> {
+fn load(session: &mut Session<'_>, args: &DeployArgs) -> Result<Project, CliError> {
+    let stdin = match args.files.iter().any(|file| file.as_os_str() == "-") {
+        true => longshore_compose::read_bounded(&mut session.terminal.stdin)
+            .map_err(|error| CliError::new(Exit::Usage, format!("cannot read standard input: {error}")))?,
+        false => Vec::new(),
+    };
     let folder = std::env::current_dir();
     let input = Input {
         files: args.files.clone(),
+        stdin,
+        project_folder: args.project_directory.clone(),
+        services: args.services.clone(),
+        skips_dependencies: args.no_deps,
+        replicas: args.scale.iter().cloned().collect(),
         folder: folder
             .map_err(|error| CliError::new(Exit::Usage, format!("the working folder is gone: {error}")))?,
         name: args.project.clone(),
@@ -157,21 +195,31 @@ async fn find(session: &Session<'_>, name: &str) -> Result<Option<ProjectView>, 
 async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliError> {
     let project = load(session, &args)?;
     let known = find(session, &project.name).await?;
-    let (services, notes) = request::services(session, &project, known.as_ref(), !args.dry_run).await?;
+    let (mut services, notes) =
+        request::services(session, &project, known.as_ref(), !args.dry_run, args.build).await?;
+    for service in &mut services {
+        service.recreate =
+            args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
+        request::drop_absent_needs(service, &project, known.as_ref());
+    }
+    let detach = args.detach && !args.wait;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let DeployArgs {
-        take_over,
-        prune,
-        dry_run,
-        on,
-        move_without_data,
-        detach,
-        format: FormatArgs { format },
-        ..
+        take_over, prune, dry_run, on, move_without_data, format: FormatArgs { format }, ..
     } = args;
     let origin =
         format!("{host}:{}", project.folder.canonicalize().as_ref().unwrap_or(&project.folder).display());
-    let request = DeployRequest { origin, take_over, services, prune, dry_run, on, move_without_data };
+    let request = DeployRequest {
+        origin,
+        take_over,
+        services,
+        prune: prune || project.removes_orphans,
+        keep: project.others.iter().cloned().collect(),
+        compose: request::compose_project(&project),
+        dry_run,
+        on,
+        move_without_data,
+    };
     let mut begun = session.client.deploy(&project.name, &request).await?;
     begun.notes.splice(..0, project.notes.into_iter().chain(notes));
     if format == Format::Table || !(dry_run || detach) {

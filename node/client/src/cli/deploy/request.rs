@@ -1,18 +1,15 @@
 //! Turns the services of a compose file into those of a request.
 
-use std::collections::BTreeMap;
-use std::io::Read;
+use std::path::PathBuf;
 
-use data_encoding::BASE64;
-use longshore_compose::{self as compose, Content, Networking, Project};
+use longshore_compose::{self as compose, Networking, Project};
 use longshore_model::container::{PortMapping, Protocol};
-use longshore_model::control::SECRET_BYTES_MAX;
-use zeroize::Zeroizing;
 
+use super::builds::{Builds, pairs};
 use super::mounts::Packer;
+use super::secrets::secrets;
 use crate::api::types::*;
-use crate::cli::build::Packed;
-use crate::cli::error::{CliError, Exit};
+use crate::cli::error::CliError;
 use crate::cli::session::Session;
 
 /// The services, and notes for the user. `known`: the project as it is. `sends`: otherwise files
@@ -22,9 +19,11 @@ pub(super) async fn services(
     project: &Project,
     known: Option<&ProjectView>,
     sends: bool,
+    forces_builds: bool,
 ) -> Result<(Vec<ServiceRequest>, Vec<String>), CliError> {
     let limit = session.client.list_contexts().await?.context_max_bytes;
     let (mut packer, mut all) = (Packer::new(project, known, limit, sends), Vec::new());
+    let mut builds = Builds::new(project, forces_builds);
     for (name, service) in &project.services {
         let at = |error: CliError| CliError {
             message: format!("{}: service {name}: {}", service.place, error.message),
@@ -32,7 +31,7 @@ pub(super) async fn services(
         };
         let mut request = plain(project, name, service);
         request.secrets = secrets(project, service).map_err(at)?;
-        request.build = build(session, &mut packer, project, service).await.map_err(at)?;
+        builds.add(session, &mut packer, service, &mut request).await.map_err(at)?;
         packer.mount(session, service, &mut request).await.map_err(at)?;
         for variable in request.secrets.iter().filter_map(|secret| secret.variable.as_ref()) {
             packer.note(format!("`docker inspect` shows the secret in the variable {variable} of {name}"));
@@ -42,11 +41,47 @@ pub(super) async fn services(
         }
         all.push(request);
     }
+    addresses_note(&all).into_iter().for_each(|note| packer.note(note));
     Ok((all, packer.into_notes()))
 }
 
-fn pairs(map: &BTreeMap<String, String>) -> Vec<String> {
-    map.iter().map(|(name, value)| format!("{name}={value}")).collect()
+/// Docker hides the clients of a port on a loopback address too.
+fn addresses_note(services: &[ServiceRequest]) -> Option<String> {
+    let hides_clients =
+        |port: &ServicePort| !port.proxy_protocol && !port.ip.is_some_and(|ip| ip.is_loopback());
+    let hiding = services.iter().filter(|service| service.published.iter().any(hides_clients));
+    let names = hiding.map(|service| service.name.as_str()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "all clients reach {names} from the address of Docker's bridge, so rules on addresses protect \
+             nothing; to keep theirs, give the port `mode: host` or `x-longshore: {{proxy_protocol: v2}}`"
+        )
+    })
+}
+
+/// After `--no-deps`. A dependency that runs stays, since it orders the starts after a failover.
+pub(super) fn drop_absent_needs(
+    service: &mut ServiceRequest,
+    project: &Project,
+    known: Option<&ProjectView>,
+) {
+    let runs =
+        |name: &String| known.iter().flat_map(|it| &it.services).any(|it| it.name == *name && it.ready > 0);
+    service.depends_on.retain(|name, _| project.services.contains_key(name) || runs(name));
+}
+
+pub(super) fn compose_project(project: &Project) -> ComposeProject {
+    let texts = |paths: &[PathBuf]| paths.iter().map(|path| path.display().to_string()).collect();
+    let networks = project.networks.iter().filter(|(_, network)| !network.is_external);
+    let volumes = project.volumes.iter().filter(|(_, volume)| !volume.is_external);
+    ComposeProject {
+        folder: project.folder.display().to_string(),
+        files: texts(&project.files),
+        env_files: texts(&project.env_files),
+        network_keys: networks.map(|(key, network)| (network.name.clone(), key.clone())).collect(),
+        volume_keys: volumes.map(|(key, volume)| (volume.name.clone(), key.clone())).collect(),
+        old_names: project.has_old_names,
+    }
 }
 
 /// All that needs no file.
@@ -65,6 +100,7 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
     let mut request = ServiceRequest {
         name: name.to_owned(),
         container: container(service),
+        pull_after_ms: service.pull_after_ms,
         restart: match service.restart {
             compose::Restart::No => ServiceRestart::No,
             compose::Restart::OnFailure => ServiceRestart::OnFailure,
@@ -98,7 +134,7 @@ fn container(service: &compose::Service) -> RunRequest {
         name: service.container_name.clone(),
         command: service.command.clone().unwrap_or_default(),
         entrypoint: service.entrypoint.clone(),
-        env: pairs(&service.environment),
+        env: [pairs(&service.environment), service.unset.clone()].concat(),
         memory_bytes: service.memory_bytes,
         cpu_millis: service.cpu_millis,
         labels: service.labels.clone(),
@@ -173,90 +209,4 @@ fn network(network: &compose::Network, attachment: &compose::Attachment) -> Serv
         ipv6,
         mac,
     }
-}
-
-/// In base64. `None`: it is one of the fleet's secrets.
-fn value_of(key: &str, content: &Content) -> Result<Option<String>, CliError> {
-    let mut bytes = Zeroizing::new(Vec::new());
-    match content {
-        Content::External(_) => return Ok(None),
-        Content::Value(text) => bytes.extend_from_slice(text.as_bytes()),
-        Content::File(path) => {
-            // Opening a pipe would wait for its writer.
-            let file = std::fs::metadata(path).and_then(|found| match found.is_file() {
-                true => std::fs::File::open(path),
-                false => Err(std::io::Error::other("it is not a regular file")),
-            });
-            file.and_then(|file| file.take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)).map_err(
-                |error| {
-                    CliError::new(
-                        Exit::Usage,
-                        format!("cannot read the secret {key} from {}: {error}", path.display()),
-                    )
-                },
-            )?;
-        }
-    }
-    match bytes.len() {
-        ..=SECRET_BYTES_MAX => Ok(Some(BASE64.encode(&bytes))),
-        _ => {
-            Err(CliError::new(Exit::Usage, format!("{key} has more than the 64 KiB that a secret can have")))
-        }
-    }
-}
-
-/// Configs that are no files travel like secrets.
-fn secrets(project: &Project, service: &compose::Service) -> Result<Vec<ServiceSecret>, CliError> {
-    let configs = service.configs.iter().map(|grant| (grant, &project.configs[&grant.source]));
-    let configs = configs.filter(|(_, content)| !matches!(content, Content::File(_)));
-    let secret = |(grant, content): (&compose::Grant, &Content)| {
-        let compose::Grant { source, target, uid, gid, mode, variable, .. } = grant.clone();
-        let value = value_of(&source, content)?;
-        let name = if let Content::External(name) = content { name.clone() } else { source };
-        Ok(ServiceSecret { name, value, target, uid, gid, mode, variable })
-    };
-    service
-        .secrets
-        .iter()
-        .map(|grant| (grant, &project.secrets[&grant.source]))
-        .chain(configs)
-        .map(secret)
-        .collect()
-}
-
-/// A service whose image another one builds gets the same build, since it may run on another host.
-async fn build(
-    session: &mut Session<'_>,
-    packer: &mut Packer<'_>,
-    project: &Project,
-    service: &compose::Service,
-) -> Result<Option<ServiceBuild>, CliError> {
-    let same =
-        project.services.values().filter(|other| other.image.is_some() && other.image == service.image);
-    let Some(build) = service.build.as_ref().or_else(|| same.filter_map(|other| other.build.as_ref()).next())
-    else {
-        return Ok(None);
-    };
-    let secret = |(id, key): (&String, &String)| {
-        let external = || CliError::new(Exit::Usage, format!("a build cannot use the external secret {key}"));
-        Ok(SecretValue { id: id.clone(), value: value_of(key, &project.secrets[key])?.ok_or_else(external)? })
-    };
-    let secrets: Vec<SecretValue> = build.secrets.iter().map(secret).collect::<Result<_, CliError>>()?;
-    let archive =
-        packer.pack(session, Packed::Context(build.context.clone(), build.dockerfile.clone())).await?;
-    let request = BuildRequest {
-        dockerfile: archive.dockerfile,
-        args: pairs(&build.args),
-        target: build.target.clone(),
-        no_cache: build.no_cache,
-        pull: build.pull,
-        platform: build.platform.clone(),
-        builder: (archive.needs_buildkit || !secrets.is_empty()).then_some(BuilderName::BuildKit),
-        secrets,
-        network: build.network.clone().filter(|network| network != "default"),
-        hosts: build.hosts.clone(),
-        image_labels: pairs(&build.labels),
-        ..BuildRequest::new(archive.digest, service.image.iter().chain(&build.tags).cloned().collect())
-    };
-    Ok(Some(ServiceBuild { build: request, content: archive.content }))
 }

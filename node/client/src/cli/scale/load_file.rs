@@ -14,8 +14,15 @@ const HEAD_LINES_MAX: usize = 20;
 /// What stands for a missing load.
 const MISSING: [&str; 7] = ["", "-", "na", "n/a", "nan", "null", "none"];
 /// Times without a zone count as UTC. Only their distances matter.
-const PLAIN_TIMES: [&str; 5] =
-    ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M", "%d.%m.%Y %H:%M:%S%.f", "%d.%m.%Y %H:%M", "%d %b %Y %H:%M:%S"];
+const PLAIN_TIMES: [&str; 7] = [
+    "%Y-%m-%d %H:%M:%S%.f",
+    "%Y-%m-%d %H:%M",
+    "%Y-%m-%d %I:%M:%S %p",
+    "%Y-%m-%d %I:%M %p",
+    "%d.%m.%Y %H:%M:%S%.f",
+    "%d.%m.%Y %H:%M",
+    "%d %b %Y %H:%M:%S",
+];
 
 /// The mean of every five minutes that have a row, oldest first.
 #[derive(Debug, PartialEq)]
@@ -35,12 +42,35 @@ struct Step {
     rows: u32,
 }
 
-fn time_of(text: &str) -> Option<u32> {
+/// How a date such as 01/07/2014 is read.
+#[derive(Debug, Clone, Copy)]
+enum DateOrder {
+    DayFirst,
+    MonthFirst,
+}
+
+/// `01/07/2014 REST` as `2014-07-01 REST`.
+fn year_first(text: &str, order: DateOrder) -> Option<String> {
+    let (date, rest) = text.split_at(text.find([' ', 'T']).unwrap_or(text.len()));
+    match (&date.split(['/', '-']).collect::<Vec<_>>()[..], order) {
+        ([day, month, year], DateOrder::DayFirst) | ([month, day, year], DateOrder::MonthFirst) => {
+            (year.len() == 4).then(|| format!("{year}-{month:0>2}-{day:0>2}{rest}"))
+        }
+        _ => None,
+    }
+}
+
+fn is_time(text: &str) -> bool {
+    [DateOrder::DayFirst, DateOrder::MonthFirst].into_iter().any(|order| time_of(text, order).is_some())
+}
+
+fn time_of(text: &str, order: DateOrder) -> Option<u32> {
     if let Ok(number) = text.parse::<f64>() {
         // Seconds, ms, µs or ns since 1973. Smaller numbers are loads, or count rows.
         let seconds = [1.0, 1e3, 1e6, 1e9].into_iter().map(|unit| number / unit);
         return seconds.into_iter().find(|s| (1e8..f64::from(u32::MAX)).contains(s)).map(|s| s as u32);
     }
+    let text = year_first(text, order).unwrap_or_else(|| text.to_owned());
     let text = text.to_ascii_uppercase().trim_end_matches("UTC").trim_end().replace('/', "-");
     let text = if text.get(10..11) == Some("T") { format!("{} {}", &text[..10], &text[11..]) } else { text };
     let plain = || PLAIN_TIMES.iter().find_map(|format| NaiveDateTime::parse_from_str(&text, format).ok());
@@ -58,10 +88,10 @@ fn quoted(text: &str) -> String {
 /// The columns of the time and of the load, by the first row and the line above it.
 fn columns(row: &StringRecord, head: &StringRecord, wanted: Option<&str>) -> Result<(usize, usize), String> {
     let named = |name: &str| head.iter().position(|heading| heading.eq_ignore_ascii_case(name.trim()));
-    let is_time = |at: &usize| row.get(*at).and_then(time_of).is_some();
-    let times = || (0..row.len()).filter(is_time);
+    let has_time = |at: &usize| row.get(*at).is_some_and(is_time);
+    let times = || (0..row.len()).filter(has_time);
     // A large load looks like a time in seconds.
-    let time = ["timestamp", "time"].into_iter().find_map(named).filter(is_time);
+    let time = ["timestamp", "time"].into_iter().find_map(named).filter(has_time);
     let time =
         time.or_else(|| times().find(|at| row[*at].parse::<f64>().is_err())).or_else(|| times().next());
     let time = time.ok_or_else(|| no_time(&row[0]))?;
@@ -130,6 +160,25 @@ impl Numbers {
 /// # Errors
 /// The line, what is wrong with it, and what to do.
 pub(super) fn parse(text: &str, column: Option<&str>) -> Result<LoadFile, String> {
+    let read = |order| parse_with(text, column, order);
+    match (read(DateOrder::DayFirst), read(DateOrder::MonthFirst)) {
+        (Ok(one), Ok(other)) if one != other => Err(format!(
+            "no date tells whether the day or the month comes first, as in {}; write them as 2026-03-01",
+            quoted(&one.times[0])
+        )),
+        (Ok(file), _) | (_, Ok(file)) => Ok(file),
+        // The right order gets further.
+        (Err(one), Err(other)) => Err(if line_of(&other) > line_of(&one) { other } else { one }),
+    }
+}
+
+/// An error about the whole file comes after all lines.
+fn line_of(error: &str) -> u64 {
+    let number = error.strip_prefix("line ").and_then(|rest| rest.split(':').next()?.parse().ok());
+    number.unwrap_or(u64::MAX)
+}
+
+fn parse_with(text: &str, column: Option<&str>, order: DateOrder) -> Result<LoadFile, String> {
     let is_row =
         |line: &&str| line.contains(|it: char| it.is_ascii_digit()) && line.contains(['\t', ';', ',', '|']);
     let sample = text.lines().rfind(is_row).unwrap_or_default();
@@ -147,11 +196,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<LoadFile, String
         }
         let has_number =
             || row.iter().any(|cell| cell.replace(',', ".").parse::<f64>().is_ok_and(f64::is_finite));
-        if chosen.is_none()
-            && index < HEAD_LINES_MAX
-            && !has_number()
-            && row.iter().find_map(time_of).is_none()
-        {
+        if chosen.is_none() && index < HEAD_LINES_MAX && !has_number() && !row.iter().any(is_time) {
             head = row;
             continue;
         }
@@ -172,7 +217,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<LoadFile, String
             ));
         }
         let (written, load) = (row.get(time).unwrap_or_default(), row.get(load).unwrap_or_default());
-        let at_s = time_of(written).ok_or_else(|| at_line(no_time(written)))?;
+        let at_s = time_of(written, order).ok_or_else(|| at_line(no_time(written)))?;
         if !MISSING.iter().any(|missing| load.eq_ignore_ascii_case(missing)) {
             steps.entry(at_s / STEP_S).or_default().add(at_s, written, numbers.read(load).map_err(at_line)?);
         }
@@ -237,10 +282,19 @@ mod tests {
     }
 
     #[test]
+    fn one_date_settles_the_order_of_day_and_month() {
+        let expected = parse("2014-07-01 00:00:00,1\n2014-07-13 14:00:00,2", None).unwrap().loads;
+        for text in ["01/07/2014 00:00:00,1\n13/07/2014 14:00:00,2", "7/1/2014 0:00,1\n7/13/2014 2:00 PM,2"] {
+            assert_eq!(parse(text, None).unwrap().loads, expected, "{text}");
+        }
+    }
+
+    #[test]
     fn doubtful_files_are_refused_with_the_cause() {
         for (text, words) in [
             ("", "no row"),
-            ("time,value\n03/01/2026 14:00,1", "line 2: \"03/01/2026 14:00\" is not a time"),
+            ("time,value\n03/01/2026 14:00,1", "the month comes first, as in \"03/01/2026 14:00\""),
+            ("03/13/2026,1\n03/14/2026,1\n15/03/2026,1", "line 3: \"15/03/2026\" is not a time"),
             ("time,value\n2026-03-01,1\n2026-03-02,1,5", "line 3: it has too many columns"),
             ("2026-03-01;1,840", "may separate thousands"),
             ("2026-03-01;840\n2026-03-02;1.840", "may separate thousands"),

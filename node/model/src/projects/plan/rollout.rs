@@ -30,7 +30,10 @@ impl<'a> Planner<'a> {
             |old: &mut Placed<'_>| old.trial.is_some_and(|trial| trial.kind != TrialKind::Unchanged);
         let must_restart = |new: &mut Placed<'_>| {
             let has_ended = new.run.stopped || matches!(new.copy.state, CopyState::Exited { .. });
-            phase == Phase::Deploying && new.trial.is_none() && has_ended
+            phase == Phase::Deploying
+                && new.trial.is_none()
+                && has_ended
+                && !service.setup().compose.is_left_alone
         };
         let ended: Vec<Placed<'_>> = lineup.new.extract_if(.., must_restart).collect();
         let dropped: Vec<Placed<'_>> = lineup.old.extract_if(.., is_unproven).collect();
