@@ -107,7 +107,7 @@ fn work_is_placed_by_resources_capabilities_images_and_zones() {
         &["require less"],
     );
     let unknown = pull(&["--capability", "no-such"]);
-    unknown.fails(1, &["capability \"no-such\"", "os:linux", "runtime:runc"], &["longshore node inspect"]);
+    unknown.fails(1, &["capability \"no-such\"", "there are arch:"], &["longshore node inspect"]);
     let nowhere = pull(&["--prefer-zone", "west", "--replicas", "1"]);
     nowhere.fails(1, &["no node of the fleet is in zone \"west\"", "north, south"], &[]);
     pull(&["--prefer-zone", "north"]).fails(2, &["preferred zone has no effect"], &["--replicas"]);

@@ -26,7 +26,8 @@ const COMMANDS: &[&str] = &[
     "image inspect --format {{.Os}} IMAGE",
     "history --no-trunc --format {{.CreatedBy}} IMAGE",
     "tag IMAGE copy:1",
-    "create --name web IMAGE sleep 600",
+    // These engines have no bridge, and Engine 28 cannot rename a container without its network.
+    "create --network none --name web IMAGE sleep 600",
     "start web",
     "ps --format {{.Names}}:{{.Image}}",
     "inspect --format {{.State.Running}} web",

@@ -133,7 +133,9 @@ fn images_are_tagged_pushed_and_pulled_to_nodes_that_meet_the_constraints() {
     assert_eq!((view.state, view.sub_operations.len()), (OperationState::Succeeded, 2), "{view:?}");
     for sub in &view.sub_operations {
         assert!(sub.result.as_ref().is_some_and(|result| result.starts_with("sha256:")), "{sub:?}");
-        assert!(sub.layers_total > 0 && sub.layers_done == sub.layers_total, "{sub:?}");
+        // An engine with images in containerd does not announce the layers of a push.
+        assert_eq!(sub.layers_total == 0, testbed.hosts.has_containerd_store(), "{sub:?}");
+        assert_eq!(sub.layers_done, sub.layers_total, "{sub:?}");
     }
     let id = testbed.image_id(0, &small).expect("the image was pulled");
     assert_eq!(testbed.image_id(1, &renamed), None);

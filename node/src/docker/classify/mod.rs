@@ -49,12 +49,13 @@ const PHRASES: &[(&str, Cause)] = &[
     ("server gave http response to https client", Cause::Misconfigured),
     ("x509: ", Cause::Misconfigured),
     ("tls: ", Cause::Misconfigured),
+    // containerd puts "repository does not exist or may require authorization" before this.
+    ("no basic auth credentials", Cause::Denied),
     ("manifest unknown", Cause::ImageNotFound),
     ("name unknown", Cause::ImageNotFound),
     ("repository does not exist", Cause::ImageNotFound),
     ("pull access denied", Cause::ImageNotFound),
     ("requested access to the resource is denied", Cause::ImageNotFound),
-    ("no basic auth credentials", Cause::Denied),
     ("authentication required", Cause::Denied),
     ("401 unauthorized", Cause::Denied),
     ("no matching manifest for", Cause::ImageNotFound),
@@ -201,6 +202,11 @@ mod tests {
             "Head \"https://registry.example/v2/a/manifests/1\": unauthorized: authentication required",
         ),
         ("denied", "Head \"https://registry.example/v2/a/manifests/1\": no basic auth credentials"),
+        (
+            "denied",
+            "failed to resolve reference \"127.0.0.1:38511/small:1\": pull access denied, repository does not \
+             exist or may require authorization: authorization failed: no basic auth credentials",
+        ),
         ("not found", "no matching manifest for linux/arm64/v8 in the manifest list entries"),
         ("registry", "Get \"http://127.0.0.1:1/v2/\": dial tcp 127.0.0.1:1: connect: connection refused"),
         (
