@@ -78,7 +78,8 @@ const COMMANDS: &[&str] = &[
     "exec missing true",
     "inspect missing",
     "run --pull never missing:1",
-    "rm renamed",
+    // The gateway sends the id instead of the name, and Engine 28 repeats that in its error.
+    "$ docker rm $(docker inspect --format {{.Id}} renamed)",
     "kill renamed",
     "stop -t 0 renamed",
     "rm renamed once",
@@ -115,7 +116,8 @@ fn comparable(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let is_id = |word: &str| word.len() >= 12 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let word = |word: &str| if is_id(word) { "ID".to_owned() } else { word.to_owned() };
-    let line = |line: &str| line.split([' ', ':', '/', '.', '=']).map(word).collect::<Vec<_>>().join(" ");
+    let line =
+        |line: &str| line.split([' ', ':', '/', '.', '=', '"']).map(word).collect::<Vec<_>>().join(" ");
     let mut lines: Vec<String> = text.lines().map(line).collect();
     lines.sort();
     lines.join("\n")
