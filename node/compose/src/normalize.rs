@@ -130,7 +130,9 @@ fn keys(context: &Context, node: &mut Node, table: Table) -> Result<()> {
 fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
     let is_service = value.get("image").or(value.get("build")).is_some();
     let hint = match key {
-        "x-longshore" => " (it belongs at a port, a mount, a volume or a service's secret)".to_owned(),
+        "x-longshore" => {
+            " (it belongs at a service, a port, a mount, a volume or a service's secret)".to_owned()
+        }
         _ if is_service => " (a service belongs directly under `services`)".to_owned(),
         _ if SERVICE.iter().any(|(known, _)| *known == key) => {
             " (it belongs directly in a service)".to_owned()

@@ -52,6 +52,10 @@ pub struct Service {
     pub command: Option<Vec<String>>,
     /// `None`: that of the image.
     pub entrypoint: Option<Vec<String>>,
+    /// The targets of disposable anonymous volumes; `/` stands for all. `x-longshore: {scratch: ...}`.
+    pub scratch: Vec<String>,
+    /// Absolute paths with `x-longshore: {backup: false}`.
+    pub unsaved: Vec<String>,
     /// With the variables of `env_file`.
     pub environment: BTreeMap<String, String>,
     /// Names in `environment` without a value. The container lacks them, even if its image has one.

@@ -152,6 +152,7 @@ pub(crate) const SERVICE: Table = &[
     ("volumes", List(&TextOr(&Keys(MOUNT)))),
     ("volumes_from", TEXTS),
     ("working_dir", Text),
+    ("x-longshore", Keys(&[("scratch", OneOrList(&Text))])),
 ];
 
 const BUILD: Table = &[
@@ -240,7 +241,7 @@ const MOUNT: Table = &[
     ("tmpfs", Keys(&[("mode", Text), ("size", Text)])),
     ("type", Text),
     ("volume", Keys(MOUNTED_VOLUME)),
-    ("x-longshore", Keys(&[("data", Text)])),
+    ("x-longshore", Keys(&[("backup", Text), ("data", Text), ("scratch", Text)])),
 ];
 const MOUNTED_VOLUME: Table = &[
     ("labels", NoEffect("a volume gets the labels under the top-level `volumes`")),

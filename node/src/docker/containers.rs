@@ -93,6 +93,45 @@ pub struct VolumeUser {
     pub is_healthy: Option<bool>,
 }
 
+/// A container with what it has mounted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MountUser {
+    pub id: String,
+    pub name: String,
+    pub image_id: String,
+    pub labels: BTreeMap<String, String>,
+    pub is_up: bool,
+    pub mounts: Vec<Mounted>,
+}
+
+/// A volume or a path of the host in a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mounted {
+    /// The name of the volume, or an absolute path.
+    pub source: String,
+    pub target: String,
+    pub is_writable: bool,
+}
+
+impl MountUser {
+    /// Empty if it has no such label.
+    pub fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+}
+
+impl Mounted {
+    /// Whether it is a path of the host.
+    pub fn is_path(&self) -> bool {
+        self.source.starts_with('/')
+    }
+
+    /// Whether it is this volume, this path, or a path below it.
+    pub fn is_of(&self, source: &str) -> bool {
+        std::path::Path::new(&self.source).starts_with(source)
+    }
+}
+
 /// The subject of an engine event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changed {

@@ -344,7 +344,7 @@ impl ContainerReconciler {
         if container.state.is_up() {
             self.engine.stop(&container.id, None).await?;
         }
-        self.engine.remove(&container.id, true).await?;
+        self.hosting.remove_container(container).await?;
         self.expected.unfence(&container.id);
         Ok(())
     }

@@ -6,18 +6,22 @@
 //! | [`preparation`] | images and files in advance, when a leader asks for them |
 //! | [`compose`] | the labels, names and copied files that Docker Compose would give it |
 //! | [`containers`] | what the engine shows of them |
+//! | [`data`] | anonymous volumes, relative paths, and the take-over from Compose |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
-//! Must never: create or start a container, or remove data.
+//! Must never: create or start a container of the fleet, or remove data.
 
 mod agent;
 mod compose;
 mod containers;
+mod data;
+mod options;
 mod preparation;
 mod setup;
 mod stable;
+mod stored;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +35,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 pub(crate) use self::agent::ProxyState;
+pub(crate) use self::data::Survey;
 pub(crate) use self::table::GroupRoutes;
 use crate::builds::BuildRunner;
 use crate::core::Core;
@@ -81,6 +86,7 @@ pub(crate) struct Hosting {
     parts: HostingParts,
     table: table::Table,
     local: containers::Local,
+    data: data::DataState,
     /// Containers that get no connections, because they are about to be stopped.
     withdrawn: Mutex<BTreeSet<String>>,
     /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
@@ -106,6 +112,7 @@ impl Hosting {
             parts,
             table: Default::default(),
             local: Default::default(),
+            data: Default::default(),
             withdrawn: Mutex::default(),
             routing: Default::default(),
             proxy: Mutex::default(),

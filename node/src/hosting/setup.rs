@@ -13,6 +13,7 @@ use longshore_model::operations::{BuildContext, NEXT_SUFFIX, Verdict};
 use longshore_storage::BlobReader;
 
 use super::containers::Hosted;
+use super::options::{add, bind};
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
 use crate::credentials::open_project_secret;
 use crate::docker::EngineError;
@@ -20,17 +21,6 @@ use crate::ports::{Place, proxy};
 
 /// How often a new container looks whether its predecessor is gone.
 const PREDECESSOR_POLL: Duration = Duration::from_millis(50);
-
-fn add(spec: &mut ContainerSpec, option: &str, value: impl ToString) {
-    spec.more.options.entry(option.to_owned()).or_default().push(value.to_string());
-}
-
-/// With `--mount`, the engine refuses a missing source. With `-v` it would create a folder, and a
-/// container would start without its secret after a reboot.
-fn bind(spec: &mut ContainerSpec, source: &str, target: &str, read_only: bool) {
-    let [source, target] = [source, target].map(|path| path.replace('"', "\"\""));
-    add(spec, "mount", format!("type=bind,\"source={source}\",\"target={target}\",readonly={read_only}"));
-}
 
 fn refused(reason: String) -> EngineError {
     EngineError::Host { reason }
@@ -67,10 +57,8 @@ impl Hosting {
     ) -> Result<(), EngineError> {
         let (host, _in_use) = (&self.parts.host, self.changing.read().await);
         let (project, version) = (&setup.project, setup.version);
-        for folder in &setup.folders {
-            let place = Place::Data { project: project.clone(), path: folder.path.clone() };
-            bind(spec, &self.place(&place, folder.seed.as_ref()).await?, &folder.target, folder.read_only);
-        }
+        self.refuse_second_writer(setup).await?;
+        self.mount_folders(spec, setup).await?;
         for (number, file) in setup.files.iter().enumerate() {
             let place = Place::Files { project: project.clone(), version, number };
             bind(spec, &self.place(&place, Some(&file.archive)).await?, &file.target, true);
@@ -142,7 +130,11 @@ impl Hosting {
         in_use.networks.extend(setup.networks.iter().map(|it| it.network.name.clone()));
     }
 
-    async fn place(&self, place: &Place, archive: Option<&BuildContext>) -> Result<String, EngineError> {
+    pub(super) async fn place(
+        &self,
+        place: &Place,
+        archive: Option<&BuildContext>,
+    ) -> Result<String, EngineError> {
         match (self.parts.host.find(place).await?, archive) {
             (Some(path), _) => Ok(path),
             (None, Some(archive)) => self.parts.host.create(place, Some(self.archive(archive).await?)).await,

@@ -4,26 +4,20 @@
 //! starts without a quorum still serves all ports.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, Runtime};
-use longshore_model::codec;
 use longshore_model::projects::{Neighbour, ProjectRoutes};
-use longshore_storage::Disk;
 use parking_lot::Mutex;
 
 use super::Hosting;
+use super::stored::Stored;
 
-const DIR: &str = "routes";
-const PARTIAL: &str = "routes/partial";
-/// Followed by the BLAKE3 hash of the rest, and a [`GroupRoutes`].
-const MAGIC: &[u8] = b"LSR1";
-/// More than a message can have.
-const FILE_BYTES_MAX: u64 = 8 << 20;
+/// The limit is more than a message can have.
+const ROUTES: Stored = Stored { dir: "routes", magic: b"LSR1", bytes_max: 8 << 20 };
 
 /// The routes of one group, for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -64,28 +58,6 @@ impl Table {
     }
 }
 
-/// Blocks.
-fn load(disk: &dyn Disk, name: &str) -> Option<GroupRoutes> {
-    let file = disk.open(&format!("{DIR}/{name}"), false).ok()?;
-    let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
-    file.read_at(&mut bytes, 0).ok()?;
-    let (hash, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<32>()?;
-    (blake3::hash(body) == *hash).then(|| codec::decode(body).ok())?
-}
-
-/// Blocks.
-fn save(disk: &dyn Disk, routes: &GroupRoutes) -> io::Result<()> {
-    let mut body = Vec::new();
-    codec::encode_into(routes, &mut body);
-    disk.create_dir(DIR)?;
-    let file = disk.open(PARTIAL, true)?;
-    file.set_len(0)?;
-    file.write_at(&[MAGIC, blake3::hash(&body).as_bytes(), &body].concat(), 0)?;
-    file.sync_data()?;
-    disk.rename(PARTIAL, &format!("{DIR}/{}", routes.group))?;
-    [DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
-}
-
 impl Hosting {
     /// The projects that have a host and a network, by name.
     pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
@@ -105,8 +77,8 @@ impl Hosting {
     pub(super) async fn load_routes(&self) {
         let disk = Arc::clone(&self.parts.disk);
         let loaded = Runtime::blocking(move || {
-            let names = disk.list(DIR).unwrap_or_default();
-            names.iter().filter_map(|name| load(&*disk, name)).collect::<Vec<_>>()
+            let names = ROUTES.names(&*disk);
+            names.iter().filter_map(|name| ROUTES.load(&*disk, name)).collect::<Vec<_>>()
         });
         for routes in loaded.await.unwrap_or_default() {
             self.table.insert(routes);
@@ -122,7 +94,8 @@ impl Hosting {
         self.wake.notify_one();
         let _saving = self.table.saving.lock().await;
         let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
-        let saved = Runtime::blocking(move || save(&*disk, &newest)).await.flatten();
+        let saved =
+            Runtime::blocking(move || ROUTES.save(&*disk, &group.to_string(), &*newest)).await.flatten();
         saved
             .inspect_err(|error| tracing::debug!(%group, %error, "cannot store the routes of projects"))
             .is_ok()

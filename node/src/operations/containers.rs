@@ -182,14 +182,17 @@ impl RunAttempt<'_> {
         new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
         new.labels.extend(Hosting::labels(setup));
         self.hosting.set_up(&mut new.spec, setup).await?;
+        let handed = self.hosting.hand_volumes(new, setup).await?;
         let id = match self.create(new).await {
             // A container may have been created or renamed since.
             Err(EngineError::NameTaken { .. }) => {
+                // The removal of that container needs the volumes' turn.
+                drop(handed);
                 Runtime::sleep(RETRY_PAUSE).await;
                 new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
                 self.create(new).await?
             }
-            made => made?,
+            made => self.hosting.note_created(handed).await.and(made)?,
         };
         self.hosting.connect(&id, setup).await.map(|()| id)
     }
@@ -236,7 +239,7 @@ impl RunAttempt<'_> {
         let partition = origin.kept.map_or(origin.sub.operation, |copy| copy.run).partition;
         let verdict = self.router.verdicts(partition, self.core.me, vec![origin]).await;
         match verdict.as_deref() {
-            Ok([Verdict::Remove]) => self.engine.remove(&there.id, true).await,
+            Ok([Verdict::Remove]) => self.hosting.remove_container(&there).await,
             Ok(_) => taken,
             Err(error) => {
                 let detail = format!("whose container has the name {}: {error}", there.name);

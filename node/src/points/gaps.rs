@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use futures_util::future::join_all;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
@@ -14,21 +13,13 @@ use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Sessi
 
 use super::Points;
 use super::calls::Call;
+pub(crate) use super::uncovered::Gap;
+use super::uncovered::uncovered;
 
 /// How long `status` waits for other nodes.
 const ASK_TIMEOUT: Duration = Duration::from_millis(300);
 /// Most gaps that a node tells.
 const GAPS_MAX: usize = 1_000;
-
-/// A session whose data could be lost.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Gap {
-    pub(crate) session: String,
-    pub(crate) what: String,
-    pub(crate) hint: String,
-    /// The session's policy is not met. Otherwise it has none, or only lacks a second holder.
-    pub(crate) is_failure: bool,
-}
 
 /// A duration in its largest unit that is at least 2.
 pub(super) fn in_words(ms: u64) -> String {
@@ -174,6 +165,7 @@ impl Points {
                     runs.iter()
                         .filter_map(|(name, runs)| self.gap(name, state.sessions().get(name), runs, now)),
                 );
+                gaps.extend(state.projects().all().flat_map(uncovered));
             });
         }
         gaps.sort_by_key(|gap| !gap.is_failure);

@@ -29,6 +29,7 @@ mod stopping;
 mod store;
 mod targets;
 mod transfer;
+mod uncovered;
 mod validate;
 
 use std::collections::BTreeMap;

@@ -124,6 +124,7 @@ fn make_copy(plan: &mut RunPlan, session: &SessionId, is_test: bool) {
         setup.project = copy_name(&setup.project, session);
         container.network.take_if(|_| !setup.networks.is_empty());
         (setup.networks, setup.uses_names) = (Vec::new(), false);
+        setup.data.sources.iter_mut().for_each(|source| source.in_place = None);
     }
     if is_test {
         (container.ports, container.network) = (Vec::new(), Some("none".to_owned()));

@@ -9,6 +9,7 @@ mod leases;
 mod network;
 mod observer;
 mod options;
+mod project_data;
 mod projects;
 #[cfg(any(test, feature = "testing"))]
 mod projects_conformance;
@@ -35,6 +36,8 @@ pub use leases::{Fence, GuardReport, GuardedLease, LeaseOrder};
 pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
+pub use project_data::{DataHost, FolderState, Located};
+pub(crate) use projects::Sequential;
 pub use projects::{HostResult, InUse, Place, ProjectHost, proxy};
 #[cfg(any(test, feature = "testing"))]
 pub use projects_conformance::project_host_conforms;

@@ -1,12 +1,14 @@
 //! What projects need of a host besides containers: networks, files, and the proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
 use std::net::Ipv4Addr;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
 use longshore_storage::BlobReader;
 
+use super::project_data::DataHost;
 use crate::docker::{BoxFuture, ContainerDetails, EngineError};
 
 /// The result of a call.
@@ -21,6 +23,24 @@ pub enum Place {
     Data { project: String, path: String },
 }
 
+/// Reads an archive from its start. Blocks.
+pub(crate) struct Sequential(BlobReader, u64);
+
+impl Sequential {
+    pub(crate) fn new(archive: BlobReader) -> Self {
+        Self(archive, 0)
+    }
+}
+
+impl Read for Sequential {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let piece = self.0.piece(self.1, buffer.len()).map_err(io::Error::other)?;
+        buffer[..piece.len()].copy_from_slice(&piece);
+        self.1 += piece.len() as u64;
+        Ok(piece.len())
+    }
+}
+
 /// What one project still needs on a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InUse {
@@ -30,6 +50,8 @@ pub struct InUse {
 
 /// The host of a node's engine. All calls can be repeated.
 pub trait ProjectHost: Send + Sync + 'static {
+    /// Its part for data outside named volumes.
+    fn data(&self) -> &dyn DataHost;
     /// Creates a network for a project, unless it exists. Fails if an external one is missing.
     fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()>;
     /// Addresses in the subnet of a network that the engine gives out last, the safest first. None

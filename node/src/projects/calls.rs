@@ -30,6 +30,16 @@ pub(super) enum Call {
     Failing(String),
     /// `Vec<VolumeSpec>`: those of these volumes that exist. Since release 0.15.0.
     Volumes(Vec<String>),
+    /// `bool`: the project's record has all writes so far. `stops`: the project is about to leave
+    /// the host, so containers that may write when they end are stopped first. Since release 0.15.0,
+    /// like those that follow.
+    Tend { project: String, stops: bool },
+    /// `Result<Survey, String>`. `compares`: the files of the user with those of the host.
+    Survey { project: String, containers: Vec<ContainerSpec>, compares: bool },
+    /// `Option<Located>`, for the folder with this name.
+    Locate(String),
+    /// `()`, at once. Later looks tell how far the take-over of this project is.
+    HandOver(String),
 }
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.
@@ -49,7 +59,7 @@ impl Message for Call {
 
     fn check(&self) -> Result<(), String> {
         match self {
-            Self::Prepare { containers, .. } => {
+            Self::Prepare { containers, .. } | Self::Survey { containers, .. } => {
                 wire::at_most(containers.len(), SERVICES_MAX, "services")?;
                 containers
                     .iter()
@@ -57,9 +67,7 @@ impl Message for Call {
             }
             Self::Volumes(names) => wire::at_most(names.len(), PINS_MAX, "volumes"),
             Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
-            Self::Look { .. } | Self::Output(_) | Self::Proxy | Self::Resolve { .. } | Self::Failing(_) => {
-                Ok(())
-            }
+            _ => Ok(()),
         }
     }
 }

@@ -113,6 +113,13 @@ impl Projects {
             let containers = services.map(|service| service.container.clone()).collect();
             self.ask::<()>(node, Call::Prepare { revision: info.project.revision, containers }).await;
         }
+        if let Some(node) = plan.hand_over {
+            self.ask::<()>(node, Call::HandOver(name.to_string())).await;
+        }
+        if !self.are_tended(&info, hosts, &plan.steps).await {
+            Runtime::sleep(IDLE_INTERVAL).await;
+            return false;
+        }
         let change = match (plan.steps.is_empty(), self.new_secrets(&info.project)) {
             (false, _) => {
                 ProjectChange::Steps { edits: info.project.edits, steps: self.with_output(&plan).await }

@@ -3,6 +3,7 @@
 //! | Module | Runs on | Job |
 //! |---|---|---|
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
+//! | [`data`] | the same | lets hosts report writes before a step |
 //! | [`publisher`] | the same | sends all nodes their routes |
 //! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
 //! | [`peers`] | all nodes | the requests between them |
@@ -12,6 +13,7 @@
 mod calls;
 mod common_failures;
 mod controller;
+mod data;
 mod peers;
 mod publisher;
 #[cfg(test)]

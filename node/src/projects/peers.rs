@@ -23,6 +23,8 @@ use crate::wire;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a registry may take to tell a digest, and a proxy to start.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
+/// A survey may fetch and compare the files of folders.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Takes the requests of other nodes. One per node.
 #[derive(Default)]
@@ -51,8 +53,11 @@ impl ProjectPeers {
 impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
     pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
-        let is_slow = matches!(call, Call::Resolve { .. } | Call::Proxy);
-        let timeout = CALL_TIMEOUT + if is_slow { SLOW_TIMEOUT } else { Duration::ZERO };
+        let timeout = match call {
+            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
+            Call::Survey { .. } => SURVEY_TIMEOUT,
+            _ => CALL_TIMEOUT,
+        };
         let reply = match node == self.parts.core.me {
             true => Runtime::timeout(timeout, self.answer(call)).await.ok()?,
             false => {
@@ -67,8 +72,9 @@ impl Projects {
         match call {
             Call::Look { project, revision } => {
                 let containers = hosting.containers_of(&project).await.ok();
-                let seen = |containers| Seen { containers, prepared: hosting.prepared(&project, revision) };
-                wire::encode_reply(&containers.map(seen))
+                let mut prepared = hosting.prepared(&project, revision);
+                prepared.extend(hosting.handed_over(&project, revision));
+                wire::encode_reply(&containers.map(|containers| Seen { containers, prepared }))
             }
             Call::Prepare { revision, containers } => {
                 containers.into_iter().for_each(|container| hosting.prepare(revision, container));
@@ -77,6 +83,21 @@ impl Projects {
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
+            Call::Tend { project, stops } => {
+                let tended = self.tend_here(&project, stops).await;
+                let log =
+                    |error: &_| tracing::debug!(project, %error, "cannot look at the data of a project");
+                wire::encode_reply(&tended.inspect_err(log).is_ok())
+            }
+            Call::Survey { project, containers, compares } => {
+                let surveyed = hosting.survey(&project, &containers, compares).await;
+                wire::encode_reply(&surveyed.map_err(|error| error.to_string()))
+            }
+            Call::Locate(folder) => wire::encode_reply(&hosting.locate(&folder).await.ok()),
+            Call::HandOver(project) => {
+                hosting.hand_over(project);
+                wire::encode_reply(&())
+            }
             Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
             Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
             Call::Resolve { image, asks_registry } => {

@@ -51,6 +51,7 @@ codes! {
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";
     PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
     ProxyFails "proxy-fails" Work Warning "A part of a host's proxy does not work.";
+    ForeignWriter "foreign-writer" Work Error "Another container can write to the data of a project.";
     WorkWaits "work-waits" Work Warning "Work has not started for a long time.";
     PolicyUnreadable "policy-unreadable" Work Error "A node cannot read the policy, and refuses changes.";
     ApiClosed "api-closed" Work Error "A node does not serve users over the network.";

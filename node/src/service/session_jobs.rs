@@ -79,6 +79,9 @@ impl Service {
         let need = if is_harmless { Permission::Run } else { Permission::Admin };
         self.permit_in(need, &name).await?;
         self.linearize().await?;
+        if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {
+            self.tend_project(&name).await;
+        }
         let draft = match asked.kind {
             JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked)?,
             JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,

@@ -3,7 +3,7 @@
 //! | Path | Content |
 //! |---|---|
 //! | `projects/NAME/files/VERSION/N` in the data folder | what the client has sent |
-//! | `projects/NAME/data/PATH` | relative folders with data |
+//! | `projects/NAME/data/PATH` | writable relative paths: see [`folders`](super::folders) |
 //! | `longshore-HASH/NAME/files/VERSION/N` in `/dev/shm` | secrets |
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use longshore_core::Runtime;
 use longshore_storage::BlobReader;
 
-use crate::ports::{InUse, Place};
+use crate::ports::{InUse, Place, Sequential};
 
 /// Every Linux host has a file system in memory there, and systemd does not hide it from units.
 const MEMORY: &str = "/dev/shm";
@@ -25,17 +25,6 @@ const MEMORY: &str = "/dev/shm";
 pub(super) struct ProjectFiles {
     disk: PathBuf,
     memory: PathBuf,
-}
-
-struct Sequential(BlobReader, u64);
-
-impl Read for Sequential {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let piece = self.0.piece(self.1, buffer.len()).map_err(io::Error::other)?;
-        buffer[..piece.len()].copy_from_slice(&piece);
-        self.1 += piece.len() as u64;
-        Ok(piece.len())
-    }
 }
 
 fn relative(place: &Place) -> PathBuf {
@@ -48,7 +37,7 @@ fn relative(place: &Place) -> PathBuf {
 }
 
 /// Creates a folder that no other user can enter. Refuses one that another user has put there.
-fn make_private(folder: &Path) -> io::Result<()> {
+pub(super) fn make_private(folder: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).recursive(true).create(folder)?;
     let found = fs::symlink_metadata(folder)?;
     match found.is_dir() && found.uid() == rustix::process::geteuid().as_raw() && found.mode() & 0o077 == 0 {
@@ -90,7 +79,7 @@ impl ProjectFiles {
     }
 
     pub(super) fn create(&self, place: &Place, content: Option<BlobReader>) -> io::Result<PathBuf> {
-        self.create_from(place, content.map(|reader| Sequential(reader, 0)))
+        self.create_from(place, content.map(Sequential::new))
     }
 
     fn create_from(&self, place: &Place, content: Option<impl Read>) -> io::Result<PathBuf> {

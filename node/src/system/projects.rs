@@ -9,11 +9,13 @@ use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpe
 use longshore_storage::BlobReader;
 use zeroize::Zeroizing;
 
+use super::folders::Folders;
+use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
 use super::project_secrets;
 use super::proxy::ProxyProcess;
 use crate::docker::{BollardEngine, BoxFuture, ContainerDetails, EngineError};
-use crate::ports::{HostResult, InUse, Place, ProjectHost, proxy};
+use crate::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub struct LocalHost {
     /// The data folder. It tells the networks of nodes apart that share an engine.
     owner: String,
     files: ProjectFiles,
+    data: LocalData,
     proxy: ProxyProcess,
     creating_network: tokio::sync::Mutex<()>,
     /// The two kinds of engines have different sockets, so this never changes.
@@ -35,6 +38,7 @@ impl LocalHost {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let (owner, files) = (data_dir.display().to_string(), ProjectFiles::new(&data_dir));
         Self {
+            data: LocalData { engine: engine.clone(), folders: Folders::new(&data_dir) },
             engine,
             owner,
             files,
@@ -65,6 +69,10 @@ fn text(path: PathBuf) -> String {
 }
 
 impl ProjectHost for LocalHost {
+    fn data(&self) -> &dyn DataHost {
+        &self.data
+    }
+
     fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()> {
         Box::pin(async move {
             let _alone = self.creating_network.lock().await;

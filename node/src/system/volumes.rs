@@ -1,11 +1,14 @@
-//! The volumes of the engine on this host.
+//! The volumes of the engine on this host, and the folders of projects that count as volumes.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use longshore_core::Runtime;
+use longshore_model::container::volume_folder;
 use longshore_volumes::{RealVolume, VolumeFiles};
 
+use super::folders::Folders;
 use super::{enforcer, guard};
 use crate::docker::{BollardEngine, BoxFuture, ContainerEngine, EngineError, VolumeUser};
 use crate::ports::{GuardReport, LeaseOrder, Pause, VolumeError, VolumeHost, VolumeResult};
@@ -17,14 +20,20 @@ pub(super) struct LocalVolumes {
     pub(super) data_dir: PathBuf,
 }
 
+fn check_root(volume: &str) -> Result<(), VolumeError> {
+    let why = "the node does not run as root".to_owned();
+    rustix::process::geteuid()
+        .is_root()
+        .then_some(())
+        .ok_or(VolumeError::NotCovered { volume: volume.into(), why })
+}
+
 async fn files_in(
     volume: &str,
     folder: Result<PathBuf, String>,
 ) -> Result<Arc<dyn VolumeFiles>, VolumeError> {
     let not_covered = |why| VolumeError::NotCovered { volume: volume.to_owned(), why };
-    if !rustix::process::geteuid().is_root() {
-        return Err(not_covered("the node does not run as root".to_owned()));
-    }
+    check_root(volume)?;
     let folder = folder.map_err(not_covered)?;
     let opened = Runtime::blocking({
         let folder = folder.clone();
@@ -36,9 +45,28 @@ async fn files_in(
     }
 }
 
+impl LocalVolumes {
+    async fn with_folders<T: Send + 'static>(
+        &self,
+        volume: &str,
+        work: fn(&Folders, &str) -> io::Result<T>,
+    ) -> Result<T, VolumeError> {
+        let (folders, name) = (Folders::new(&self.data_dir), volume.to_owned());
+        Runtime::blocking(move || work(&folders, &name)).await.flatten().map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => VolumeError::Exists(volume.to_owned()),
+            _ => VolumeError::NotCovered { volume: volume.to_owned(), why: error.to_string() },
+        })
+    }
+}
+
 impl VolumeHost for LocalVolumes {
     fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
         Box::pin(async move {
+            if volume_folder(volume).is_some() {
+                check_root(volume)?;
+                let files = self.with_folders(volume, Folders::open).await?;
+                return files.ok_or_else(|| VolumeError::Missing(volume.to_owned()));
+            }
             let folder = self.engine.volume_folder(volume).await?;
             files_in(volume, folder.ok_or_else(|| VolumeError::Missing(volume.to_owned()))?).await
         })
@@ -46,6 +74,10 @@ impl VolumeHost for LocalVolumes {
 
     fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
         Box::pin(async move {
+            if volume_folder(volume).is_some() {
+                check_root(volume)?;
+                return self.with_folders(volume, Folders::create).await;
+            }
             match self.engine.volume_folder(volume).await? {
                 Some(_) => Err(VolumeError::Exists(volume.to_owned())),
                 None => files_in(volume, self.engine.create_volume(volume).await?).await,
@@ -55,7 +87,11 @@ impl VolumeHost for LocalVolumes {
 
     fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()> {
         Box::pin(async move {
-            let is_gone = self.engine.remove_volume(volume).await?;
+            let is_gone = match volume_folder(volume) {
+                None => self.engine.remove_volume(volume).await?,
+                Some(_) if !self.users(&[volume.to_owned()]).await?.is_empty() => false,
+                Some(_) => self.with_folders(volume, Folders::remove).await.map(|()| true)?,
+            };
             is_gone.then_some(()).ok_or_else(|| VolumeError::InUse(volume.to_owned()))
         })
     }
@@ -71,7 +107,13 @@ impl VolumeHost for LocalVolumes {
     }
 
     fn users<'a>(&'a self, volumes: &'a [String]) -> VolumeResult<'a, Vec<VolumeUser>> {
-        Box::pin(async move { Ok(self.engine.volume_users(volumes).await?) })
+        Box::pin(async move {
+            let mut sources = volumes.to_vec();
+            for source in sources.iter_mut().filter(|source| volume_folder(source).is_some()) {
+                *source = self.with_folders(source, Folders::locate).await?.path;
+            }
+            Ok(self.engine.volume_users(&sources).await?)
+        })
     }
 
     fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {

@@ -11,6 +11,7 @@
 
 mod connection;
 mod guard;
+mod project_data;
 pub mod projects;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 use longshore_node::docker::{BoxFuture, ContainerDetails, EngineError, NewContainer, Program};
-use longshore_node::ports::{HostResult, InUse, Place, ProjectHost, proxy};
+use longshore_node::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 use longshore_storage::BlobReader;
 
 use super::HostEngine;
@@ -49,7 +49,7 @@ pub fn project_host(engine: Option<HostEngine>) -> Arc<dyn ProjectHost> {
     Arc::new(SimulatedHost(engine))
 }
 
-struct SimulatedHost(Option<HostEngine>);
+pub(super) struct SimulatedHost(pub(super) Option<HostEngine>);
 
 /// What a host has for projects.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +60,7 @@ pub(super) enum Made {
 }
 
 impl SimulatedHost {
-    fn ensure(&self, wanted: Made, must_exist: bool) -> Result<(), EngineError> {
+    pub(super) fn ensure(&self, wanted: Made, must_exist: bool) -> Result<(), EngineError> {
         let mut made = self.0.as_ref().ok_or(EngineError::Disabled)?.shared.made.lock();
         if must_exist && !made.contains(&wanted) {
             return Err(EngineError::Host { reason: format!("{wanted:?} does not exist") });
@@ -70,7 +70,7 @@ impl SimulatedHost {
     }
 
     /// On the engine's clock.
-    fn with<T: Send + 'static>(
+    pub(super) fn with<T: Send + 'static>(
         &self,
         call: impl FnOnce(&super::Fake) -> Result<T, EngineError>,
     ) -> HostResult<'_, T> {
@@ -80,6 +80,10 @@ impl SimulatedHost {
 }
 
 impl ProjectHost for SimulatedHost {
+    fn data(&self) -> &dyn DataHost {
+        self
+    }
+
     fn ensure_network<'a>(&'a self, _: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()> {
         let made = self.ensure(Made::Network(network.name.clone()), network.is_external);
         self.with(|fake| made.map(|()| fake.add_network(&network.name)))

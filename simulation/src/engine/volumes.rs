@@ -109,11 +109,11 @@ impl HostEngine {
         self.shared.fake.volume_users().iter().any(|(_, volumes)| volumes.iter().any(|name| name == volume))
     }
 
-    fn has(&self, volume: &str) -> bool {
+    pub(super) fn has(&self, volume: &str) -> bool {
         self.is_named(volume) || self.shared.volumes.0.lock().by_name.contains_key(volume)
     }
 
-    fn files(&self, volume: &str) -> Arc<dyn VolumeFiles> {
+    pub(super) fn files(&self, volume: &str) -> Arc<dyn VolumeFiles> {
         Arc::new(self.shared.volumes.0.lock().volume(volume))
     }
 }

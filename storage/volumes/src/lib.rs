@@ -19,6 +19,7 @@ mod real;
 mod root;
 mod scan;
 mod seal;
+mod single;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -35,6 +36,7 @@ pub use real::RealVolume;
 pub use root::{ROOT_HEADER_BYTES, Root, VolumeSummary};
 pub use scan::{Round, SETTLED_AFTER, Scanner};
 pub use seal::{Opener, PointKeys};
+pub use single::{SINGLE_FILE, SingleFile};
 pub use tree::{Entry, Extent, Tree};
 
 /// Why a point cannot be written or read.

@@ -19,6 +19,7 @@ mod damage;
 mod dashboard;
 mod deploy;
 mod deploy_compose;
+mod deploy_data;
 mod deploy_networks;
 mod docker_run;
 mod drain;

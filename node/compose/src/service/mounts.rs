@@ -43,11 +43,39 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
             return Err(item.error("the target is also in `tmpfs`; remove one of them"));
         }
         match if item.is_text() { short(scope, item, path)? } else { long(scope, item, path)? } {
-            Entry::Mount(mount) => service.mounts.push(mount),
+            Entry::Mount(mount) => {
+                add_marks(item, &mount, service)?;
+                service.mounts.push(mount);
+            }
             Entry::Option(name, value) => options::add(&mut service.options, name, [value]),
         }
     }
     options::add(&mut service.options, "tmpfs", tmpfs.into_values());
+    for item in node.get("x-longshore").map(|marks| marks.list("scratch")).unwrap_or_default() {
+        match boolean(item.text()) {
+            Ok(are_all) => service.scratch.extend(are_all.then(|| "/".to_owned())),
+            Err(_) => service.scratch.push(target(item, item.text())?),
+        }
+    }
+    Ok(())
+}
+
+/// Reads what `x-longshore` says about the data of a mount.
+fn add_marks(node: &Node, mount: &Mount, service: &mut Service) -> Result<()> {
+    let mark = |key| if node.is_text() { Ok(None) } else { node.parsed(key, boolean) };
+    match (&mount.source, mark("x-longshore.scratch")?) {
+        (_, None | Some(false)) => {}
+        (Source::Anonymous, _) => service.scratch.push(mount.target.clone()),
+        _ => return Err(node.error("`scratch` is for an anonymous volume; remove it, or `source`")),
+    }
+    match (&mount.source, mark("x-longshore.backup")?) {
+        (_, None) => {}
+        (Source::Host(path), Some(false)) => service.unsaved.push(path.clone()),
+        (Source::Host(_), Some(true)) => {
+            return Err(node.error("no recovery point can have an absolute path; write a relative one"));
+        }
+        _ => return Err(node.error("`backup` is for a bind mount with an absolute path; remove it")),
+    }
     Ok(())
 }
 

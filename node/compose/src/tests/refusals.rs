@@ -8,7 +8,9 @@ const CASES: &[(&str, &str, &str)] = &[
     ("enviroment: []", "", ":2: unknown key \"enviroment\" in services.web (did you mean \"environment\"?)"),
     ("", "volume:", ":3: unknown key \"volume\" at the top level (did you mean \"volumes\"?)"),
     ("", "db: {image: a}", "a service belongs directly under `services`"),
-    ("x-longshore: {data: true}", "", "it belongs at a port"),
+    ("", "x-longshore: {data: true}", "it belongs at a service"),
+    ("volumes: [{type: bind, source: /a, target: /t, x-longshore: {scratch: true}}]", "", "anonymous"),
+    ("volumes: [{type: bind, source: /a, target: /t, x-longshore: {backup: true}}]", "", "relative"),
     ("image: b", "", ":2: the key \"image\" is also in line 2"),
     (
         "",

@@ -3,6 +3,7 @@
 //! Must never: call an engine, or interpret an option differently from `docker run`.
 
 mod compose;
+mod data;
 mod encoding;
 mod parse;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use std::net::IpAddr;
 use bincode::{Decode, Encode};
 
 pub use self::compose::*;
+pub use self::data::*;
 pub use self::service::*;
 use crate::image::ImageReference;
 
@@ -304,13 +306,14 @@ impl ContainerSpec {
     }
 
     /// Names of the volumes that outlive the container, without duplicates. Anonymous volumes and
-    /// host folders are not included, nor those that a project shares between hosts.
+    /// folders only count as a [`Store`]. Volumes that a project shares between hosts do not.
     pub fn named_volumes(&self) -> Vec<&str> {
         let names = self.mounts.iter().filter_map(|mount| match &mount.source {
             MountSource::Volume(name) => Some(name.as_str()),
             MountSource::Host(_) | MountSource::Anonymous => None,
         });
-        let more = self.more.volumes.iter().map(String::as_str);
+        let stores = self.service.iter().flat_map(|it| &it.data.stores).map(|store| &store.volume);
+        let more = self.more.volumes.iter().chain(stores).map(String::as_str);
         let is_loose = |name: &str| self.service.iter().flat_map(|it| &it.loose_volumes).any(|it| it == name);
         names.chain(more).filter(|name| !is_loose(name)).collect::<BTreeSet<_>>().into_iter().collect()
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
+use longshore_core::NodeId;
 
 use super::compose::ComposeSetup;
 use crate::added::Added;
@@ -31,6 +32,7 @@ pub struct ServiceSetup {
     pub files: Vec<FileMount>,
     pub folders: Vec<FolderMount>,
     pub secrets: Vec<SecretMount>,
+    pub data: Added<DataSetup, 2>,
     /// How a host that lacks the image builds it.
     pub build: Option<BuildSpec>,
     pub compose: Added<ComposeSetup, 3>,
@@ -99,15 +101,64 @@ pub struct FileMount {
     pub target: String,
 }
 
-/// A writable folder that the host keeps for the project.
+/// A folder or file that the host keeps for the project.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct FolderMount {
     /// Relative, without `.` and `..`.
     pub path: String,
     pub target: String,
     pub read_only: bool,
-    /// Its first content, like [`FileMount::archive`]. It does not count for the version.
+    /// Its first content, like [`FileMount::archive`], unless it has a source in [`DataSetup`]. It
+    /// does not count for the version.
     pub seed: Option<BuildContext>,
+}
+
+/// The data of a service outside its named volumes. Only `scratch`, and what a container sees of
+/// `sources`, count for the version. Since release 0.15.0.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct DataSetup {
+    /// The targets of anonymous volumes that go with their container.
+    pub scratch: Vec<String>,
+    /// Absolute paths of the host that need no recovery point.
+    pub unsaved: Vec<String>,
+    /// Each contains some of the service's folders.
+    pub sources: Vec<FolderSource>,
+    pub stores: Vec<Store>,
+    /// Other spots that an old and a new container must not use at the same time.
+    pub exclusive: Vec<Spot>,
+}
+
+/// Where the content of a writable relative path comes from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct FolderSource {
+    /// As [`FolderMount::path`].
+    pub path: String,
+    pub is_file: bool,
+    /// It is a store before any container has written to it, and `archive` is only its first
+    /// content. Otherwise hosts apply the changes of `archive`.
+    pub is_data: bool,
+    /// The user's files, as the only entry at the top of a tar.
+    pub archive: Option<BuildContext>,
+    /// Another `archive` replaces the containers.
+    pub is_versioned: bool,
+    /// The host that has the user's own folder, and its path there.
+    pub in_place: Option<(NodeId, String)>,
+}
+
+/// A place at which containers can write.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Spot {
+    /// The anonymous volume with this target.
+    Volume(String),
+    /// A relative path, as [`FolderMount::path`].
+    Folder(String),
+}
+
+/// A spot with data, and its name among the volumes of its host.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Store {
+    pub spot: Spot,
+    pub volume: String,
 }
 
 /// A secret, as a file in memory. `Debug` does not show it.
@@ -146,13 +197,8 @@ impl ServiceSetup {
     /// The archives that a host needs for the container.
     pub fn archives(&self) -> impl Iterator<Item = &BuildContext> {
         let seeds = self.folders.iter().filter_map(|folder| folder.seed.as_ref());
+        let seeds = seeds.chain(self.data.sources.iter().filter_map(|source| source.archive.as_ref()));
         let context = self.builds().map(|build| &build.context);
         self.files.iter().map(|file| &file.archive).chain(seeds).chain(context)
-    }
-
-    /// Whether all texts that become paths on a host stay beneath their folders.
-    pub(super) fn has_safe_paths(&self) -> bool {
-        let is_part = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(['/', '\0']);
-        is_part(&self.project) && self.folders.iter().all(|folder| folder.path.split('/').all(is_part))
     }
 }

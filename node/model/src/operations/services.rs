@@ -13,7 +13,7 @@ use super::record::Strategy;
 use super::requester::Requester;
 use super::table::{Operations, Submission, SubmitError};
 use super::upkeep::Replaced;
-use crate::container::ServiceSetup;
+use crate::container::{ContainerSpec, ServiceSetup};
 
 /// Time limit for the start of a container. It may include a pull or a build.
 const START_TIMEOUT_MS: u64 = 3_600_000;
@@ -39,6 +39,15 @@ impl Operations {
     /// The runs of a project, oldest first.
     pub fn of_project<'a>(&'a self, name: &'a SessionId) -> impl Iterator<Item = &'a Kept> {
         self.kept.values().filter(move |run| run.session == *name && run.service().is_some())
+    }
+
+    /// The specifications of these runs. A change applies to the containers that are created next.
+    pub(crate) fn containers_of_project<'a>(
+        &'a mut self,
+        name: &'a SessionId,
+    ) -> impl Iterator<Item = &'a mut ContainerSpec> {
+        let runs = self.kept.values_mut().filter(move |run| run.session == *name && run.service().is_some());
+        runs.map(|run| &mut run.spec.container)
     }
 
     /// Adds a copy without a node to `run`, or to a new run with the id of the occasion.

@@ -2,8 +2,8 @@
 //! their data.
 //!
 //! A named volume exists on one engine only: another host would create an empty volume with the
-//! same name. Anonymous volumes are removed with their container. Host folders (bind mounts) are
-//! assumed to be the same on all hosts. So neither ties a copy to its node.
+//! same name. Outside projects, anonymous volumes are removed with their container. Host folders
+//! (bind mounts) are assumed to be the same on all hosts. So neither ties a copy to its node.
 //!
 //! Must never: be used by `apply`, because replicas of different releases would diverge. Only a
 //! node that proposes a move or a replacement uses these rules.

@@ -8,9 +8,9 @@ use crate::audit::Subject;
 use crate::image::ImageReference;
 use crate::operations::{Occasion, OperationId};
 use crate::projects::{
-    Pin, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
+    Project, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
 };
-use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Task};
+use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Sessions, Task};
 
 impl PartitionState {
     /// As of the last command.
@@ -68,8 +68,10 @@ impl PartitionState {
             SessionChange::SetFailover { max_loss_ms } => max_loss_ms.is_some(),
             _ => false,
         };
-        let pins = self.projects.get(&command.session).filter(|_| moves).map(|project| project.pins());
-        if let Some(folder) = pins.unwrap_or_default().into_keys().find(|pin| matches!(pin, Pin::Folder(_))) {
+        let name = command.session.clone();
+        if let Some(folder) =
+            self.projects.get(&name).filter(|_| moves).and_then(Project::folder_without_points)
+        {
             let why = format!(
                 "the project cannot move: no recovery point has its {folder}; make it a named volume"
             );
@@ -77,7 +79,12 @@ impl PartitionState {
         }
         let (id, unix_ms) =
             (OperationId { index: at.index, position: at.position, partition }, command.unix_ms);
+        let switches = |sessions: &Sessions| sessions.get(&name).map(|session| session.switches);
+        let before = switches(&self.sessions).unwrap_or(0);
         let replied = self.sessions.apply(id, at, &mut self.operations, command);
+        if switches(&self.sessions).is_some_and(|after| after != before) {
+            self.projects.follow_session(&name, &mut self.operations, &self.sessions);
+        }
         self.record_ended(at.time, unix_ms);
         replied
     }

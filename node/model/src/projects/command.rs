@@ -6,6 +6,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::record::{Failure, Project, Standby, Trial};
 use super::service::{Pin, Service};
+use super::stores::SpotReport;
 use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
 
@@ -35,6 +36,11 @@ pub enum ProjectChange {
         edits: u64,
         steps: Vec<Step>,
     },
+    /// What a host has seen outside the named volumes of its containers. Since release 0.15.0.
+    Spots {
+        node: NodeId,
+        reports: Vec<SpotReport>,
+    },
 }
 
 /// What a project should become.
@@ -46,6 +52,8 @@ pub struct Deployment {
     pub services: Vec<Service>,
     /// It needs the formats and the rules of release 0.15.0.
     pub is_of_0_15: Added<bool, 2>,
+    /// The host on which it replaces the containers of Compose.
+    pub take_over: Added<Option<NodeId>, 3>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
     /// Volumes that exist on these hosts.
@@ -99,6 +107,7 @@ impl ProjectChange {
     pub fn level(&self) -> FormatLevel {
         match self {
             Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
+            Self::Spots { .. } => FormatLevel::V0_15,
             Self::Steps { steps, .. } => steps.iter().map(Step::level).max().unwrap_or(FormatLevel::V0_14),
             _ => FormatLevel::V0_14,
         }

@@ -16,15 +16,17 @@ mod recorded_tests;
 mod routes;
 mod service;
 mod steps;
+mod stores;
 mod table;
 #[cfg(test)]
 mod tests;
 
 pub use command::*;
 pub use neighbours::{Hold, Neighbour, Site};
-pub use plan::{Health, HostState, Hosts, Plan, Preparation, Seen, SeenContainer, plan};
+pub use plan::{Health, HostState, Hosts, Plan, Preparation, Seen, SeenContainer, handover_key, plan};
 pub use record::*;
 pub use routes::{ProjectRoutes, ServiceRoutes};
 pub use service::*;
+pub use stores::{Handover, ProjectSpot, SpotReport, Stores, spot_of};
 pub use table::Projects;
 pub(crate) use table::Surroundings;

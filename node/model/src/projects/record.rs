@@ -7,6 +7,8 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::service::{Copies, Pin, Service, set_versions};
+use super::stores::Stores;
+use crate::added::Added;
 use crate::control::Secrets;
 use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId};
 
@@ -109,6 +111,7 @@ pub struct Project {
     pub failure: Option<Failure>,
     /// The services for which the last deploy waits no longer.
     pub unready: BTreeSet<String>,
+    pub stores: Added<Stores, 2>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -141,6 +144,7 @@ impl Project {
             vacated: BTreeSet::new(),
             failure: None,
             unready: BTreeSet::new(),
+            stores: Added::default(),
             refusal: None,
             home: None,
             standby: None,

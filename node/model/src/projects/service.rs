@@ -7,7 +7,7 @@ use longshore_core::NodeId;
 
 use crate::added::Added;
 use crate::codec;
-use crate::container::{ContainerSpec, MountSource, ServiceSetup};
+use crate::container::{ContainerSpec, MountSource, ServiceSetup, Spot, volume_folder};
 use crate::operations::placement::PlacementConstraints;
 
 /// Paths that hold no data of an application, although people mount them writable.
@@ -87,6 +87,14 @@ pub enum Pin {
     Folder(String),
 }
 
+impl Pin {
+    /// For one of [`ContainerSpec::named_volumes`].
+    pub fn of_volume(name: &str) -> Self {
+        volume_folder(name)
+            .map_or_else(|| Self::Volume(name.to_owned()), |(_, path)| Self::Folder(path.into()))
+    }
+}
+
 impl std::fmt::Display for Pin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -102,6 +110,11 @@ impl Published {
     pub fn collides_with(&self, other: &Self) -> bool {
         self.port == other.port && (self.ip.is_none() || other.ip.is_none() || self.ip == other.ip)
     }
+}
+
+/// Whether an application can keep data at this path of a host.
+pub fn can_have_data(path: &str) -> bool {
+    !path.ends_with(".sock") && !NO_DATA.iter().any(|it| std::path::Path::new(path).starts_with(it))
 }
 
 /// The paths of the host that a container can write to.
@@ -135,13 +148,24 @@ impl Service {
         if self.copies == Copies::Global {
             return Vec::new();
         }
-        let has_data = |path: &&str| {
-            !path.ends_with(".sock") && !NO_DATA.iter().any(|it| std::path::Path::new(path).starts_with(it))
+        let setup = self.setup();
+        let is_plain = |folder: &&crate::container::FolderMount| {
+            let is_stored = |spot: &Spot| matches!(spot, Spot::Folder(path) if folder.is_within(path));
+            setup.data.source_of(folder).is_none() && !setup.data.stores.iter().any(|it| is_stored(&it.spot))
         };
-        let own = self.setup().folders.iter().map(|folder| folder.path.as_str());
-        let folders = writable_paths(&self.container).filter(has_data).chain(own);
-        let volumes = self.container.named_volumes().into_iter().map(|name| Pin::Volume(name.to_owned()));
-        volumes.chain(folders.map(|path| Pin::Folder(path.to_owned()))).collect()
+        let own = setup.folders.iter().filter(is_plain).map(|folder| folder.path.as_str());
+        let folders = self.data_paths().chain(own).map(|path| Pin::Folder(path.to_owned()));
+        self.container.named_volumes().into_iter().map(Pin::of_volume).chain(folders).collect()
+    }
+
+    /// The absolute paths of the host at which it can keep data.
+    pub fn data_paths(&self) -> impl Iterator<Item = &str> {
+        writable_paths(&self.container).filter(|path| can_have_data(path))
+    }
+
+    /// Whether it has data, or a folder that all containers must see if one writes to it.
+    fn may_have_data(&self) -> bool {
+        !self.pins().is_empty() || self.setup().data.sources.iter().any(|source| !source.is_file)
     }
 
     fn is_shared_by(&self, all: &[Self]) -> bool {
@@ -150,7 +174,7 @@ impl Service {
 
     /// Whether its containers are placed on their own, and not on the project's host.
     pub fn is_spread(&self, all: &[Self]) -> bool {
-        let is_free = || self.pins().is_empty() && self.shares.is_empty() && !self.is_shared_by(all);
+        let is_free = || !self.may_have_data() && self.shares.is_empty() && !self.is_shared_by(all);
         match self.copies {
             Copies::Global => true,
             Copies::Replicas(_) if *self.stays_home == Some(true) => false,
@@ -178,11 +202,18 @@ impl Service {
                 container.mounts.iter().filter(|it| it.source == MountSource::Volume((*name).into()));
             mounts.next().is_some_and(|first| first.read_only && mounts.all(|it| it.read_only))
         };
+        let (stores, exclusive) = (&setup.data.stores, &setup.data.exclusive);
         let mut volumes = container.named_volumes();
+        volumes.retain(|name| stores.iter().all(|store| store.volume != *name));
         volumes.extend(setup.loose_volumes.iter().map(String::as_str));
-        let writes =
-            !volumes.iter().all(reads_only) || self.pins().iter().any(|it| matches!(it, Pin::Folder(_)));
-        is_forced || self.update.stops_first.unwrap_or(is_alone && writes)
+        let is_plain = |pin: &Pin| stores.iter().all(|store| Pin::of_volume(&store.volume) != *pin);
+        let has_folder = self.pins().iter().any(|pin| matches!(pin, Pin::Folder(_)) && is_plain(pin));
+        let mut spots = stores.iter().map(|store| &store.spot).chain(exclusive);
+        let writes = !volumes.iter().all(reads_only) || has_folder || spots.any(|spot| setup.writes_to(spot));
+        // A replica's successor can only get its anonymous volumes when they are free.
+        let hands_over = self.copies != Copies::Replicas(1)
+            && exclusive.iter().any(|spot| matches!(spot, Spot::Volume(_)));
+        is_forced || hands_over || self.update.stops_first.unwrap_or(is_alone && writes)
     }
 }
 
@@ -194,7 +225,7 @@ pub fn set_versions(services: &mut [Service]) {
         let (service, mut bytes) = (&mut rest[0], Vec::new());
         let mut plain = service.container.clone();
         let Some(setup) = plain.service.as_deref_mut() else { continue };
-        setup.version = 0;
+        (setup.version, *setup.data) = (0, setup.data.for_version());
         setup.folders.iter_mut().for_each(|folder| folder.seed = None);
         setup.files.iter_mut().for_each(|file| (file.archive.holder, file.archive.bytes) = (NodeId(0), 0));
         // The tag of the image stands for the build.

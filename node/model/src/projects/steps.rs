@@ -75,7 +75,7 @@ impl Project {
         for run in around.operations.of_project(&self.name).filter(|run| run.copies[0].node == node) {
             for volume in run.volumes() {
                 let given = session.map_or(volume, |session| session.given_name(volume));
-                self.data.entry(Pin::Volume(given.to_owned())).and_modify(|place| *place = node);
+                self.data.entry(Pin::of_volume(given)).and_modify(|place| *place = node);
             }
         }
         self.home = Some(node);
@@ -174,6 +174,8 @@ impl Project {
         };
         self.trials.clear();
         self.vacated.clear();
+        self.stores.take_over = None;
+        self.previous.take_if(|services| services.is_empty());
         let Self { services, addresses, exposed, .. } = self;
         addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
         exposed.retain(|name, _| addresses.contains_key(name));

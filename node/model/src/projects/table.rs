@@ -121,6 +121,11 @@ impl Projects {
                 project.take_steps(around, edits, steps)?;
                 (project.revision, ends && project.data.is_empty())
             }
+            ProjectChange::Spots { node, reports } => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                project.note_reports(around, node, reports)?;
+                (project.revision, false)
+            }
         };
         if is_forgotten {
             self.records.remove(&name);
@@ -128,12 +133,20 @@ impl Projects {
         Ok(revision)
     }
 
-    fn deploy(&mut self, around: &mut Surroundings<'_>, name: &SessionId, new: Deployment) -> ProjectReply {
+    fn deploy(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        name: &SessionId,
+        mut new: Deployment,
+    ) -> ProjectReply {
         new.check(name)?;
         let mut project = self.records.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
         if project.revision != new.after {
             return Err(ProjectError::Outdated);
         }
+        // A host may have reported a write since the deploy was prepared.
+        project.stores.declare(&new.services, around.sessions.get(name));
+        new.services.iter_mut().for_each(|service| project.stores.give_to(service));
         self.check_room(around.operations, &project, &new)?;
         let addresses = self.addresses_for(&project, &new.services)?;
         if new.abandons_data {
@@ -146,6 +159,12 @@ impl Projects {
             project.begin(Phase::Deploying, new.services, around.occasion);
             project.try_unchanged(around.operations);
         }
+        if let Some(node) = *new.take_over {
+            project.stores.take_over = Some(node);
+            // So a failure removes all containers, and those of Compose can return.
+            project.previous.get_or_insert_default();
+        }
+        project.share_stores(around.operations, around.sessions.get(name));
         for (pin, node) in new.found {
             project.data.entry(pin).or_insert(node);
         }
@@ -173,7 +192,9 @@ impl Projects {
         let pins =
             new.services.iter().flat_map(Service::pins).chain(new.found.iter().map(|(pin, _)| pin.clone()));
         let pins: BTreeSet<Pin> = pins.chain(project.data.keys().cloned()).collect();
-        if pins.len() > PINS_MAX || pins.iter().any(|pin| pin.to_string().len() > 1_024) {
+        if pins.len().max(project.stores.len()) > PINS_MAX
+            || pins.iter().any(|pin| pin.to_string().len() > 1_024)
+        {
             return Err(invalid("a project can have 512 volumes and folders, with paths of 1,000 bytes"));
         }
         let is_running = |service: &&Service| {
@@ -214,6 +235,11 @@ impl Projects {
     /// The project of this session.
     pub fn get(&self, name: &SessionId) -> Option<&Project> {
         self.records.get(name)
+    }
+
+    /// Follows a job of a project's session, which may have replaced runs.
+    pub(crate) fn follow_session(&mut self, name: &SessionId, operations: &mut Operations, all: &Sessions) {
+        self.records.get_mut(name).into_iter().for_each(|it| it.share_stores(operations, all.get(name)));
     }
 
     /// Whether the group has, or ever had, a project.

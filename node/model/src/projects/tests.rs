@@ -13,6 +13,7 @@ use crate::partition::{Command, Envelope, PartitionCommand, PartitionRange, Part
 use crate::sessions::{SessionChange, SessionCommand};
 
 mod neighbours;
+mod stores;
 
 const STEP_MS: u64 = 1_000;
 
@@ -52,6 +53,8 @@ struct Fleet {
     at: ApplyContext,
     states: BTreeMap<NodeId, HostState>,
     neighbours: Vec<Neighbour>,
+    /// What the hosts have done with the containers of Compose.
+    handed_over: Vec<Handover>,
     /// After each round: see [`Self::running`], and how many containers got connections.
     history: Vec<(Vec<String>, usize)>,
 }
@@ -64,6 +67,7 @@ impl Fleet {
             at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
+            handed_over: Vec::new(),
             history: Vec::new(),
         }
     }
@@ -130,8 +134,9 @@ impl Fleet {
             true => (it.version(), Preparation::Failed("no such image".into())),
             false => (it.version(), Preparation::Ready),
         };
-        let empty =
-            Seen { containers: Vec::new(), prepared: info.project.services.iter().map(prepare).collect() };
+        let handed_over = self.handed_over.iter().map(|it| (handover_key(*it), Preparation::Ready));
+        let prepared = info.project.services.iter().map(prepare).chain(handed_over).collect();
+        let empty = Seen { containers: Vec::new(), prepared };
         let mut all: BTreeMap<NodeId, Seen> = self.states.keys().map(|node| (*node, empty.clone())).collect();
         for (run, copy) in info.runs.iter().flat_map(|run| run.copies.iter().map(move |copy| (run, copy))) {
             let CopyState::Up { token, since, .. } = copy.state else { continue };

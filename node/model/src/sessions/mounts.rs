@@ -19,7 +19,12 @@ pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
         MountSource::Volume(name) => Some(name),
         MountSource::Host(_) | MountSource::Anonymous => None,
     });
-    mounted.chain(&mut spec.more.volumes).filter(|name| *name == from).for_each(|name| to.clone_into(name));
+    let stores = spec.service.iter_mut().flat_map(|it| &mut it.data.stores).map(|store| &mut store.volume);
+    mounted
+        .chain(&mut spec.more.volumes)
+        .chain(stores)
+        .filter(|name| *name == from)
+        .for_each(|name| to.clone_into(name));
     for text in values(spec, "volume") {
         if let Some((_, rest)) = text.split_once(':').filter(|(source, _)| *source == from) {
             *text = format!("{to}:{rest}");

@@ -130,9 +130,14 @@ impl BollardEngine {
     }
 
     pub(super) async fn remove_container(&self, key: &str, force: bool) -> Result<(), EngineError> {
+        self.remove_with(key, force, true).await
+    }
+
+    /// `volumes`: also its anonymous volumes.
+    pub(crate) async fn remove_with(&self, key: &str, force: bool, volumes: bool) -> Result<(), EngineError> {
         let connection = self.connect().await?;
         let Ok(key) = checked(key) else { return Ok(()) };
-        let options = RemoveContainerOptionsBuilder::new().v(true).force(force).build();
+        let options = RemoveContainerOptionsBuilder::new().v(volumes).force(force).build();
         let remove = connection.docker.remove_container(key, Some(options));
         match self.request(Subject::of(key), self.limits.silence, remove).await {
             Err(EngineError::NoSuchContainer { .. }) => Ok(()),

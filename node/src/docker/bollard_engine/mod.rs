@@ -17,6 +17,7 @@ mod images;
 mod images_tests;
 #[cfg(test)]
 mod mocked;
+mod mounts;
 mod output;
 mod projects;
 #[cfg(test)]

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerInspectResponse, HealthStatusEnum, Volume, VolumeCreateRequest};
-use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveVolumeOptions};
+use bollard::query_parameters::RemoveVolumeOptions;
 
 use super::super::classify::Subject;
 use super::super::{EngineError, VolumeUser};
 use super::containers::checked;
+use super::mounts::mounted;
 use super::{BollardEngine, convert};
 
 const HTTP_NOT_FOUND: u16 = 404;
@@ -29,11 +30,8 @@ fn folder_of(volume: Volume) -> VolumeFolder {
 }
 
 fn user_of(mut found: ContainerInspectResponse, volumes: &[String]) -> Option<VolumeUser> {
-    let mounts = found.mounts.take().unwrap_or_default();
-    let mut mounts = mounts
-        .iter()
-        .filter(|mount| mount.name.as_ref().is_some_and(|name| volumes.contains(name)))
-        .peekable();
+    let mounts = found.mounts.take().into_iter().flatten().filter_map(mounted);
+    let mut mounts = mounts.filter(|mount| volumes.iter().any(|source| mount.is_of(source))).peekable();
     mounts.peek()?;
     let state = found.state.clone().unwrap_or_default();
     let health = state.health.and_then(|health| health.status);
@@ -46,7 +44,7 @@ fn user_of(mut found: ContainerInspectResponse, volumes: &[String]) -> Option<Vo
         state: container.state,
         image_id,
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0),
-        may_write: mounts.any(|mount| mount.rw != Some(false)),
+        may_write: mounts.any(|mount| mount.is_writable),
         is_healthy: health.map(|status| status == HealthStatusEnum::HEALTHY),
     })
 }
@@ -85,17 +83,13 @@ impl BollardEngine {
         self.request(Subject::of(name), self.limits.silence, remove).await
     }
 
+    /// `volumes`: their names, or absolute paths of the host.
     pub(crate) async fn volume_users(&self, volumes: &[String]) -> Result<Vec<VolumeUser>, EngineError> {
-        if volumes.is_empty() {
-            // An empty filter would match all containers.
-            return Ok(Vec::new());
-        }
-        let connection = self.connect().await?;
-        let filters = [("volume", volumes.to_vec())].into_iter().collect();
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let listed = self.query(connection.docker.list_containers(Some(options))).await?.unwrap_or_default();
-        let mut users = Vec::new();
-        for id in listed.into_iter().filter_map(|summary| summary.id) {
+        let mut listed = if volumes.is_empty() { Vec::new() } else { self.mount_users().await? };
+        listed
+            .retain(|user| user.mounts.iter().any(|mount| volumes.iter().any(|source| mount.is_of(source))));
+        let (connection, mut users) = (self.connect().await?, Vec::new());
+        for id in listed.into_iter().map(|user| user.id) {
             users.extend(self.find(&connection, &id).await?.and_then(|found| user_of(found, volumes)));
         }
         users.sort_by(|a, b| a.id.cmp(&b.id));

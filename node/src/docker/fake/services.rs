@@ -1,9 +1,10 @@
 //! What hosts of projects need of the fake: renaming, and details of containers.
 
 use longshore_core::Runtime;
+use longshore_model::container::MountSource;
 use longshore_model::projects::Health;
 
-use super::super::{ContainerDetails, EngineError, NewContainer};
+use super::super::{ContainerDetails, EngineError, MountUser, Mounted, NewContainer};
 use super::FakeEngine;
 
 impl FakeEngine {
@@ -45,6 +46,35 @@ impl FakeEngine {
             udp_ports: Vec::new(),
             name_servers: Vec::new(),
         }))
+    }
+
+    /// # Errors
+    /// If the engine is down.
+    pub fn mount_users(&self) -> Result<Vec<MountUser>, EngineError> {
+        let user = |it: &super::container::FakeContainer| {
+            let NewContainer { name, spec, labels } = &it.request;
+            let mut anonymous = it.anonymous.iter();
+            let mounts = spec.mounts.iter().filter_map(|mount| {
+                let source = match &mount.source {
+                    MountSource::Host(source) | MountSource::Volume(source) => source,
+                    MountSource::Anonymous => anonymous.next()?,
+                };
+                Some(Mounted {
+                    source: source.clone(),
+                    target: mount.target.clone(),
+                    is_writable: !mount.read_only,
+                })
+            });
+            MountUser {
+                id: it.id.clone(),
+                name: name.clone(),
+                image_id: it.image.id.clone(),
+                labels: spec.labels.clone().into_iter().chain(labels.clone()).collect(),
+                is_up: it.state.is_up(),
+                mounts: mounts.collect(),
+            }
+        };
+        Ok(self.up()?.containers.all().map(user).collect())
     }
 
     /// The containers that run, also while the engine is down: id, request, and ms since the start.

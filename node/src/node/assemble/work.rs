@@ -45,6 +45,7 @@ impl Base<'_> {
             balancers: self.options.proxy.balancers.clone(),
         });
         run_until_stopped("hosting", &self.tasks, hosting.clone().run());
+        run_until_stopped("data of projects", &self.tasks, hosting.clone().watch_data());
         hosting
     }
 

@@ -10,17 +10,14 @@ use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionI
 use longshore_model::projects::{self as model, *};
 
 use super::builds::builds_of;
-use super::{changes, compose, invalid, neighbours, networks, project_error};
+use super::data::{DataPlan, share_sources};
+use super::{changes, compose, conflict, invalid, neighbours, networks, project_error};
 use crate::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
 
 /// How often a deploy is prepared again because another one, or a new policy, came first.
 const TRIES: usize = 4;
-
-fn conflict(message: String, hint: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::Conflict, message).hint(hint)
-}
 
 /// Refuses a port or the name of a container that two services want.
 fn check_unique(name: &SessionId, services: &[model::Service], all: &[ProjectInfo]) -> Result<(), ApiError> {
@@ -68,6 +65,7 @@ impl Service {
         }
         // A node of an earlier release would delete the anonymous volumes of a replaced container.
         until_agreed(&self.core, FormatLevel::V0_15).await.map_err(group_error)?;
+        self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {
             let (deployment, policy, view) = self.prepare_deploy(&name, &request).await?;
@@ -97,7 +95,7 @@ impl Service {
         let info = all.iter().find(|info| info.project.name == *name);
         let known = info.map(|info| &info.project);
         if let Some(other) =
-            known.filter(|it| it.origin != request.origin && it.phase != Phase::Removed && !request.take_over)
+            known.filter(|it| it.origin != request.origin && !it.services.is_empty() && !request.take_over)
         {
             let message = format!(
                 "the project {name} was deployed from {}, and this is {}",
@@ -114,10 +112,12 @@ impl Service {
         let is_of_0_15 = true.into();
         let mut deployment =
             Deployment { after, origin, secrets_revision, is_of_0_15, ..Deployment::default() };
-        let node = self.place_project(&mut deployment, request, &services, known).await?;
+        let mut data = self.plan_data((name, request), known, &mut services).await?;
+        let node = self.place_project(&mut deployment, (request, &data), &services, known).await?;
         let others = neighbours::others(name, &all);
         let chosen = (&mut deployment, request.on.is_some());
         let node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
+        self.check_host(&mut data, &mut deployment, &mut services).await?;
         let mut notes = self.pin_images(&mut services, known, node).await;
         notes.extend(self.compose_notes(request, &services, node).await);
         if let Some(it) =
@@ -134,7 +134,10 @@ impl Service {
         {
             deployment.home.get_or_insert(node);
         }
+        let asked = services.len();
         let left = compose::keep_others(&mut services, request, known);
+        let (new, kept) = services.split_at_mut(asked);
+        share_sources(new, kept);
         deployment.services = changes::in_order(services).map_err(invalid)?;
         let notes = notes.into_iter().chain(networks::keep_together(&mut deployment.services, &others));
         networks::check_settings(&deployment.services, info)?;
@@ -151,7 +154,13 @@ impl Service {
         Ok((
             deployment,
             policy,
-            DeployView { project: name.to_string(), revision: after, changes, notes: notes.collect() },
+            DeployView {
+                project: name.to_string(),
+                revision: after,
+                changes,
+                notes: notes.chain(data.notes).collect(),
+                folders: data.folders,
+            },
         ))
     }
 
@@ -181,7 +190,7 @@ impl Service {
     async fn place_project(
         &self,
         deployment: &mut Deployment,
-        request: &DeployRequest,
+        (request, data): (&DeployRequest, &DataPlan<'_>),
         services: &[model::Service],
         known: Option<&Project>,
     ) -> Result<NodeId, ApiError> {
@@ -200,8 +209,14 @@ impl Service {
             Some((pin, node, _))
                 if request.move_without_data || deployment.home.is_some_and(|home| home != node) =>
             {
-                let hint =
-                    "move it with `longshore session move`; --move-without-data is for a host that is away";
+                let hint = match (known.and_then(Project::folder_without_points), known) {
+                    (None, Some(Project { name, services, .. })) if !services.is_empty() => {
+                        let to = request.on.as_deref().unwrap_or("NODE");
+                        format!("move it with `longshore session move {name} --to {to}`")
+                    }
+                    _ => "copy its data yourself, and run `longshore deploy rm PROJECT --forget-data` first"
+                        .into(),
+                } + "; --move-without-data is for a host that is away";
                 return Err(conflict(
                     format!("the project cannot leave {}: {pin} is there", self.node_name(node)),
                     hint,
@@ -209,9 +224,11 @@ impl Service {
             }
             Some(_) => {}
             None => {
-                let home =
-                    deployment.home.or(known.filter(|it| it.phase != Phase::Removed).and_then(|it| it.home));
+                let with_data = self.host_with_data(data, services, deployment.home).await?.filter(is_ready);
+                let present = known.filter(|it| !it.services.is_empty()).and_then(|it| it.home);
+                let home = deployment.home.or(with_data).or(present);
                 deployment.found = self.find_volumes(&pins, deployment.home, home.unwrap_or(me)).await?;
+                deployment.home = deployment.home.or(with_data);
                 // Who mounts a path means that of this host.
                 let has_paths =
                     pins.iter().any(|pin| matches!(pin, Pin::Folder(path) if path.starts_with('/')));

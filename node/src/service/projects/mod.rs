@@ -5,6 +5,7 @@
 mod builds;
 mod changes;
 mod compose;
+mod data;
 mod deploying;
 mod images;
 mod neighbours;
@@ -13,6 +14,7 @@ mod ports;
 mod problems;
 mod secrets;
 mod services;
+mod stores;
 mod views;
 
 use async_trait::async_trait;
@@ -28,6 +30,10 @@ use super::operations::refused;
 
 fn invalid(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
+}
+
+fn conflict(message: String, hint: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, message).hint(hint)
 }
 
 fn no_project(name: &str) -> ApiError {

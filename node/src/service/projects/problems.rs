@@ -21,7 +21,10 @@ impl Service {
         });
         let others = (!proxy.problems.is_empty())
             .then(|| Problem::new(Code::ProxyFails, proxy.problems.join("; "), ""));
-        let own = ports.into_iter().chain(others).map(|problem| problem.of([self.core.me]));
+        let remedy = "remove it with `docker rm -f`, or deploy with --take-over if it is Compose's";
+        let writers = self.work.projects.foreign_writers().into_iter();
+        let writers = writers.map(|what| Problem::new(Code::ForeignWriter, what, remedy));
+        let own = ports.into_iter().chain(others).chain(writers).map(|problem| problem.of([self.core.me]));
         own.chain(self.short_services()).chain(self.projects_apart()).collect()
     }
 

@@ -93,14 +93,15 @@ impl Service {
             deployed_at_ms: project.unix_ms,
             host: project.home.map(|node| self.node_name(node)),
             standby: project.standby.filter(|it| it.is_ready).map(|it| self.node_name(it.node)),
-            data: match project.phase {
-                Phase::Removed => project.data.clone(),
-                _ => project.pins(),
+            data: match project.services.is_empty() {
+                true => project.data.clone(),
+                false => project.pins(),
             }
             .into_iter()
             .map(|(pin, node)| (pin.to_string(), self.node_name(node)))
             .collect(),
             services: services.collect(),
+            stores: self.store_views(info, hosts).await,
             failure: project.failure.clone().map(|it| DeployFailure {
                 service: it.service,
                 why: it.why,

@@ -33,6 +33,7 @@ impl ProjectService for FakeFleet {
             revision: 0,
             changes: request.services.into_iter().map(added).collect(),
             notes: Vec::new(),
+            folders: Vec::new(),
         })
     }
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{BuildRequest, RunRequest};
+use super::{BuildRequest, Checkout, DeployFolder, FolderPlan, RunRequest, StoreView};
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -18,7 +18,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(default, deny_unknown_fields)]
 pub struct DeployRequest {
     /// Where the request comes from, such as `HOST:FOLDER`. A project from another origin is only
-    /// replaced with `take_over`.
+    /// replaced with `take_over`; so are the containers with which Compose runs it.
     pub origin: String,
     pub take_over: bool,
     /// 1 to 100, in any order.
@@ -36,6 +36,10 @@ pub struct DeployRequest {
     pub on: Option<String>,
     /// Starts the project with empty volumes and folders, if the node with its data is away.
     pub move_without_data: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<DeployFolder>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkout: Option<Checkout>,
 }
 
 /// What Docker Compose writes into its labels and names. A change replaces no container.
@@ -88,6 +92,12 @@ pub struct ServiceRequest {
     pub volumes: Vec<ServiceVolume>,
     pub files: Vec<ServiceFile>,
     pub folders: Vec<ServiceFolder>,
+    /// The targets of anonymous volumes that go with their container; `/` stands for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub scratch: Vec<String>,
+    /// Writable absolute paths that need no recovery point.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unsaved: Vec<String>,
     pub secrets: Vec<ServiceSecret>,
     /// TCP ports that every host serves.
     pub published: Vec<ServicePort>,
@@ -215,7 +225,7 @@ pub struct ServiceFolder {
     pub path: String,
     pub target: String,
     pub read_only: bool,
-    /// Its first content, like the archive of a file.
+    /// Its first content, like the archive of a file, unless one of the deploy's `folders` has it.
     pub archive: Option<String>,
 }
 
@@ -279,6 +289,8 @@ pub struct DeployView {
     pub changes: Vec<ServiceChangeView>,
     /// What the user should know.
     pub notes: Vec<String>,
+    #[serde(default)]
+    pub folders: Vec<FolderPlan>,
 }
 
 /// What a deploy does to a service.
@@ -335,6 +347,9 @@ pub struct ProjectView {
     pub standby: Option<String>,
     /// Its volumes and folders, each with its node.
     pub data: BTreeMap<String, String>,
+    /// Its relative folders, and the anonymous volumes and relative files that have data.
+    #[serde(default)]
+    pub stores: Vec<StoreView>,
     pub services: Vec<ServiceView>,
     /// Why the last deploy has failed.
     pub failure: Option<DeployFailure>,

@@ -1,6 +1,7 @@
 //! `longshore deploy`: runs a compose file on the fleet.
 
 mod builds;
+mod folders;
 mod follow;
 mod mounts;
 mod request;
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use longshore_compose::{Input, Project};
 
+pub(super) use self::show::whereabouts;
 use super::args::{Format, FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
@@ -70,7 +72,8 @@ pub(super) struct DeployArgs {
     /// Run the project on this node [default: where it is, or its volumes; else the least busy]
     #[arg(long, value_name = "NODE")]
     on: Option<String>,
-    /// Replace the project of this name although it was deployed from another folder or host
+    /// Replace the containers with which Compose runs the project, or the project of this name from
+    /// another folder or host
     #[arg(long)]
     take_over: bool,
     /// If the host with the project's data is away, start on another one with empty volumes
@@ -209,7 +212,7 @@ async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliErr
     } = args;
     let origin =
         format!("{host}:{}", project.folder.canonicalize().as_ref().unwrap_or(&project.folder).display());
-    let request = DeployRequest {
+    let mut request = DeployRequest {
         origin,
         take_over,
         services,
@@ -219,9 +222,11 @@ async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliErr
         dry_run,
         on,
         move_without_data,
+        ..DeployRequest::default()
     };
+    let of_folders = folders::add(session, (&project, known.as_ref()), &mut request).await?;
     let mut begun = session.client.deploy(&project.name, &request).await?;
-    begun.notes.splice(..0, project.notes.into_iter().chain(notes));
+    begun.notes.splice(..0, project.notes.into_iter().chain(notes).chain(of_folders));
     if format == Format::Table || !(dry_run || detach) {
         begun
             .notes

@@ -1,12 +1,12 @@
 //! Decides what becomes of each mount: a volume, a path of the host, files that are sent, or a
-//! folder with data that the project's host keeps.
+//! writable folder that the project's host keeps.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use longshore_compose::{self as compose, Content, Mount, Project, Source};
-use longshore_model::projects::Pin;
 
+use super::folders::{Writable, is_special, path_of, writable};
 use crate::api::types::*;
 use crate::cli::build::{Archive, Packed, archive};
 use crate::cli::error::CliError;
@@ -15,31 +15,11 @@ use crate::cli::session::Session;
 /// Packs each folder once, and gathers notes.
 pub(super) struct Packer<'a> {
     project: &'a Project,
-    known: Option<&'a ProjectView>,
+    writable: Vec<Writable>,
     limit: u64,
     sends: bool,
     packed: Vec<(Packed, Archive)>,
     notes: BTreeSet<String>,
-}
-
-/// The path of a relative folder in the project's folder on its host.
-fn path_on_host(written: &str) -> String {
-    let part = |part| match part {
-        "." => "_project",
-        ".." => "_parent",
-        "~" => "_home",
-        other => other,
-    };
-    written.split('/').filter(|part| !part.is_empty()).map(part).collect::<Vec<_>>().join("/")
-}
-
-/// People create such folders for data, and keep them in Git with a placeholder.
-fn is_missing_or_empty(path: &Path) -> bool {
-    let is_placeholder = |entry: std::fs::DirEntry| {
-        [".gitkeep", ".keep", ".gitignore"].iter().any(|it| entry.file_name() == *it)
-    };
-    matches!(path.try_exists(), Ok(false))
-        || std::fs::read_dir(path).is_ok_and(|entries| entries.flatten().all(is_placeholder))
 }
 
 /// As `docker run -v` takes it.
@@ -69,7 +49,8 @@ fn mount_points(service: &compose::Service, target: &str) -> Vec<(PathBuf, bool)
 impl<'a> Packer<'a> {
     /// `limit`: the most bytes of an archive. `sends`: otherwise files are only read.
     pub(super) fn new(project: &'a Project, known: Option<&'a ProjectView>, limit: u64, sends: bool) -> Self {
-        Self { project, known, limit, sends, packed: Vec::new(), notes: BTreeSet::new() }
+        let writable = writable(project, known);
+        Self { project, writable, limit, sends, packed: Vec::new(), notes: BTreeSet::new() }
     }
 
     pub(super) fn note(&mut self, note: String) {
@@ -100,6 +81,7 @@ impl<'a> Packer<'a> {
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
+        (request.scratch, request.unsaved) = (service.scratch.clone(), service.unsaved.clone());
         for mount in &service.mounts {
             match &mount.source {
                 Source::Anonymous => request.container.volumes.push(volume_text(None, mount)),
@@ -124,25 +106,6 @@ impl<'a> Packer<'a> {
         Ok(())
     }
 
-    /// Whether the project's host has this folder, or one that contains it.
-    fn is_on_host(&self, path: &str) -> bool {
-        let has = |path: &Path| {
-            let pin = Pin::Folder(path.display().to_string()).to_string();
-            self.known.is_some_and(|known| known.data.contains_key(&pin))
-        };
-        Path::new(path).ancestors().any(has)
-    }
-
-    /// All services must see the same folder, also those that only read it.
-    fn is_data(&self, local: &Path) -> bool {
-        let mounts = self.project.services.values().flat_map(|service| &service.mounts);
-        let mut others = mounts.filter_map(|mount| match &mount.source {
-            Source::Local { path, is_data, .. } if local.starts_with(path) => Some((mount, path, *is_data)),
-            _ => None,
-        });
-        others.any(|(mount, path, is_data)| is_data || !mount.read_only && is_missing_or_empty(path))
-    }
-
     async fn mount_local(
         &mut self,
         session: &mut Session<'_>,
@@ -151,30 +114,19 @@ impl<'a> Packer<'a> {
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
         let Source::Local { path: local, written, .. } = &mount.source else { return Ok(()) };
-        let (path, target, read_only) = (path_on_host(written), mount.target.clone(), mount.read_only);
-        let (exists, is_on_host) = (local.try_exists().unwrap_or(true), self.is_on_host(&path));
-        // What was missing at an earlier deploy, and is only read, was a mistake that is mended.
-        if !exists || self.is_data(local) || is_on_host && !read_only && local.is_dir() {
-            let archive = match exists && !is_on_host {
-                true => Some(self.pack(session, Packed::Mounted(local.clone(), Vec::new())).await?.digest),
-                false => None,
-            };
-            if !exists && !is_on_host {
-                self.note(format!(
-                    "{written} does not exist here; it becomes an empty folder on the project's host"
-                ));
-            }
-            request.folders.push(ServiceFolder { path, target, read_only, archive });
-            return Ok(());
-        }
-        if !read_only && local.is_dir() {
+        let (target, read_only) = (mount.target.clone(), mount.read_only);
+        if is_special(local) {
             self.note(format!(
-                "{written} is sent and mounted read-only; if it holds data, give its mount `x-longshore: {{data: true}}`"
+                "{written} is no file or folder, so it must be at {} on the host",
+                local.display()
             ));
+            request.container.volumes.push(volume_text(Some(&local.display().to_string()), mount));
+        } else if let Some(path) = path_of(&self.writable, local) {
+            request.folders.push(ServiceFolder { path, target, read_only, archive: None });
+        } else {
+            let packed = Packed::Mounted(local.clone(), mount_points(service, &target));
+            request.files.push(ServiceFile { archive: self.pack(session, packed).await?.digest, target });
         }
-        let archive =
-            self.pack(session, Packed::Mounted(local.clone(), mount_points(service, &target))).await?.digest;
-        request.files.push(ServiceFile { archive, target });
         Ok(())
     }
 }
@@ -197,27 +149,5 @@ fn add_volume(volume: &compose::Volume, subpath: Option<&str>, mount: &Mount, re
     let is_plain = volume == ServiceVolume { name: volume.name.clone(), ..ServiceVolume::default() };
     if !is_plain && !request.volumes.contains(&volume) {
         request.volumes.push(volume);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn folders_stay_within_that_of_their_project() {
-        let paths = ["data/db", ".", "../../etc", "~/.ssh"].map(path_on_host);
-        assert_eq!(paths, ["data/db", "_project", "_parent/_parent/etc", "_home/.ssh"]);
-    }
-
-    #[test]
-    fn folder_with_only_a_placeholder_is_empty() {
-        let folder = tempfile::tempdir().unwrap();
-        for (name, is_empty) in [(".gitkeep", true), ("site.conf", false)] {
-            std::fs::write(folder.path().join(name), "").unwrap();
-            assert_eq!(is_missing_or_empty(folder.path()), is_empty);
-            assert!(!is_missing_or_empty(&folder.path().join(name)), "an empty file is sent");
-        }
-        assert!(is_missing_or_empty(&folder.path().join("data")));
     }
 }

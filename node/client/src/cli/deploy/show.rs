@@ -62,6 +62,29 @@ fn data(view: &ProjectView) -> String {
     view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect::<Vec<_>>().join(", ")
 }
 
+/// Where the relative paths and the anonymous volumes of a project are, a line for each.
+pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
+    let line = |store: &StoreView| {
+        let StoreView { mount, node, location, .. } = store;
+        let place = if location.is_empty() { node.clone() } else { format!("{node}:{location}") };
+        let text = match (store.is_volume, store.is_data, store.in_place) {
+            (true, ..) => format!(
+                "{mount} of {} has data, in the volume {location} on {node}; if it is disposable, give the service \
+                 `x-longshore: {{scratch: [{mount}]}}`",
+                store.writers.join(", ")
+            ),
+            (_, true, true) => {
+                format!("{mount} has data, in place at {place}; if only you change it, mount it with :ro")
+            }
+            (_, true, false) => format!("{mount} has data, at {place}"),
+            (_, false, true) => format!("{mount} is used in place, at {place}"),
+            (_, false, false) => format!("{mount} is a copy, at {place}"),
+        };
+        printable(&text) + "\n"
+    };
+    view.stores.iter().map(line).collect()
+}
+
 fn warnings(view: &ProjectView) -> String {
     view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
 }
@@ -88,7 +111,10 @@ pub(super) fn services(view: &ProjectView, colour: bool) -> String {
         colour,
     );
     let end = format!("deploy {} of {} is done\n", view.revision, view.name);
-    table + &warnings(view) + if view.state == ProjectState::Deployed { &end } else { "" }
+    table
+        + &whereabouts(view)
+        + &warnings(view)
+        + if view.state == ProjectState::Deployed { &end } else { "" }
 }
 
 pub(super) fn removed(view: &ProjectView, forgets_data: bool) -> String {
@@ -156,7 +182,7 @@ fn containers(view: &ProjectView, colour: bool) -> String {
     });
     let table =
         output::table(&["SERVICE", "CONTAINER", "ON", "STATE", "IMAGE", "PORTS"], rows.collect(), colour);
-    format!("{}\n{table}{}", output::fields(&fields), remarks(view))
+    format!("{}\n{table}{}{}", output::fields(&fields), whereabouts(view), remarks(view))
 }
 
 pub(super) async fn ls(

@@ -112,7 +112,11 @@ pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobA
         let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
         return session.show(args.format, &point, |point, _| render::new_point(point));
     }
-    session.show(args.format, &view, |view, _| render::done(plan, view, &job))
+    // Only a project has folders, and they are elsewhere now.
+    let has_folders = view.volumes.values().any(|volume| volume.contains('/')) && job.kind != JobKind::Test;
+    let project = if has_folders { session.client.inspect_project(&view.name).await.ok() } else { None };
+    let places = project.as_ref().map(crate::cli::deploy::whereabouts).unwrap_or_default();
+    session.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places)
 }
 
 async fn follow(

@@ -3,6 +3,7 @@
 //! Must never: take a step for which it lacks a host's answer. It asks for that instead.
 
 mod gate;
+mod handover;
 mod home;
 mod rollout;
 mod upkeep;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_core::NodeId;
 
+pub use self::handover::handover_key;
 pub use self::world::{Health, HostState, Hosts, Preparation, Seen, SeenContainer};
 use super::command::{ProjectInfo, STEPS_MAX, Step, current_run};
 use super::record::{Failure, Phase, Project, Trial};
@@ -30,6 +32,8 @@ pub struct Plan {
     pub look: BTreeSet<NodeId>,
     /// The services, by name, whose images and files a host should get.
     pub prepare: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The host that should stop the containers of Compose, or start them again.
+    pub hand_over: Option<NodeId>,
     /// The node and id of the container that a [`Step::Fail`] is about.
     pub failed: Option<(NodeId, String)>,
     /// What each service waits for, as the rest of a sentence that begins with its name.
@@ -79,7 +83,7 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
         Planner { info, project, hosts, seen, home, settled: BTreeSet::new(), plan: Plan::default() };
     planner.plan.is_idle = !project.phase.is_rolling();
     planner.choose_home();
-    let may_change = planner.prepare_changes();
+    let may_change = planner.prepare_changes() && planner.is_handed_over();
     for service in &project.services {
         let mut lineup = planner.lineup(service);
         if !planner.has_failed() {
@@ -174,9 +178,13 @@ impl<'a> Planner<'a> {
         }
         let is_due = project.phase.is_rolling()
             || project.phase == Phase::Removed && (project.data.is_empty() || !project.addresses.is_empty());
-        if is_due && left.is_empty() && self.plan.steps.is_empty() && is_standby_ready && self.is_tidy() {
+        if is_due && left.is_empty() && self.plan.steps.is_empty() && is_standby_ready && self.is_over() {
             self.plan.steps.push(Step::Finish);
         }
+    }
+
+    fn is_over(&mut self) -> bool {
+        self.is_tidy() && self.is_handed_back()
     }
 
     /// Whether the old containers are gone, and the new ones have their names.

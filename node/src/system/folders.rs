@@ -1,0 +1,147 @@
+//! The folders of projects as volumes. All calls block.
+//!
+//! The volume `NAME/data/PATH` is `projects/NAME/data/PATH` in the data folder. That is a folder, a
+//! file, or a link to the user's own folder or file.
+//!
+//! Must never: write to, or remove, what such a link points to.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use longshore_model::container::volume_folder;
+use longshore_volumes::{RealVolume, SINGLE_FILE, SingleFile, VolumeFiles};
+
+use super::project_files::make_private;
+use crate::ports::{FolderState, Located};
+
+/// See the module's docs.
+#[derive(Debug, Clone)]
+pub(super) struct Folders(PathBuf);
+
+impl Folders {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self(std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join("projects"))
+    }
+
+    fn entry(&self, volume: &str) -> io::Result<PathBuf> {
+        let invalid = || io::Error::other(format!("{volume:?} is no folder of a project"));
+        volume_folder(volume).map(|_| self.0.join(volume)).ok_or_else(invalid)
+    }
+
+    /// The entry with its parent folder.
+    fn new_entry(&self, volume: &str) -> io::Result<PathBuf> {
+        let entry = self.entry(volume)?;
+        make_private(&self.0)?;
+        // Through a link, the entry would be in the user's folder.
+        if let Some(link) =
+            entry.ancestors().skip(1).take_while(|it| *it != self.0).find(|it| it.is_symlink())
+        {
+            fs::remove_file(link)?;
+        }
+        entry.parent().into_iter().try_for_each(fs::create_dir_all).map(|()| entry)
+    }
+
+    fn resolve(&self, volume: &str) -> io::Result<(PathBuf, FolderState)> {
+        let entry = self.entry(volume)?;
+        let is_beneath_link = entry.ancestors().skip(1).take_while(|it| *it != self.0).any(Path::is_symlink);
+        match fs::symlink_metadata(&entry) {
+            _ if is_beneath_link => Ok((entry, FolderState::Missing)),
+            Ok(found) if found.is_symlink() => Ok((fs::read_link(&entry)?, FolderState::InPlace)),
+            Ok(_) => {
+                let single = entry.join(SINGLE_FILE);
+                let is_single = fs::symlink_metadata(&single).is_ok_and(|found| found.is_file());
+                Ok((if is_single { single } else { entry }, FolderState::Own))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok((entry, FolderState::Missing)),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn locate(&self, volume: &str) -> io::Result<Located> {
+        self.resolve(volume).map(|(path, state)| Located { path: path.display().to_string(), state })
+    }
+
+    /// `None`: it is missing.
+    pub(super) fn open(&self, volume: &str) -> io::Result<Option<Arc<dyn VolumeFiles>>> {
+        let (path, state) = self.resolve(volume)?;
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let real = match path.canonicalize() {
+            _ if state == FolderState::Missing => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            real => real.map_err(named)?,
+        };
+        let is_restored = state == FolderState::Own && path.ends_with(SINGLE_FILE);
+        Ok(Some(match real.parent().zip(real.file_name()).filter(|_| !real.is_dir()) {
+            None => Arc::new(RealVolume::open(&real).map_err(named)?),
+            Some((folder, _)) if is_restored => Arc::new(RealVolume::open(folder).map_err(named)?),
+            Some((folder, name)) => {
+                let folder = Arc::new(RealVolume::open(folder).map_err(named)?);
+                Arc::new(SingleFile { folder, name: name.as_bytes().to_vec() })
+            }
+        }))
+    }
+
+    /// Fails if it exists.
+    pub(super) fn create(&self, volume: &str) -> io::Result<Arc<dyn VolumeFiles>> {
+        let entry = self.new_entry(volume)?;
+        fs::create_dir(&entry)?;
+        Ok(Arc::new(RealVolume::open(&entry)?))
+    }
+
+    pub(super) fn link(&self, volume: &str, path: Option<&str>) -> io::Result<()> {
+        let entry = self.new_entry(volume)?;
+        if entry.is_symlink() {
+            fs::remove_file(&entry)?;
+        }
+        path.into_iter().try_for_each(|path| std::os::unix::fs::symlink(path, &entry))?;
+        entry
+            .parent()
+            .into_iter()
+            .try_for_each(|folder| rustix::fs::syncfs(fs::File::open(folder)?).map_err(Into::into))
+    }
+
+    /// Of a folder in place, only the link goes.
+    pub(super) fn remove(&self, volume: &str) -> io::Result<()> {
+        let entry = self.entry(volume)?;
+        match self.resolve(volume)?.1 {
+            FolderState::Missing => Ok(()),
+            FolderState::Own if entry.is_dir() => fs::remove_dir_all(entry),
+            FolderState::Own | FolderState::InPlace => fs::remove_file(entry),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folder_of_the_user_is_read_and_never_changed() {
+        let (node, user) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folders = Folders::new(node.path());
+        fs::create_dir(user.path().join("db")).unwrap();
+        fs::write(user.path().join("db/rows"), "1").unwrap();
+        let link = |volume, path: PathBuf| folders.link(volume, path.to_str()).unwrap();
+        let names = |volume| {
+            let listed = folders.open(volume).unwrap().unwrap().list().unwrap();
+            listed.into_iter().map(|(path, _)| String::from_utf8(path).unwrap()).collect::<Vec<_>>()
+        };
+        link("shop/data/all", user.path().to_owned());
+        link("shop/data/one", user.path().join("db/rows"));
+        assert_eq!(
+            (names("shop/data/all"), names("shop/data/one")[1].clone()),
+            (["", "db", "db/rows"].map(String::from).into(), SINGLE_FILE.into())
+        );
+        for volume in ["shop/data/all/db", "shop/data/one", "shop/data/all"] {
+            folders.remove(volume).unwrap();
+            assert_eq!(folders.locate(volume).unwrap().state, FolderState::Missing);
+        }
+        link("shop/data/all", user.path().to_owned());
+        folders.create("shop/data/all/new").unwrap();
+        assert!(user.path().join("db/rows").exists() && !user.path().join("new").exists());
+        assert!(folders.create("shop/data/../../x").is_err());
+    }
+}
