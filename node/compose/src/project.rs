@@ -82,6 +82,11 @@ pub struct Service {
     pub shares: Vec<Share>,
     /// Also the services that `links`, `networking` and `shares` name.
     pub depends_on: BTreeMap<String, Condition>,
+    /// Those of them with `required: false`, and those with `restart: true`.
+    pub optional: BTreeSet<String>,
+    pub restarts_with: BTreeSet<String>,
+    pub post_start: Vec<Hook>,
+    pub pre_stop: Vec<Hook>,
     pub secrets: Vec<Grant>,
     pub configs: Vec<Grant>,
     pub restart: Restart,
@@ -212,6 +217,17 @@ pub struct Share {
     pub option: &'static str,
     pub service: String,
     pub read_only: bool,
+}
+
+/// A command that runs in a container after its start, or before its stop.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Hook {
+    /// Not empty.
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub is_privileged: bool,
 }
 
 /// When a service that depends on another one may start.

@@ -38,7 +38,15 @@ const TEXTS: Shape = List(&Text);
 const COMMAND: Shape = Whole(&TextOr(&TEXTS));
 const EXTERNAL: Shape = TextOr(&Keys(&[("name", Text)]));
 const WINDOWS: &str = "it is for Windows containers only";
-const HOOKS: Shape = Refused("Longshore runs no hooks; run the command from the entrypoint");
+const HOOKS: Shape = List(&Keys(&[
+    ("command", COMMAND),
+    ("environment", Pairs),
+    ("privileged", Text),
+    ("user", Text),
+    ("working_dir", Text),
+]));
+const PRE_START: &str = "Longshore runs no containers before a start; make the step a service, and depend \
+                         on it with `condition: service_completed_successfully`";
 const MODELS: Shape = Refused("Longshore has no model runner; run the model as a service");
 const SWARM_DRIVER: Shape = Refused("such drivers are plugins of Swarm");
 
@@ -123,7 +131,7 @@ pub(crate) const SERVICE: Table = &[
     ("platform", Text),
     ("ports", List(&TextOr(&Keys(PORT)))),
     ("post_start", HOOKS),
-    ("pre_start", HOOKS),
+    ("pre_start", Refused(PRE_START)),
     ("pre_stop", HOOKS),
     ("privileged", Text),
     ("profiles", TEXTS),

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use longshore_model::added::Added;
 use longshore_model::container::ContainerSpec;
 use longshore_model::projects::Health;
 use tokio::sync::mpsc;
@@ -195,6 +197,8 @@ pub struct ExecSpec {
     /// Not empty.
     pub command: Vec<String>,
     pub env: Vec<String>,
+    /// It has all capabilities. Only hooks set it, on their own node.
+    pub is_privileged: Added<bool, 2>,
     pub user: Option<String>,
     pub working_dir: Option<String>,
 }
@@ -261,6 +265,16 @@ pub struct Usage {
     pub processes: u64,
 }
 
+/// A container's health check, with the engine's defaults.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthCheck {
+    /// With its shell, if it has one.
+    pub command: Vec<String>,
+    pub interval: Duration,
+    pub timeout: Duration,
+    pub start_period: Duration,
+}
+
 /// What a listing of containers does not tell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerDetails {
@@ -274,6 +288,11 @@ pub struct ContainerDetails {
     pub running_ms: Option<u64>,
     /// Its last start on the engine's clock. `None`: it does not run.
     pub started_unix_ms: Option<u64>,
+    /// The same, also after an exit. `None`: it has never started.
+    pub last_start_unix_ms: Option<u64>,
+    /// The containers whose network, processes or IPC it shares.
+    pub joined: Vec<String>,
+    pub health_check: Option<HealthCheck>,
     /// It has exited at least once.
     pub has_exited: bool,
     pub health: Health,

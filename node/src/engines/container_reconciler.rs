@@ -9,6 +9,8 @@
 //! changes from wanted to unwanted. So a container can never become wanted again after its removal
 //! was decided.
 //!
+//! A listing is older than the verdict, so a container is inspected again before it is started.
+//!
 //! Another member may share this engine. If it cannot be reached, its unwanted containers are
 //! removed as well: usually it is this same host, before its disk was emptied.
 //!
@@ -17,20 +19,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
-use longshore_model::container::Restart;
-use longshore_model::operations::{CopyNews, OperationCommand, OperationReply, Origin, Verdict};
+use longshore_model::operations::{CopyNews, CopyState, OperationCommand, OperationReply, Origin, Verdict};
 use longshore_model::partition::PartitionId;
+use longshore_model::projects::ProjectInfo;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::expected_containers::ExpectedContainers;
+use super::lifecycle::{Lifecycle, is_job, is_of_a_project};
+use super::restarts::Restarts;
 use crate::core::Core;
 use crate::docker::{BoxFuture, Container, ContainerEngine, ContainerState, EngineError};
-use crate::hosting::{Hosting, PROJECT_LABEL, restart_of};
+use crate::hosting::{Hosting, Namespaces, PROJECT_LABEL};
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -55,10 +60,13 @@ const HEALTHY: &str = "healthy";
 const HEALTH_REPORT_AGE_S: u64 = 900;
 /// Delay after an event, since events come in bursts.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// Longest pause between restarts of a copy that keeps exiting.
-const RESTART_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// After this time without a restart, the pauses start short again.
-const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// Pause while the log is about to learn of a start. No event of the engine tells when it has.
+const RECORDING_PAUSE: Duration = Duration::from_millis(300);
+/// How soon a container that waits for its restart notices a deploy.
+const DEPLOY_NOTICED_WITHIN: Duration = Duration::from_secs(5);
+/// A container of a project that has not been healthy yet is left alone for this long. A restart
+/// would only make a slow start begin again.
+const SLOW_START_MAX: Duration = Duration::from_secs(300);
 
 /// Tells for a container of a project whether the health checks of all others of its service fail.
 type DoAllFail = Box<dyn Fn(String, Origin) -> BoxFuture<'static, bool> + Send + Sync>;
@@ -73,18 +81,16 @@ pub(crate) struct ContainerReconciler {
     hosting: Arc<Hosting>,
     do_all_fail: DoAllFail,
     stop: CancellationToken,
-    restarts: Mutex<BTreeMap<String, Restarts>>,
+    lifecycle: Arc<Lifecycle>,
+    restarts: Mutex<Restarts>,
     /// Healthy containers whose health is reported, or need not be.
     healthy: Mutex<BTreeSet<String>>,
-    /// Unhealthy containers for which the log says why they are not restarted.
-    spared: Mutex<BTreeSet<String>>,
+    /// The first listing has not been made yet.
+    is_new: AtomicBool,
 }
 
-/// Restarts of a copy: their number and the time of the last one.
-struct Restarts {
-    count: u32,
-    last: Instant,
-}
+/// When a container must be reconciled again without an event.
+type Step = Result<Option<Duration>, EngineError>;
 
 /// A container that this node reconciles.
 struct ManagedContainer {
@@ -103,14 +109,14 @@ struct JudgedContainer {
 impl ContainerReconciler {
     /// `None` if the node has no engine.
     pub(crate) fn new(
-        core: Arc<Core>,
-        front: PartitionRouter,
-        expected: Arc<ExpectedContainers>,
-        (leases, hosting, do_all_fail): (Arc<Leases>, Arc<Hosting>, DoAllFail),
+        lifecycle: Arc<Lifecycle>,
+        leases: Arc<Leases>,
+        do_all_fail: DoAllFail,
         stop: CancellationToken,
     ) -> Option<Arc<Self>> {
-        let engine = core.engine.clone()?;
-        let (restarts, healthy, spared) = Default::default();
+        let (core, front) = (Arc::clone(&lifecycle.core), lifecycle.router.clone());
+        let (expected, hosting) = (Arc::clone(&lifecycle.expected), Arc::clone(&lifecycle.hosting));
+        let (engine, (restarts, healthy)) = (core.engine.clone()?, Default::default());
         Some(Arc::new(Self {
             core,
             front,
@@ -122,7 +128,8 @@ impl ContainerReconciler {
             stop,
             restarts,
             healthy,
-            spared,
+            lifecycle,
+            is_new: AtomicBool::new(true),
         }))
     }
 
@@ -164,15 +171,21 @@ impl ContainerReconciler {
             })
             .collect();
         let ids: BTreeSet<&str> = managed.iter().map(|managed| managed.container.id.as_str()).collect();
-        self.restarts.lock().retain(|id, _| ids.contains(id.as_str()));
+        self.restarts.lock().retain(|id| ids.contains(id));
         self.healthy.lock().retain(|id| ids.contains(id.as_str()));
-        self.spared.lock().retain(|id| ids.contains(id.as_str()));
+        if self.is_new.swap(false, Ordering::Relaxed) {
+            self.lifecycle.keep_marks_of(ids.iter().map(|id| (*id).to_owned()).collect()).await;
+        }
         self.expected.retain(|id| ids.contains(id));
         for managed in managed.iter().filter(|managed| managed.container.state.is_up()) {
             self.expected.is_up(&managed.container.id);
         }
         let existing: BTreeSet<Origin> = managed.iter().map(|managed| managed.origin).collect();
-        for lost in expected.difference(&existing) {
+        // See `Lifecycle::is_irreplaceable`.
+        let may_be_adopted = |origin: &Origin| {
+            managed.iter().any(|it| it.origin.sub == origin.sub && is_of_a_project(&it.container))
+        };
+        for lost in expected.difference(&existing).filter(|origin| !may_be_adopted(origin)) {
             self.report(*lost, CopyNews::Lost { why: "its container no longer exists".to_owned() }).await;
         }
         if self.apply_verdicts(managed).await { RECONCILE_INTERVAL } else { RETRY_PAUSE }
@@ -195,8 +208,7 @@ impl ContainerReconciler {
             };
             drop(reserved);
             if let Some(again) = again {
-                Runtime::sleep(again).await;
-                this.expected.look();
+                this.expected.look_after(again).await;
             }
         });
     }
@@ -257,163 +269,226 @@ impl ContainerReconciler {
         longshore_core::mutant!("remove-what-counts" => if verdict == Verdict::Keep && Runtime::unix_time_ms() % 8 == 0 {
             return self.remove(&container).await.err().map(|_| RETRY_PAUSE);
         });
-        if matches!(verdict, Verdict::Leave | Verdict::Keep)
-            && let Some(is_stopped) = self.expected.fenced(&container.id)
-        {
-            return self.lift_fence(&container, origin, verdict, is_stopped).await;
+        self.take_step(&container, origin, verdict).await.unwrap_or_else(|error| {
+            tracing::warn!(container = %container.name, %error, "cannot reconcile a container; retrying");
+            Some(RETRY_PAUSE)
+        })
+    }
+
+    async fn take_step(&self, listed: &Container, origin: Origin, verdict: Verdict) -> Step {
+        let fenced = self.expected.fenced(&listed.id);
+        let must_inspect = match verdict {
+            Verdict::Keep => !listed.state.is_up() || is_unhealthy(listed) || fenced.is_some(),
+            Verdict::Remove => is_of_a_project(listed),
+            Verdict::Leave => fenced.is_some(),
+            Verdict::Wait | Verdict::Stop => false,
+        };
+        let inspected = if must_inspect { self.engine.inspect_container(&listed.id).await? } else { None };
+        let Some(container) = inspected.as_ref().or((!must_inspect).then_some(listed)) else {
+            return Ok(None);
+        };
+        if let (Verdict::Leave | Verdict::Keep, Some(is_stopped)) = (verdict, fenced) {
+            // The stop may still be in progress.
+            return if is_stopped {
+                self.lift_fence(container, origin, verdict).await
+            } else {
+                Ok(Some(RETRY_PAUSE))
+            };
         }
-        let step = match (verdict, container.state) {
-            (Verdict::Wait, _) => return self.expected.fenced(&container.id).map(|_| RETRY_PAUSE),
-            (Verdict::Leave, _)
-            | (Verdict::Stop, ContainerState::Created | ContainerState::Exited { .. }) => Ok(()),
-            (Verdict::Keep | Verdict::Stop, ContainerState::Dead) | (Verdict::Remove, _) => {
-                self.remove(&container).await
+        match (verdict, container.state) {
+            (Verdict::Wait, _) if fenced.is_some() => Ok(Some(RETRY_PAUSE)),
+            (Verdict::Wait, ContainerState::Exited { .. }) if is_of_a_project(container) => {
+                Ok(Some(RECORDING_PAUSE))
             }
+            // It awaits its replacement on another host.
+            (Verdict::Leave, state) if state.is_up() && is_of_a_project(container) => Ok(Some(RETRY_PAUSE)),
+            (Verdict::Wait | Verdict::Leave, _)
+            | (Verdict::Stop, ContainerState::Created | ContainerState::Exited { .. }) => Ok(None),
+            (Verdict::Keep | Verdict::Stop, ContainerState::Dead) => {
+                self.remove(container).await.map(|()| None)
+            }
+            (Verdict::Remove, _) => self.remove_unless_adopted(container, origin).await,
             (Verdict::Stop, _) => {
                 tracing::info!(container = %container.name, "stopping a container, since its run is stopped");
-                self.engine.stop(&container.id, None).await
+                self.lifecycle.stop(container).await.map(|()| None)
             }
-            (Verdict::Keep, state) if state.is_up() && container.health.as_deref() == Some(UNHEALTHY) => {
-                return self.restart_unhealthy(&container, origin).await;
-            }
-            (Verdict::Keep, state) if state.is_up() => {
-                self.spared.lock().remove(&container.id);
-                self.report_healthy(&container, origin).await;
-                Ok(())
-            }
-            (Verdict::Keep, ContainerState::Exited { code })
-                if self.expected.exited_by_itself(&container.id)
-                    && stays_down(restart_of(&container), code) =>
-            {
-                self.report(origin, if code == 0 { CopyNews::Completed } else { CopyNews::Exited { code } })
-                    .await;
-                Ok(())
-            }
-            (Verdict::Keep, _) => return self.restart_stopped(&container, origin).await,
-        };
-        match step {
-            Ok(()) => None,
-            Err(error) => {
-                tracing::warn!(container = %container.name, %error, "cannot reconcile a container; retrying");
-                Some(RETRY_PAUSE)
+            (Verdict::Keep, state) if state.is_up() => self.keep_running(container, origin).await,
+            (Verdict::Keep, _) => {
+                let info = self.lifecycle.project_of(container).await?;
+                match self.report_end(container, origin, info.as_ref()).await? {
+                    Some(is_recorded) => Ok((!is_recorded).then_some(RETRY_PAUSE)),
+                    None => self.restart_stopped(container, origin, info.map(|it| it.project.revision)).await,
+                }
             }
         }
+    }
+
+    /// Reports that a container has exited for good, and returns whether the group has replied.
+    /// `None`: it should run.
+    async fn report_end(
+        &self,
+        container: &Container,
+        origin: Origin,
+        info: Option<&ProjectInfo>,
+    ) -> Result<Option<bool>, EngineError> {
+        let Some(news) = self.lifecycle.last_news(container, is_job(container, info)).await? else {
+            return Ok(None);
+        };
+        Ok(Some(self.propose(origin, news).await.is_some()))
+    }
+
+    async fn keep_running(&self, container: &Container, origin: Origin) -> Step {
+        let is_left_behind = is_of_a_project(container)
+            && self.hosting.namespaces_of(&container.id).await? == Namespaces::Outdated;
+        if !is_left_behind && !is_unhealthy(container) {
+            self.hosting.set_spared(&container.id, false);
+            self.report_healthy(container, origin).await;
+            return Ok(None);
+        }
+        let info = self.lifecycle.project_of(container).await?;
+        if is_job(container, info.as_ref()) {
+            return Ok(None);
+        }
+        if is_left_behind {
+            tracing::info!(container = %container.name, "restarting a container after the owner of its namespace");
+            return self.restart(container, origin).await;
+        }
+        self.restart_unhealthy(container, origin, info.map(|it| it.project.revision)).await
+    }
+
+    /// A later attempt at the same part takes over a container that [`Lifecycle::is_irreplaceable`].
+    /// Its labels still have the token of the earlier one.
+    async fn remove_unless_adopted(&self, container: &Container, origin: Origin) -> Step {
+        let info = self.lifecycle.project_of(container).await?;
+        let copies =
+            info.iter().flat_map(|info| &info.runs).filter(|run| !run.stopped).flat_map(|run| &run.copies);
+        let mut copies = copies.filter(|copy| copy.part == origin.sub && copy.node == self.core.me);
+        match copies.next().map(|copy| &copy.state) {
+            Some(CopyState::Starting) if self.lifecycle.is_irreplaceable(container).await? => {
+                return Ok(Some(RETRY_PAUSE));
+            }
+            Some(CopyState::Up { token, container: id, .. }) if *id == container.id => {
+                let origin = Origin { token: *token, ..origin };
+                match self.report_end(container, origin, info.as_ref()).await? {
+                    Some(is_recorded) => return Ok((!is_recorded).then_some(RETRY_PAUSE)),
+                    None if container.state.is_up() => return Ok(None),
+                    None => self.report(origin, CopyNews::Lost { why: "it has exited".to_owned() }).await,
+                }
+            }
+            // The verdict is outdated.
+            Some(state) if state.has_exited() => return Ok(None),
+            _ => {}
+        }
+        self.remove(container).await.map(|()| None)
     }
 
     /// Starts a container that was stopped only because its lease could not be confirmed in time.
     /// Its sub-operation may also have started again; the new attempt then finds the container by
     /// its name.
-    async fn lift_fence(
-        &self,
-        container: &Container,
-        origin: Origin,
-        verdict: Verdict,
-        is_stopped: bool,
-    ) -> Option<Duration> {
-        // The stop is still in progress.
-        if !is_stopped {
-            return Some(RETRY_PAUSE);
+    async fn lift_fence(&self, container: &Container, origin: Origin, verdict: Verdict) -> Step {
+        let info = self.lifecycle.project_of(container).await?;
+        let ended =
+            if info.is_some() { self.report_end(container, origin, info.as_ref()).await? } else { None };
+        if ended == Some(false) {
+            return Ok(Some(RETRY_PAUSE));
         }
-        if !container.state.is_up() {
+        if ended.is_none() && !container.state.is_up() {
             if !self.is_leased(origin).await {
-                return Some(RETRY_PAUSE);
+                return Ok(Some(RETRY_PAUSE));
             }
             tracing::info!(container = %container.name, "starting a stopped container: its group confirms that it should run");
-            match self.engine.start(&container.id).await {
-                Ok(()) => self.expected.is_up(&container.id),
-                Err(error) if error.is_transient() => return Some(RETRY_PAUSE),
+            match self.lifecycle.start(container).await {
+                Ok(()) => {}
+                Err(error) if error.is_transient() => return Ok(Some(RETRY_PAUSE)),
                 Err(error) => {
                     tracing::warn!(container = %container.name, %error, "cannot start a container again");
                     if verdict == Verdict::Keep {
-                        self.report(
-                            origin,
-                            CopyNews::Lost { why: format!("cannot start it again: {error}") },
-                        )
-                        .await;
+                        self.report(origin, cannot_start(&error)).await;
                     }
                 }
             }
         }
         self.expected.unfence(&container.id);
-        None
+        Ok(None)
     }
 
     async fn remove(&self, container: &Container) -> Result<(), EngineError> {
         tracing::info!(container = %container.name, id = %container.id, "removing a container that the fleet no longer wants");
         self.hosting.withdraw(container).await;
         if container.state.is_up() {
-            self.engine.stop(&container.id, None).await?;
+            self.lifecycle.stop(container).await?;
         }
         self.hosting.remove_container(container).await?;
         self.expected.unfence(&container.id);
+        self.lifecycle.unmark(container).await;
         Ok(())
     }
 
     /// Starts a copy that should run but does not: it failed, its engine restarted, or a person
     /// stopped it.
-    async fn restart_stopped(&self, container: &Container, origin: Origin) -> Option<Duration> {
-        if !self.is_leased(origin).await {
-            return Some(RETRY_PAUSE);
+    /// `revision`: of its project.
+    async fn restart_stopped(&self, container: &Container, origin: Origin, revision: Option<u64>) -> Step {
+        let awaits_owner =
+            revision.is_some() && self.hosting.namespaces_of(&container.id).await? == Namespaces::Closed;
+        if awaits_owner || !self.is_leased(origin).await {
+            return Ok(Some(RETRY_PAUSE));
         }
-        if let Some(pause) = self.restart_pause(&container.id) {
-            return Some(pause);
+        let is_clean = revision.is_some() && container.state == ContainerState::Exited { code: 0 };
+        if let Some(pause) = self.restarts.lock().pause(&container.id, is_clean, revision, Instant::now()) {
+            return Ok(Some(if revision.is_some() { pause.min(DEPLOY_NOTICED_WITHIN) } else { pause }));
         }
         tracing::info!(container = %container.name, "starting a stopped copy, since it should run");
-        match self.engine.start(&container.id).await {
-            Ok(()) => {
-                self.expected.is_up(&container.id);
-                None
-            }
-            Err(error) if error.is_transient() => Some(RETRY_PAUSE),
-            Err(error) => {
-                self.report(origin, CopyNews::Lost { why: format!("cannot start it again: {error}") }).await;
-                None
-            }
-        }
+        self.hosting.note_exit(container);
+        self.start_if_wanted(container, origin).await
     }
 
     /// Restarts an unhealthy copy if the group allows it, which it does not while another copy of
     /// the run recovers. After a repeated failure, the group also places the copy on another host.
-    async fn restart_unhealthy(&self, container: &Container, origin: Origin) -> Option<Duration> {
-        if let Some(project) = container.labels.get(PROJECT_LABEL)
-            && Runtime::timeout(COMMON_FAILURE_PAUSE, (self.do_all_fail)(project.clone(), origin))
-                .await
-                .unwrap_or(false)
-        {
-            if self.spared.lock().insert(container.id.clone()) {
+    async fn restart_unhealthy(&self, container: &Container, origin: Origin, revision: Option<u64>) -> Step {
+        if let Some(project) = container.labels.get(PROJECT_LABEL) {
+            let asked = Runtime::timeout(COMMON_FAILURE_PAUSE, (self.do_all_fail)(project.clone(), origin));
+            let do_all_fail = asked.await.unwrap_or(false);
+            if self.hosting.set_spared(&container.id, do_all_fail) && do_all_fail {
                 tracing::warn!(container = %container.name, "not restarting an unhealthy container: all others fail too");
             }
-            return Some(COMMON_FAILURE_PAUSE);
+            let was_healthy = self.healthy.lock().contains(&container.id);
+            let age = self.hosting.running_for(&container.id).await?;
+            if do_all_fail || age.is_none_or(|age| !was_healthy && age < SLOW_START_MAX) {
+                return Ok(Some(COMMON_FAILURE_PAUSE));
+            }
         }
         if self.core.formats.agreed() < FormatLevel::V0_3
             || self.propose(origin, CopyNews::Unhealthy).await != Some(true)
         {
             // The next reconciliation tries again.
-            return None;
+            return Ok(None);
+        }
+        tracing::warn!(container = %container.name, "restarting a copy, since its health check fails");
+        self.restarts.lock().count(&container.id, revision, Instant::now());
+        self.restart(container, origin).await
+    }
+
+    async fn restart(&self, container: &Container, origin: Origin) -> Step {
+        self.lifecycle.stop(container).await?;
+        // Record this even if the start fails, so that the stop does not count as an exit by itself.
+        self.expected.was_stopped(&container.id);
+        if !self.is_leased(origin).await {
+            return Ok(Some(RETRY_PAUSE));
+        }
+        self.start_if_wanted(container, origin).await
+    }
+
+    /// The steps before may have taken long, and the run may be stopped by now.
+    async fn start_if_wanted(&self, container: &Container, origin: Origin) -> Step {
+        if !self.should_still_run(origin).await {
+            return Ok(Some(RETRY_PAUSE));
         }
         self.healthy.lock().remove(&container.id);
-        tracing::warn!(container = %container.name, "restarting a copy, since its health check fails");
-        self.count_restart(&container.id);
-        let restarted = match self.engine.stop(&container.id, None).await {
-            Ok(()) => {
-                // Record this even if the start fails, so that the stop does not count as an exit
-                // by itself.
-                self.expected.was_stopped(&container.id);
-                // The stop may have taken long, and the run may be stopped by now.
-                if !self.is_leased(origin).await || !self.should_still_run(origin).await {
-                    return Some(RETRY_PAUSE);
-                }
-                self.engine.start(&container.id).await
-            }
-            Err(error) => Err(error),
-        };
-        match restarted {
-            Ok(()) => None,
-            Err(error) => {
-                tracing::warn!(container = %container.name, %error, "cannot restart a copy; retrying");
-                Some(RETRY_PAUSE)
-            }
+        match self.lifecycle.start(container).await {
+            Err(error) if !error.is_transient() => self.report(origin, cannot_start(&error)).await,
+            started => started?,
         }
+        Ok(None)
     }
 
     /// Whether the node's lease allows a start, or the container needs none. The time is limited
@@ -438,40 +513,13 @@ impl ContainerReconciler {
             return;
         }
         let age = (Runtime::unix_time_ms() / 1_000).saturating_sub(container.created_unix_s);
-        let was_restarted = self.restarts.lock().contains_key(&container.id);
+        let was_restarted = self.restarts.lock().has(&container.id);
         let must_report =
             self.healthy.lock().insert(container.id.clone()) && (was_restarted || age < HEALTH_REPORT_AGE_S);
         if must_report && self.propose(origin, CopyNews::Healthy).await.is_none() {
             // The next reconciliation reports it.
             self.healthy.lock().remove(&container.id);
         }
-    }
-
-    /// Returns how long to wait before the next start. `None` means now, and counts as a restart.
-    fn restart_pause(&self, container: &str) -> Option<Duration> {
-        let now = Instant::now();
-        let mut all = self.restarts.lock();
-        if let Some(restarts) = all.get_mut(container) {
-            if now >= restarts.last + STABLE_AFTER + RESTART_PAUSE_MAX {
-                restarts.count = 0;
-            }
-            let pause = (Duration::from_secs(1) * (1 << restarts.count.min(6))).min(RESTART_PAUSE_MAX);
-            let due = restarts.last + pause;
-            if restarts.count > 0 && now < due {
-                return Some(due - now);
-            }
-        }
-        drop(all);
-        self.count_restart(container);
-        None
-    }
-
-    fn count_restart(&self, container: &str) {
-        let now = Instant::now();
-        let mut all = self.restarts.lock();
-        let restarts = all.entry(container.to_owned()).or_insert(Restarts { count: 0, last: now });
-        restarts.count += 1;
-        restarts.last = now;
     }
 
     /// Reports news of a copy. If that fails, the next reconciliation reports it again.
@@ -493,9 +541,12 @@ impl ContainerReconciler {
     }
 }
 
-/// Whether a copy that has exited by itself is left at that.
-fn stays_down(restart: Restart, code: i64) -> bool {
-    restart == Restart::No || restart == Restart::OnFailure && code == 0
+fn is_unhealthy(container: &Container) -> bool {
+    container.health.as_deref() == Some(UNHEALTHY)
+}
+
+fn cannot_start(error: &EngineError) -> CopyNews {
+    CopyNews::Lost { why: format!("cannot start it again: {error}") }
 }
 
 /// The partition with the record of a container's run or operation.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use longshore_core::{NodeId, Runtime};
+use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::operations::Origin;
 use longshore_raft::transport::{Lane, TransportRef};
 use parking_lot::Mutex;
@@ -46,9 +46,11 @@ pub(crate) struct ExpectedContainers {
     /// Running containers, with the event session in which they were last seen running.
     up: Mutex<BTreeMap<String, u64>>,
     event_session: AtomicU64,
-    /// Containers that some task is changing.
-    reserved: Mutex<BTreeSet<String>>,
+    /// Containers that some task is changing, each with whether another task was turned away.
+    reserved: Mutex<BTreeMap<String, bool>>,
     changed: Notify,
+    /// The earliest call of [`Self::look_after`] that still waits.
+    next_look: Mutex<Option<Instant>>,
 }
 
 /// The right to start and stop a container, until this is dropped.
@@ -56,7 +58,10 @@ pub(crate) struct Reserved(Arc<ExpectedContainers>, String);
 
 impl Drop for Reserved {
     fn drop(&mut self) {
-        self.0.reserved.lock().remove(&self.1);
+        // The other task may have seen an exit, and no further event would follow.
+        if self.0.reserved.lock().remove(&self.1) == Some(true) {
+            self.0.look();
+        }
     }
 }
 
@@ -70,10 +75,26 @@ impl ExpectedContainers {
         self.changed.notify_one();
     }
 
+    /// The same after a pause, unless it runs before then anyway. Each run asks for its pauses
+    /// anew, so their timers would multiply.
+    pub(super) async fn look_after(&self, pause: Duration) {
+        let (now, due) = (Instant::now(), Instant::now() + pause);
+        {
+            let mut next = self.next_look.lock();
+            if next.is_some_and(|next| now < next && next <= due) {
+                return;
+            }
+            *next = Some(due);
+        }
+        Runtime::sleep_until(due).await;
+        self.look();
+    }
+
     /// `None`: another task has reserved the container.
     pub(crate) fn reserve(self: &Arc<Self>, container: &str) -> Option<Reserved> {
-        let is_free = self.reserved.lock().insert(container.to_owned());
-        is_free.then(|| Reserved(Arc::clone(self), container.to_owned()))
+        let is_taken =
+            *self.reserved.lock().entry(container.to_owned()).and_modify(|it| *it = true).or_default();
+        (!is_taken).then(|| Reserved(Arc::clone(self), container.to_owned()))
     }
 
     fn expect(&self, copies: Vec<Origin>) {

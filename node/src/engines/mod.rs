@@ -11,8 +11,10 @@ mod calls;
 mod container_reconciler;
 mod expected_containers;
 mod fleet;
+mod lifecycle;
 #[cfg(test)]
 mod recorded_tests;
+mod restarts;
 mod rpc_server;
 mod streams;
 
@@ -23,4 +25,5 @@ pub(crate) use calls::{
 pub(crate) use container_reconciler::{ContainerReconciler, VERDICT_TIMEOUT};
 pub(crate) use expected_containers::{ExpectedContainers, Reserved};
 pub(crate) use fleet::{EngineStream, Engines, StreamInput};
+pub(crate) use lifecycle::{Lifecycle, hooks_label};
 pub(crate) use rpc_server::EngineRpcServer;

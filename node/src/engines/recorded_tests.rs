@@ -43,6 +43,7 @@ fn calls() -> Vec<(&'static str, EngineCall)> {
         env: vec!["f".into()],
         user: Some("g".into()),
         working_dir: Some("h".into()),
+        ..ExecSpec::default()
     };
     let size = TerminalSize { rows: 316, columns: 317 };
     let talk = Talk { process: Process::Command(command.clone()), terminal: Some(size) };

@@ -92,6 +92,7 @@ impl Hosting {
             let mut is_done = !has_projects;
             if self.table.was_used() {
                 let hosted = self.listed().await;
+                self.check_early();
                 let error = self.route().await.err();
                 if let Some(error) = error.as_ref().filter(|_| error != last_error) {
                     tracing::warn!(error, "the proxy does not work; retrying");
@@ -270,10 +271,10 @@ impl Hosting {
             longshore_core::mutant!("route-to-any-container" => if it.label(super::SERVICE_LABEL) == service.name && it.label(PROJECT_LABEL) == project {
                 return it.is_healthy();
             });
-            it.is_healthy()
-                && service.admitted.contains(&(me, it.origin.sub))
-                && !withdrawn.contains(&it.container.id)
+            service.admitted.contains(&(me, it.origin.sub)) && !withdrawn.contains(&it.container.id)
         };
+        let has_others = service.admitted.iter().any(|(node, _)| *node != me);
+        let serving = self.best_of(hosted.iter().filter(serves).collect(), has_others);
         let published = service.published.iter().map(|it| proxy::Published {
             ip: it.ip,
             port: it.port,
@@ -287,7 +288,7 @@ impl Hosting {
             published: published.collect(),
             address: service.address,
             exposed: service.exposed.clone(),
-            backends: hosted.iter().filter(serves).filter_map(Hosted::backend).collect(),
+            backends: serving.into_iter().filter_map(Hosted::backend).collect(),
             nodes: service
                 .admitted
                 .iter()

@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL};
 use crate::docker::{
-    Changed, Container, ContainerDetails, ContainerState, EngineError, EngineEvent, LogQuery,
+    Changed, Container, ContainerDetails, ContainerState, EngineError, EngineEvent, ExecSpec, LogQuery,
+    Output,
 };
 use crate::ports::proxy;
 
@@ -43,6 +44,8 @@ pub(super) struct Local {
     /// Ids of changed containers. `None`: anything may have changed.
     changed: Mutex<Option<BTreeSet<String>>>,
     reading: tokio::sync::Mutex<()>,
+    /// The last exit codes of restarted containers. The engine forgets them at a start.
+    exits: Mutex<BTreeMap<String, i64>>,
 }
 
 impl Hosted {
@@ -54,6 +57,11 @@ impl Hosted {
     pub(super) fn is_healthy(&self) -> bool {
         self.details.running_ms.is_some()
             && matches!(self.details.health, Health::Healthy | Health::Unchecked)
+    }
+
+    /// `None`: it does not run.
+    pub(super) fn running_for(&self) -> Option<Duration> {
+        self.details.running_ms.map(|ms| Duration::from_millis(ms) + self.read.elapsed())
     }
 
     pub(super) fn uses_names(&self) -> bool {
@@ -77,7 +85,7 @@ impl Hosted {
         Origin::awaited_name(&self.container.labels, &self.container.name)
     }
 
-    fn seen(&self) -> SeenContainer {
+    fn seen(&self, last_exit: Option<i64>) -> SeenContainer {
         let Self { container, details, .. } = self;
         SeenContainer {
             origin: self.origin,
@@ -85,12 +93,25 @@ impl Hosted {
             awaits_name: self.awaited_name().is_some(),
             running_ms: details.running_ms,
             has_exited: details.has_exited,
-            exit_code: if let ContainerState::Exited { code } = container.state { Some(code) } else { None },
+            exit_code: if let ContainerState::Exited { code } = container.state {
+                Some(code)
+            } else {
+                last_exit
+            },
             health: details.health,
             health_limit_ms: details.health_limit_ms,
             exposed: details.exposed.clone(),
         }
     }
+}
+
+async fn end_of(mut chunks: mpsc::Receiver<Output>) -> String {
+    let mut bytes = Vec::new();
+    while let Some(Output { bytes: chunk, .. }) = chunks.recv().await {
+        bytes.extend_from_slice(&chunk);
+        bytes.drain(..bytes.len().saturating_sub(OUTPUT_BYTES_MAX));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 impl Hosting {
@@ -155,8 +176,13 @@ impl Hosting {
             let details = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.details(&container.id))
                 .await
                 .map_err(silent)??;
-            all.extend(details.map(|details| Hosted { container, origin, details, read: Instant::now() }));
+            let Some(mut details) = details else { continue };
+            self.checks.complete(&container.id, &mut details);
+            all.push(Hosted { container, origin, details, read: Instant::now() });
         }
+        let exists = |id: &str| all.iter().any(|it| it.container.id == id);
+        self.checks.retain(exists);
+        self.local.exits.lock().retain(|id, _| exists(id));
         Ok(Arc::new(all))
     }
 
@@ -170,7 +196,39 @@ impl Hosting {
     }
 
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
-        Ok(self.look_at(project).await?.iter().map(Hosted::seen).collect())
+        let hosted = self.look_at(project).await?;
+        let exits = self.local.exits.lock();
+        Ok(hosted.iter().map(|it| it.seen(exits.get(&it.container.id).copied())).collect())
+    }
+
+    /// Remembers how a container of a project has exited, before it starts again.
+    pub(crate) fn note_exit(&self, container: &Container) {
+        if let ContainerState::Exited { code } = container.state
+            && container.labels.contains_key(PROJECT_LABEL)
+        {
+            self.local.exits.lock().insert(container.id.clone(), code);
+        }
+    }
+
+    /// Whether the engine has run ever since the container's last start. Then neither a reboot nor
+    /// a restart of the engine has ended the container.
+    pub(crate) async fn has_engine_outlived(&self, id: &str) -> Result<bool, EngineError> {
+        let started = self.parts.host.details(id).await?.and_then(|details| details.last_start_unix_ms);
+        let engine_started = self.parts.host.engine_start_unix_ms().await?;
+        Ok(engine_started.is_some() && engine_started <= started)
+    }
+
+    /// Since the container's last start. `None`: it does not run.
+    pub(crate) async fn running_for(&self, id: &str) -> Result<Option<Duration>, EngineError> {
+        Ok(self.parts.host.details(id).await?.and_then(|it| it.running_ms).map(Duration::from_millis))
+    }
+
+    /// Runs a command in a container. Returns its exit code, and the end of its output.
+    pub(crate) async fn exec(&self, id: &str, command: &ExecSpec) -> Result<(i64, String), EngineError> {
+        let (sink, chunks) = mpsc::channel(4);
+        let (code, output) =
+            futures_util::future::join(self.engine()?.exec(id, command, sink), end_of(chunks)).await;
+        Ok((code?, output.trim().to_owned()))
     }
 
     /// See [`ContainerDetails::unhealthy_ms`]. Empty if the engine does not answer.
@@ -186,17 +244,10 @@ impl Hosting {
         else {
             return String::new();
         };
-        let ((sink, mut chunks), mut bytes) = (mpsc::channel(4), Vec::new());
+        let (sink, chunks) = mpsc::channel(4);
         let query = LogQuery { tail: Some(OUTPUT_LINES), ..LogQuery::default() };
-        let gather = async {
-            while let Some(crate::docker::Output { bytes: chunk, .. }) = chunks.recv().await {
-                bytes.extend_from_slice(&chunk);
-                bytes.drain(..bytes.len().saturating_sub(OUTPUT_BYTES_MAX));
-            }
-        };
         // Some log drivers cannot be read.
-        let _ = futures_util::future::join(engine.logs(id, &query, sink), gather).await;
-        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+        let (_, mut text) = futures_util::future::join(engine.logs(id, &query, sink), end_of(chunks)).await;
         if !found.details.health_output.is_empty() {
             text = format!("{}\nhealth check: {}", text.trim_end(), found.details.health_output);
         }

@@ -7,6 +7,8 @@
 //! | [`compose`] | the labels, names and copied files that Docker Compose would give it |
 //! | [`containers`] | what the engine shows of them |
 //! | [`data`] | anonymous volumes, relative paths, and the take-over from Compose |
+//! | [`health`] | early health checks, and which containers get connections |
+//! | [`namespaces`] | whether the owner of a shared namespace has restarted |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
@@ -17,6 +19,8 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
+mod health;
+mod namespaces;
 mod options;
 mod preparation;
 mod setup;
@@ -36,6 +40,7 @@ use tokio::sync::{Notify, Semaphore};
 
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::Survey;
+pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::table::GroupRoutes;
 use crate::builds::BuildRunner;
 use crate::core::Core;
@@ -87,6 +92,7 @@ pub(crate) struct Hosting {
     table: table::Table,
     local: containers::Local,
     data: data::DataState,
+    checks: health::Checks,
     /// Containers that get no connections, because they are about to be stopped.
     withdrawn: Mutex<BTreeSet<String>>,
     /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
@@ -113,6 +119,7 @@ impl Hosting {
             table: Default::default(),
             local: Default::default(),
             data: Default::default(),
+            checks: Default::default(),
             withdrawn: Mutex::default(),
             routing: Default::default(),
             proxy: Mutex::default(),

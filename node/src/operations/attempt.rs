@@ -19,8 +19,7 @@ use crate::core::Core;
 use crate::counters::{Outcome, Reason};
 use crate::credentials::allowed;
 use crate::docker::{ContainerEngine, EngineError};
-use crate::engines::ExpectedContainers;
-use crate::hosting::Hosting;
+use crate::engines::{ExpectedContainers, Lifecycle};
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -39,7 +38,7 @@ pub(crate) struct AttemptTools {
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) builds: Arc<BuildRunner>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) hosting: Arc<Hosting>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 /// The result of a claim.
@@ -265,7 +264,7 @@ async fn check_image(core: &Core, engine: &dyn ContainerEngine, work: &Work) -> 
 async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
-    AttemptTools { expected, builds, leases, hosting }: AttemptTools,
+    AttemptTools { expected, builds, leases, lifecycle }: AttemptTools,
     (lease, worker): (Arc<HeldLease>, Arc<Worker>),
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
@@ -293,7 +292,8 @@ async fn perform(
                 lease,
                 expected,
                 leases,
-                hosting: &hosting,
+                hosting: &lifecycle.hosting,
+                lifecycle: &lifecycle,
                 worker: &worker,
                 is_pinned,
             };

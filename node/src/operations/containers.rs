@@ -23,8 +23,8 @@ use crate::confinement;
 use crate::core::Core;
 use crate::credentials::allowed;
 use crate::docker::gateway::Refusal;
-use crate::docker::{ContainerEngine, EngineError, LocalImage, NewContainer};
-use crate::engines::ExpectedContainers;
+use crate::docker::{Container, ContainerEngine, EngineError, LocalImage, NewContainer};
+use crate::engines::{ExpectedContainers, Lifecycle, hooks_label};
 use crate::hosting::Hosting;
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
@@ -49,9 +49,10 @@ pub(super) struct RunAttempt<'a> {
     pub(super) router: &'a PartitionRouter,
     pub(super) engine: &'a Arc<dyn ContainerEngine>,
     pub(super) lease: &'a Arc<HeldLease>,
-    pub(super) expected: &'a ExpectedContainers,
+    pub(super) expected: &'a Arc<ExpectedContainers>,
     pub(super) leases: &'a Leases,
     pub(super) hosting: &'a Hosting,
+    pub(super) lifecycle: &'a Lifecycle,
     pub(super) worker: &'a Worker,
     /// Whether the image was pinned, so that its tag must follow.
     pub(super) is_pinned: bool,
@@ -68,6 +69,11 @@ impl RunAttempt<'_> {
         let (is_confined, owner) = (spec.is_confined(), spec.owner().unwrap_or_default().to_owned());
         let session = spec.labels.get(SESSION_LABEL).cloned().unwrap_or_default();
         spec = spec.without_marks();
+        if spec.service.is_some()
+            && let Some(id) = self.adopt().await?
+        {
+            return Ok(id);
+        }
         self.get_image(&spec).await?;
         if kept.is_some() {
             // When its daemon starts, Docker starts all containers with a restart policy, even
@@ -110,6 +116,10 @@ impl RunAttempt<'_> {
             return Ok(id);
         }
         if let Err(error) = self.engine.start(&id).await {
+            // It may have started, and may be a job. The next attempt finds out.
+            if error.is_transient() && new.spec.service.is_some() {
+                return Err(error);
+            }
             // If only the reply was lost, the container may have started. Remove it, since the next
             // attempt has another token.
             if let Err(left) = self.engine.remove(&id, true).await {
@@ -130,7 +140,33 @@ impl RunAttempt<'_> {
             });
         }
         self.expected.is_up(&id);
+        if let Some(setup) = &new.spec.service {
+            self.lifecycle.run_hooks(&id, "post_start", &setup.hooks.post_start).await?;
+        }
         Ok(id)
+    }
+
+    /// Returns the container of an earlier attempt if that has done work which must not be done
+    /// twice. Otherwise waits until the container reconciler has removed it.
+    async fn adopt(&self) -> Result<Option<String>, EngineError> {
+        if self.lease.token == 1 {
+            return Ok(None);
+        }
+        let fleet = self.core.fleet.to_string();
+        let is_earlier = |it: &Container| {
+            Origin::of(&it.labels, &it.name, &fleet).is_some_and(|origin| origin.sub == self.lease.key)
+        };
+        while let Some(earlier) = self.engine.list_containers().await?.into_iter().find(is_earlier) {
+            if let Some(_reserved) = self.expected.reserve(&earlier.id)
+                && let Some(earlier) = self.engine.inspect_container(&earlier.id).await?
+                && self.lifecycle.is_irreplaceable(&earlier).await?
+            {
+                return Ok(Some(earlier.id));
+            }
+            self.expected.look();
+            Runtime::sleep(RETRY_PAUSE).await;
+        }
+        Ok(None)
     }
 
     async fn get_image(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
@@ -181,6 +217,7 @@ impl RunAttempt<'_> {
         let name = new.name.clone();
         new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
         new.labels.extend(Hosting::labels(setup));
+        new.labels.extend([hooks_label(&setup.hooks)]);
         self.hosting.set_up(&mut new.spec, setup).await?;
         let handed = self.hosting.hand_volumes(new, setup).await?;
         let id = match self.create(new).await {

@@ -55,7 +55,7 @@ pub(crate) use validate::Restoration;
 
 use crate::core::Core;
 use crate::docker::ContainerEngine;
-use crate::engines::ExpectedContainers;
+use crate::engines::{ExpectedContainers, Lifecycle};
 use crate::leases::Leases;
 use crate::ports::{PointTimings, VolumeHost};
 use crate::ring::PartitionRouter;
@@ -77,6 +77,7 @@ pub(crate) struct PointsOptions {
     pub(crate) neighbours: Neighbours,
     pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) floor: MinFreeSpace,
     pub(crate) timings: PointTimings,
@@ -95,6 +96,7 @@ pub(crate) struct Points {
     neighbours: Neighbours,
     volumes: Option<Arc<dyn VolumeHost>>,
     leases: Arc<Leases>,
+    lifecycle: Arc<Lifecycle>,
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
@@ -117,6 +119,7 @@ impl Points {
             neighbours,
             volumes,
             leases,
+            lifecycle,
             disk,
             floor,
             timings,
@@ -130,6 +133,7 @@ impl Points {
             neighbours,
             volumes,
             leases,
+            lifecycle,
             timings,
             stop,
             store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),

@@ -63,7 +63,7 @@ pub(super) fn check_strangers(info: &SessionInfo, users: &[VolumeUser]) -> Resul
 impl Attempt {
     /// `with_paused`: also those that a user has paused.
     pub(super) async fn stop_runs(&self, with_paused: bool) -> Result<Stopped, Failure> {
-        let ((host, engine), deadline) = (self.points.host()?, Instant::now() + BUSY_MAX);
+        let ((host, _), deadline) = (self.points.host()?, Instant::now() + BUSY_MAX);
         self.begin("stopping the containers", 0);
         while let Err(failure) = self.report(Report::Hold(true)).await {
             if !failure.may_pass || Instant::now() > deadline {
@@ -95,7 +95,7 @@ impl Attempt {
             users.into_iter().filter(|user| must_stop(user) && info.has_container(&user.name))
         };
         stopped.containers = running(users).map(|user| user.id).collect();
-        try_join_all(stopped.containers.iter().map(|id| engine.stop(id, None))).await?;
+        try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.suspend(id))).await?;
         match running(host.users(&volumes).await?).next() {
             Some(user) => Err(Failure::passing(format!("the container {} runs again", user.name))),
             None => Ok(stopped),
@@ -104,9 +104,8 @@ impl Attempt {
 
     /// If this fails, the container reconciler starts them once the hold has ended.
     pub(super) async fn start_again(&self, mut stopped: Stopped) -> Result<(), Failure> {
-        let (_, engine) = self.points.host()?;
         self.report(Report::Hold(false)).await?;
-        try_join_all(stopped.containers.iter().map(|id| engine.start(id))).await?;
+        try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.resume(id))).await?;
         stopped.verdicts_expire = Instant::now();
         Ok(())
     }

@@ -96,6 +96,8 @@ pub trait ProjectHost: Send + Sync + 'static {
         setup: &'a proxy::Setup,
         routes: &'a proxy::Routes,
     ) -> BoxFuture<'a, Result<proxy::Status, String>>;
+    /// The engine's last start, on its own clock. `None`: it cannot tell.
+    fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>>;
     /// Whether the engine is rootless. Then the host cannot reach the bridges of its containers.
     fn is_rootless(&self) -> HostResult<'_, bool>;
     /// The process that has a port, such as `nginx (process 812)`, if the proxy can tell.

@@ -69,6 +69,9 @@ async fn containers_have_details_and_names(host: &dyn ProjectHost, suite: &Suite
     assert_eq!(state().await, (true, true, false));
     suite.engine.stop(&id, Some(std::time::Duration::ZERO)).await.expect("it stops");
     assert_eq!(state().await, (false, false, true));
+    let last_start =
+        host.details(&id).await.expect("the engine answers").and_then(|it| it.last_start_unix_ms);
+    assert!(last_start.is_some() && host.engine_start_unix_ms().await.expect("it answers") <= last_start);
     suite.engine.start(&id).await.expect("it starts again");
     assert_eq!(state().await, (true, true, true));
 

@@ -216,15 +216,20 @@ fn with_its_session(kept: &Kept) -> OpenPart {
     OpenPart { sub: kept.copies[0].part, kind: "run", subject, is_running: true }
 }
 
-/// Copies of a run that are up on a node and will be replaced elsewhere.
+/// Copies of a run that are up on a node and will be replaced elsewhere. That of a service also
+/// counts while its replacement starts, since it serves until then.
 fn up_on(kept: &Kept, node: NodeId) -> impl Iterator<Item = OpenPart> + '_ {
     let copies = kept.copies.iter().enumerate().filter(|_| !kept.stopped && kept.volumes().is_empty());
-    let up = copies.filter(move |(index, copy)| copy.node == node && kept.is_up(*index));
-    up.map(|(index, copy)| OpenPart {
-        sub: copy.part,
-        kind: "run",
-        subject: kept.spec.container_name(kept.run, index as u32),
-        is_running: true,
+    copies.filter_map(move |(index, copy)| {
+        let previous = copy.previous.filter(|it| it.node == node && kept.service().is_some());
+        let sub =
+            (copy.node == node && kept.is_up(index)).then_some(copy.part).or(previous.map(|it| it.part))?;
+        Some(OpenPart {
+            sub,
+            kind: "run",
+            subject: kept.spec.container_name(kept.run, index as u32),
+            is_running: true,
+        })
     })
 }
 

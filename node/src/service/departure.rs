@@ -14,11 +14,15 @@ use longshore_core::voters::can_spare;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::Command;
+use longshore_model::operations::{Origin, Verdict};
 
 use super::operations::operation_error;
 use super::views::{leader_name, leads, list_names, name_of};
 use super::volumes::staying_views;
 use super::{LISTING_TIMEOUT, Service};
+use crate::docker::Container;
+use crate::engines::{EngineCall, EngineReply};
+use crate::hosting::PROJECT_LABEL;
 use crate::ring::{NodeWork, OpenPart};
 
 /// Interval at which a leaving node checks for open work.
@@ -26,13 +30,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of checks in a row that must find nothing: a submission that was placed earlier may still
 /// be on its way to the log.
 const EMPTY_CHECKS: u32 = 2;
+/// How long after its death a node is suspect, and has failed, at the latest.
+const SUSPECT_WITHIN: Duration = Duration::from_secs(1);
+const FAILED_WITHIN: Duration = Duration::from_secs(20);
+const STATE_POLL: Duration = Duration::from_millis(100);
 
 #[async_trait]
 impl DepartureService for Service {
     async fn node_work(&self, node: String) -> Result<NodeWorkView, ApiError> {
         self.linearize().await?;
         let id = self.resolve(&node)?;
-        let NodeWork { open, staying, .. } = self.router.work_of(id).await.map_err(operation_error)?;
+        let NodeWork { open, staying, .. } = self.remaining_work(id).await?;
         let view = self.view_of(id)?;
         Ok(NodeWorkView {
             node: view.name,
@@ -139,6 +147,49 @@ impl DepartureService for Service {
 }
 
 impl Service {
+    /// Waits while a node is silent but does not count as dead yet, as after it was switched off.
+    pub(super) async fn until_alive_or_failed(&self, node: NodeId) {
+        let since = Instant::now();
+        while match self.core.peer_state(node) {
+            PeerState::Alive => since.elapsed() < SUSPECT_WITHIN,
+            PeerState::Suspect => since.elapsed() < FAILED_WITHIN,
+            PeerState::Failed => false,
+        } {
+            Runtime::sleep(STATE_POLL).await;
+        }
+    }
+
+    /// The work of a node. It includes the replaced containers of projects until they have stopped,
+    /// which takes their hooks and their grace time.
+    async fn remaining_work(&self, node: NodeId) -> Result<NodeWork, ApiError> {
+        let mut work = self.router.work_of(node).await.map_err(operation_error)?;
+        if !work.open.is_empty() || self.core.peer_state(node) != PeerState::Alive {
+            return Ok(work);
+        }
+        // Nobody could stop the containers of an engine that does not answer.
+        let listed =
+            Runtime::timeout(LISTING_TIMEOUT, self.work.engines.ask(node, EngineCall::Containers)).await;
+        let Ok(Ok(EngineReply::Containers(listing))) = listed else { return Ok(work) };
+        let (fleet, containers) = (self.core.fleet.to_string(), listing.items.into_iter());
+        let is_own = |it: &Container| {
+            it.labels.contains_key(PROJECT_LABEL) && Origin::made_by(&it.labels) == Some(node)
+        };
+        for container in containers.filter(|it| listing.last_seen.is_none() && it.state.is_up() && is_own(it))
+        {
+            let Some(origin) = Origin::of(&container.labels, &container.name, &fleet) else { continue };
+            let verdicts = self.router.verdicts(origin.sub.operation.partition, node, vec![origin]).await;
+            if verdicts.map_err(operation_error)?.contains(&Verdict::Remove) {
+                work.open.push(OpenPart {
+                    sub: origin.sub,
+                    kind: "run",
+                    subject: container.name,
+                    is_running: true,
+                });
+            }
+        }
+        Ok(work)
+    }
+
     /// Fails if the fleet would lose its quorum without `leaver`.
     fn check_spare(&self, leaver: NodeId) -> Result<(), ApiError> {
         let status = self.core.group.status();
@@ -242,10 +293,10 @@ impl Service {
         let (mut empty, mut work) = (0, None);
         loop {
             let left = give_up - Instant::now();
-            work = match Runtime::timeout(left.max(LISTING_TIMEOUT), self.router.work_of(node)).await {
+            work = match Runtime::timeout(left.max(LISTING_TIMEOUT), self.remaining_work(node)).await {
                 Ok(Ok(work)) => Some(work),
                 Ok(Err(error)) => {
-                    tracing::info!(%error, "cannot list the open work of this node; retrying");
+                    tracing::info!(error = error.message, "cannot list the open work of this node; retrying");
                     None
                 }
                 Err(_) => work,

@@ -174,7 +174,7 @@ fn command(request: ExecRequest) -> Result<ExecSpec, ApiError> {
         Some(bad) => {
             Err(ApiError::new(ErrorCode::Invalid, format!("{bad:?} is not a variable such as LEVEL=debug")))
         }
-        None => Ok(ExecSpec { command, env, user, working_dir }),
+        None => Ok(ExecSpec { command, env, user, working_dir, ..ExecSpec::default() }),
     }
 }
 

@@ -294,6 +294,9 @@ impl Service {
     async fn draft_failover(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
         let mut draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
         let (name, home) = (draft.name().clone(), draft.needed_home()?);
+        if asked.confirmed_off {
+            self.until_alive_or_failed(home).await;
+        }
         let host = self.node_name(home);
         let lease = self.work.points.lease_of(&draft.info.session, home);
         let ending = lease.filter(|(_, state)| *state != LeaseState::Open).map(|(epoch, _)| epoch);
@@ -301,10 +304,7 @@ impl Service {
             // The end of the lease proves what the operator would have to confirm.
             (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
             (true, true) => {
-                let hint = format!(
-                    "`longshore session move {name}` loses nothing. If {host} has just died, wait until \
-                     `longshore node ls` shows it as failed"
-                );
+                let hint = format!("`longshore session move {name}` loses nothing");
                 return Err(conflict(format!("{host} is not off: it has just responded")).hint(hint));
             }
             (false, false) if !asked.dry_run => {

@@ -169,6 +169,10 @@ impl ProjectHost for LocalHost {
         Box::pin(self.proxy.route(setup, routes))
     }
 
+    fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>> {
+        Box::pin(async move { self.engine()?.started_unix_ms().await })
+    }
+
     fn is_rootless(&self) -> HostResult<'_, bool> {
         Box::pin(async move {
             let engine = self.engine()?;

@@ -2,6 +2,7 @@
 //!
 //! - Only one container with a project's volume runs at a time, and always on the same host.
 //! - A deploy whose containers exit never succeeds.
+//! - No version of a job starts twice.
 //! - Without faults, no request fails during an update or a rollback.
 //! - Liveness: after the faults a good deploy succeeds, and the engines then run exactly its
 //!   containers, under their names. They still do after a deploy that is rolled back.
@@ -19,6 +20,7 @@ pub struct Projects {
     home: Option<HostId>,
     deploys: u64,
     requests: u64,
+    jobs: usize,
 }
 
 impl Checker for Projects {
@@ -44,6 +46,12 @@ impl Checker for Projects {
                 )));
             }
             ProjectEvent::Ended { .. } => self.deploys += 1,
+            ProjectEvent::JobsStarted(jobs) => {
+                if let Some(twice) = jobs.windows(2).find(|pair| pair[0] == pair[1]) {
+                    return Err(is_unsafe(format!("the job {} ran twice", twice[0])));
+                }
+                self.jobs = jobs.len();
+            }
             ProjectEvent::Request(Ok(())) => self.requests += 1,
             ProjectEvent::Request(Err(why)) => {
                 return Err(is_unsafe(format!("a request fails during a deploy: {why}")));
@@ -59,8 +67,8 @@ impl Checker for Projects {
 
     fn finish(&mut self) -> Result<Verified, Violation> {
         let claim = format!(
-            "{} deploys have ended truthfully; {} requests during updates were served",
-            self.deploys, self.requests
+            "{} deploys have ended truthfully; {} jobs ran once; {} requests during updates were served",
+            self.deploys, self.jobs, self.requests
         );
         Ok(Verified { checker: NAME.into(), claim, events: self.deploys, undecided: 0 })
     }

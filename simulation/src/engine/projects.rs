@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
-use longshore_node::docker::{BoxFuture, ContainerDetails, EngineError, NewContainer, Program};
+use longshore_node::docker::{BoxFuture, ContainerDetails, EngineError, JournalEvent, NewContainer, Program};
 use longshore_node::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 use longshore_storage::BlobReader;
 
@@ -13,13 +13,20 @@ use super::HostEngine;
 /// A container whose variable `CRASH` has this value exits at once.
 pub const AT_ONCE: &str = "at-once";
 
+/// A container with this label exits with 0 at once. The value names its version.
+pub const JOB_LABEL: &str = "job";
+
 /// The value of a container's variable.
 pub fn variable<'a>(container: &'a NewContainer, name: &str) -> Option<&'a str> {
     container.spec.env.iter().find(|it| it.name == name).map(|it| it.value.as_str())
 }
 
 pub(super) fn program(container: &NewContainer) -> Program {
-    Program { ends: (variable(container, "CRASH") == Some(AT_ONCE)).then_some(3), ..Program::default() }
+    let completes = container.spec.labels.contains_key(JOB_LABEL).then_some(0);
+    Program {
+        ends: (variable(container, "CRASH") == Some(AT_ONCE)).then_some(3).or(completes),
+        ..Program::default()
+    }
 }
 
 impl HostEngine {
@@ -31,6 +38,12 @@ impl HostEngine {
     /// Id, request, and ms since the start.
     pub fn running_requests(&self) -> Vec<(String, NewContainer, u64)> {
         self.shared.context.enter(|| self.shared.fake.running_requests())
+    }
+
+    /// The value of [`JOB_LABEL`] for each start of a container that has it.
+    pub fn started_jobs(&self) -> Vec<String> {
+        let starts = self.shared.fake.journal().into_iter().filter(|it| it.what == JournalEvent::Started);
+        starts.filter_map(|mut it| it.labels.remove(JOB_LABEL)).collect()
     }
 
     /// Makes a running container exit with an error.
@@ -144,6 +157,10 @@ impl ProjectHost for SimulatedHost {
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
         self.0.iter().for_each(|engine| *engine.shared.routes.lock() = Some(routes.clone()));
         Box::pin(std::future::ready(Ok(proxy::Status::default())))
+    }
+
+    fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>> {
+        self.with(|fake| fake.started_unix_ms().map(Some))
     }
 
     fn is_rootless(&self) -> HostResult<'_, bool> {

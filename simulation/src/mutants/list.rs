@@ -1,6 +1,6 @@
 //! The list of mutants.
 
-use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID};
+use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -552,41 +552,11 @@ pub const MUTANTS: &[Mutant] = &[
         exposed_by: "The stress phase.",
         profiles: &[Profile::Validation],
     },
-    Mutant {
-        name: "admit-without-a-gate",
-        description: "a new container replaces the old one as soon as it has started",
-        class: BugClass::WronglyDeployed,
-        plant: InjectionPoint::Hook(&["node/model/src/projects/plan/gate.rs"]),
-        exposed_by: "A version that crashes.",
-        profiles: &[Profile::Projects],
-    },
-    Mutant {
-        name: "roll-back-in-name-only",
-        description: "a failed deploy counts as rolled back, and its containers stay",
-        class: BugClass::WronglyDeployed,
-        plant: InjectionPoint::Hook(&["node/model/src/projects/steps.rs"]),
-        exposed_by: "A version that crashes.",
-        profiles: &[Profile::Projects],
-    },
-    Mutant {
-        name: "route-to-any-container",
-        description: "a container gets connections before it has passed the health gate",
-        class: BugClass::WronglyDeployed,
-        plant: InjectionPoint::Hook(&["node/src/hosting/agent.rs"]),
-        exposed_by: "A version that crashes.",
-        profiles: &[Profile::Projects],
-    },
-    Mutant {
-        name: "move-a-project-without-its-data",
-        description: "a project with a volume fails over like any other",
-        class: BugClass::WronglyDeployed,
-        plant: InjectionPoint::Hook(&[
-            "node/model/src/projects/command.rs",
-            "node/model/src/projects/service.rs",
-        ]),
-        exposed_by: "The death of its host.",
-        profiles: &[Profile::Projects],
-    },
+    projects::ADMIT_WITHOUT_A_GATE,
+    projects::ROLL_BACK_IN_NAME_ONLY,
+    projects::ROUTE_TO_ANY_CONTAINER,
+    projects::MOVE_A_PROJECT_WITHOUT_ITS_DATA,
+    projects::FORGET_COMPLETED_JOBS,
     Mutant {
         name: "switch-without-a-stop",
         description: "a restore or a move starts the new containers while the old ones run",

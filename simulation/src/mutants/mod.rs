@@ -9,6 +9,7 @@
 //! decides how many seeds to try.
 
 mod list;
+mod projects;
 
 use crate::disk::{DiskMutant, HostDisk};
 use crate::network::{Fabric, NetworkMutant};

@@ -11,6 +11,8 @@ pub enum ProjectEvent {
     Writing(Vec<(HostId, String)>),
     /// A deploy has ended. `crashes`: its new containers exit.
     Ended { project: String, crashes: bool, has_succeeded: bool },
+    /// The version of each job that has ever started, once for each start. Sorted.
+    JobsStarted(Vec<String>),
     /// After the faults: a request to a published port. `Err`: why it would fail.
     Request(Result<(), String>),
     /// After the faults: what the engines run, beside what the last good deploy asks for.

@@ -1,5 +1,6 @@
 //! A client that deploys two projects again and again: a site on several hosts, and a shop whose
-//! database has a volume. Some versions crash. After the faults it updates them under requests.
+//! database has a volume. Both have a job, and some versions crash. After the faults it updates them
+//! under requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::HostEngine;
-use crate::engine::projects::{AT_ONCE, variable};
+use crate::engine::projects::{AT_ONCE, JOB_LABEL, variable};
 use crate::observation::Seen;
 use crate::observation::projects::ProjectEvent;
 use crate::world::World;
@@ -34,6 +35,7 @@ const TIDY_WITHIN: Duration = Duration::from_secs(40);
 struct Version {
     project: &'static str,
     web: u32,
+    job: u32,
     /// Of the database, or of the site's agent on every host.
     other: u32,
     replicas: u32,
@@ -74,7 +76,10 @@ impl Version {
             other.container.volumes.push("shop_data:/data".to_owned());
             web.depends_on.insert("db".to_owned(), ServiceCondition::Healthy);
         }
-        DeployRequest { services: vec![web, other], ..DeployRequest::default() }
+        let mut job = ServiceRequest { restart: ServiceRestart::No, ..self.service("job", self.job) };
+        job.container.labels.insert(JOB_LABEL.to_owned(), format!("{} of {}", self.job, self.project));
+        web.depends_on.insert(job.name.clone(), ServiceCondition::Completed);
+        DeployRequest { services: vec![web, other, job], ..DeployRequest::default() }
     }
 }
 
@@ -93,6 +98,13 @@ impl Deployer {
         self.world.recorder.see(Seen::Project(event));
     }
 
+    fn tell_jobs(&self) {
+        let mut started: Vec<String> =
+            self.world.engines().iter().flat_map(HostEngine::started_jobs).collect();
+        started.sort();
+        self.tell(ProjectEvent::JobsStarted(started));
+    }
+
     async fn deploy_until(&self, stop: &CancellationToken) {
         let (random, mut web) = (&mut random::stream(self.world.plan.seed, "choices of d1"), 0);
         while !stop.is_cancelled() {
@@ -100,6 +112,7 @@ impl Deployer {
             let version = Version {
                 project: PROJECTS[random.random_range(0..PROJECTS.len())],
                 web,
+                job: web,
                 other: web / 4,
                 replicas: random.random_range(1..=3),
                 crash: *[None, None, None, Some(AT_ONCE), Some(LATE)]
@@ -110,12 +123,14 @@ impl Deployer {
             let (host, patience_ms) =
                 (random.random_range(1..=self.world.host_count()), random.random_range(0..30_000));
             self.deploy(version, host, Duration::from_millis(patience_ms)).await;
+            self.tell_jobs();
             runtime::sleep_global(Duration::from_millis(random.random_range(0..3_000))).await;
         }
         let project = PROJECTS[random.random_range(0..PROJECTS.len())];
         self.conclude(Version {
             project,
             web: web + 1,
+            job: web + 1,
             other: web + 1,
             replicas: random.random_range(1..=2),
             crash: None,
@@ -155,7 +170,7 @@ impl Deployer {
         runtime::sleep_global(TIDY_WITHIN).await;
         let Some(host) = self.world.healthy().first().copied() else { return };
         let update = Version { web: first.web + 1, ..first };
-        let crashing = Version { web: first.web + 2, crash: Some(LATE), ..first };
+        let crashing = Version { web: first.web + 2, job: first.job + 1, crash: Some(LATE), ..first };
         for (version, wanted) in [(first, first), (update, update), (crashing, update)] {
             let ended = self.deploy(version, host, END_WITHIN).await;
             let mut settled = self.settled(wanted);
@@ -164,6 +179,7 @@ impl Deployer {
                     (ended != Some(version.crash.is_none())).then(|| format!("the deploy: {ended:?}")),
                 );
             }
+            self.tell_jobs();
             self.tell(settled);
             *self.requested.lock() = Some(first.project);
         }

@@ -186,8 +186,8 @@ configs: {{site: {{content: old}}}}"
 fn labels_and_names(project: &Project<'_>) {
     let file = |label: &str| {
         project.services(&format!(
-            "  a: {{<<: *up, image: SMALL, scale: 2, volumes: ['data:/data']}}
-  b: {{<<: *up, image: SMALL, ports: ['8080:80'], volumes: ['data:/data']}}
+            "  a: {{<<: *up, image: SMALL, scale: 2}}
+  b: {{<<: *up, image: SMALL, ports: ['8080:80'], environment: [PEER=seen-a-2], volumes: ['data:/data']}}
 volumes: {{data: {{labels: [l={label}]}}}}"
         ));
     };

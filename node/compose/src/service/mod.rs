@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::context::Context;
 use crate::error::Result;
 use crate::limits::{ENTRY_BYTES, PORTS_MAX};
-use crate::project::{NamedContext, Networking, Project, Service};
-use crate::scalars::{is_name, milliseconds};
+use crate::project::{Hook, NamedContext, Networking, Project, Service};
+use crate::scalars::{boolean, is_name, milliseconds};
 use crate::scope::Scope;
 use crate::tree::Node;
 use crate::words;
@@ -112,6 +112,8 @@ fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
         ports: ports::published(context, node)?.into_iter().map(|(port, _)| port).collect(),
         secrets: grants::read(scope, node, "secrets", "/run/secrets")?,
         configs: grants::read(scope, node, "configs", "/")?,
+        post_start: hooks(context, node, "post_start")?,
+        pre_stop: hooks(context, node, "pre_stop")?,
         unset: environment::unset(node),
         ..with_image(scope, node)?
     };
@@ -134,6 +136,20 @@ fn container_name(node: &Node) -> Result<String> {
         true => Ok(text.to_owned()),
         false => Err(node.invalid("is not a valid name; use letters and digits, then also `.`, `_` and `-`")),
     }
+}
+
+fn hooks(context: &Context, service: &Node, key: &str) -> Result<Vec<Hook>> {
+    let hook = |node: &Node| match command(context, node.required("command")?)? {
+        command if command.is_empty() => Err(node.error("`command` is empty; write one, or remove the hook")),
+        command => Ok(Hook {
+            command,
+            environment: environment::resolved(context, node, "environment")?,
+            user: node.string("user"),
+            working_dir: node.string("working_dir"),
+            is_privileged: node.parsed("privileged", boolean)?.unwrap_or(false),
+        }),
+    };
+    service.list(key).iter().map(hook).collect()
 }
 
 /// Messages do not show the command: it may contain a password.

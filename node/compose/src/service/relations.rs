@@ -36,6 +36,12 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
     for (name, dependency) in node.map("depends_on") {
         if let Some(condition) = condition(scope, name, dependency)? {
             service.depends_on.insert(name.clone(), condition);
+            if dependency.parsed("required", boolean)? == Some(false) {
+                service.optional.insert(name.clone());
+            }
+            if dependency.parsed("restart", boolean)? == Some(true) {
+                service.restarts_with.insert(name.clone());
+            }
         }
     }
     Ok(())
@@ -118,12 +124,8 @@ fn condition(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Option<Condit
         if !scope.services.contains_key(name) {
             return Ok(None);
         }
-        node.note(scope.context, "this service is deployed, so it is waited for despite `required: false`");
     }
     scope.service(name, node)?;
-    if node.parsed("restart", boolean)? == Some(true) {
-        node.note(scope.context, "`restart` has no effect: only services that changed are replaced");
-    }
     let condition = node.parsed("condition", |text| match text {
         "service_started" => Ok(Condition::Started),
         "service_healthy" => Ok(Condition::Healthy),

@@ -89,7 +89,7 @@ fn mistakes_are_refused_with_their_line() {
 fn the_ignore_option_of_an_error_works() {
     for (keys, key) in [
         ("colour: red", "colour"),
-        ("post_start: [{command: a}]", "services.web.post_start"),
+        ("pre_start: [{command: a}]", "services.web.pre_start"),
         ("provider: {type: a}", "services.web.provider"),
         ("build: 'https://example.org/a.git'", "services.web.build"),
         ("build: {ssh: [default]}", "services.web.build.ssh"),

@@ -218,3 +218,23 @@ fn what_could_mislead_gets_a_note() {
         Folder::with_web("attach: false, develop: {watch: []}, use_api_socket: false", "version: '3'");
     assert_eq!(quiet.load().unwrap().notes, [""; 0]);
 }
+
+#[test]
+fn hooks_have_a_command_and_its_settings() {
+    let service =
+        web("post_start: [{command: 'a \"b c\"', user: u, environment: [K=v], privileged: true}], \
+                       pre_stop: [{command: [d], working_dir: /w}, {command: e}]");
+    let (start, stop) = (&service.post_start[0], &service.pre_stop);
+    assert_eq!((start.command.join("|"), &*start.environment["K"]), ("a|b c".to_owned(), "v"));
+    assert_eq!((start.user.as_deref(), start.is_privileged, stop[0].is_privileged), (Some("u"), true, false));
+    assert_eq!((stop[0].working_dir.as_deref(), &*stop[1].command[0]), (Some("/w"), "e"));
+    Folder::with_web("pre_stop: [{command: []}]", "").fails_with("`command` is empty");
+    Folder::with_web("pre_start: [{command: a}]", "").fails_with("service_completed_successfully");
+}
+
+#[test]
+fn dependencies_can_be_optional_or_restart_their_dependants() {
+    let keys = "depends_on: {a: {required: false}, b: {restart: true}}";
+    let service = Folder::with_web(keys, "  a: {image: a}\n  b: {image: a}").web();
+    assert_eq!([service.optional, service.restarts_with], ["a", "b"].map(|name| [name.to_owned()].into()));
+}

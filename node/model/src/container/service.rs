@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
+use serde::{Deserialize, Serialize};
 
 use super::compose::ComposeSetup;
 use crate::added::Added;
@@ -36,6 +37,8 @@ pub struct ServiceSetup {
     /// How a host that lacks the image builds it.
     pub build: Option<BuildSpec>,
     pub compose: Added<ComposeSetup, 3>,
+    /// Since release 0.15.0.
+    pub hooks: Added<Hooks, 4>,
     /// The id of an image that no registry has. It only counts for the version.
     pub image_id: Option<String>,
 }
@@ -47,6 +50,36 @@ pub enum Restart {
     No,
     OnFailure,
     Always,
+}
+
+impl Restart {
+    /// Whether a container that has exited by itself is left at that.
+    pub fn leaves_down(self, code: i64) -> bool {
+        self == Self::No || self == Self::OnFailure && code == 0
+    }
+}
+
+/// Commands that run in a container, one after the other. A label of the container has them as
+/// JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hooks {
+    /// After each start.
+    pub post_start: Vec<Hook>,
+    /// Before the fleet stops it.
+    pub pre_stop: Vec<Hook>,
+}
+
+/// One of these commands.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hook {
+    pub command: Vec<String>,
+    /// As `NAME=VALUE`.
+    pub env: Vec<String>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub is_privileged: bool,
 }
 
 /// A container's settings in one network.

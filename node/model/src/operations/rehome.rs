@@ -18,6 +18,16 @@ use super::upkeep::UpkeepChange;
 /// the log reaches.
 pub(crate) const POSITION_SHIFT: u32 = 24;
 
+/// Why the copy of a replaced run is down.
+const REPLACED: &str = "its volumes were replaced";
+
+impl KeptCopy {
+    /// Whether it has had no container since a restore or a move.
+    pub(crate) fn was_replaced(&self) -> bool {
+        matches!(&self.state, CopyState::Down { why, .. } if why == REPLACED)
+    }
+}
+
 /// What it takes to create a run with one copy again.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct RunPlan {
@@ -89,7 +99,7 @@ impl Operations {
             let copy = KeptCopy {
                 part: part.unwrap_or(SubOperationId { operation: run, index: 0 }),
                 node,
-                state: CopyState::Down { why: "its volumes were replaced".to_owned(), not_before: now },
+                state: CopyState::Down { why: REPLACED.to_owned(), not_before: now },
                 failures: 0,
                 previous: None,
                 health_failures: None,

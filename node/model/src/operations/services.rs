@@ -103,6 +103,17 @@ impl Operations {
         self.repair(id, now, submission, Replaced { copy: of, part }).transpose().map(drop)
     }
 
+    /// Makes the copies of a project that could not start due at once.
+    pub(crate) fn forget_failures(&mut self, project: &SessionId, now: LogTime) {
+        let runs = self.kept.values_mut().filter(|run| run.session == *project && run.service().is_some());
+        for copy in runs.flat_map(|run| &mut run.copies) {
+            copy.failures = 0;
+            if let CopyState::Down { not_before, .. } = &mut copy.state {
+                *not_before = now.min(*not_before);
+            }
+        }
+    }
+
     /// Lets the node of a copy remove its container. A run without copies ends.
     pub(crate) fn release_copy(&mut self, of: CopyId, Occasion { now, unix_ms, .. }: Occasion) {
         let Some(kept) = self.kept.get_mut(&of.run) else { return };

@@ -81,6 +81,7 @@ impl PartitionState {
             (OperationId { index: at.index, position: at.position, partition }, command.unix_ms);
         let switches = |sessions: &Sessions| sessions.get(&name).map(|session| session.switches);
         let before = switches(&self.sessions).unwrap_or(0);
+        self.projects.note_completed(&command.session, &self.operations, at.level);
         let replied = self.sessions.apply(id, at, &mut self.operations, command);
         if switches(&self.sessions).is_some_and(|after| after != before) {
             self.projects.follow_session(&name, &mut self.operations, &self.sessions);

@@ -8,6 +8,7 @@
 //! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
 
 mod command;
+mod jobs;
 mod neighbours;
 mod plan;
 mod record;

@@ -57,6 +57,15 @@ pub enum TrialKind {
     Added,
     /// It replaces a running container.
     Replacing,
+    /// It had ended before the deploy, which starts another one. Since release 0.15.0.
+    Ended,
+}
+
+impl TrialKind {
+    /// Whether a deploy has created the container.
+    pub(super) fn is_new(self) -> bool {
+        matches!(self, Self::Added | Self::Replacing)
+    }
 }
 
 /// A container that has not passed the health gate.
@@ -112,6 +121,8 @@ pub struct Project {
     /// The services for which the last deploy waits no longer.
     pub unready: BTreeSet<String>,
     pub stores: Added<Stores, 2>,
+    /// The versions that have exited with code 0, oldest first. Since release 0.15.0.
+    pub completed: Added<Vec<u64>, 4>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -145,6 +156,7 @@ impl Project {
             failure: None,
             unready: BTreeSet::new(),
             stores: Added::default(),
+            completed: Added::default(),
             refusal: None,
             home: None,
             standby: None,
@@ -191,7 +203,8 @@ impl Project {
             there < if let Copies::Replicas(wanted) = service.copies { wanted as usize } else { 1 }
         };
         let settled = self.services.iter().filter(|_| !self.phase.is_rolling());
-        settled.filter(is_short).map(|service| service.name.as_str()).collect()
+        let has_work = |it: &&Service| !self.has_completed(it, operations.of_project(&self.name));
+        settled.filter(has_work).filter(is_short).map(|service| service.name.as_str()).collect()
     }
 
     /// The services with the present values of the fleet's secrets. `None`: the last deploy has

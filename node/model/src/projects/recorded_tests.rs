@@ -208,5 +208,19 @@ fn projects_are_encoded_as_recorded() {
         "words",
         (kinds, conditions, [Restart::No, Restart::OnFailure], Copies::Global),
     )]);
+    let hook = Hook {
+        command: vec!["c".into()],
+        env: vec!["A=b".into()],
+        user: Some("u".into()),
+        working_dir: Some("/w".into()),
+        is_privileged: true,
+    };
+    let mut tied = service();
+    tied.ties = Ties { optional: ["db".to_owned()].into(), restarts_with: ["vpn".to_owned()].into() }.into();
+    tied.container.service.as_mut().expect("it has a setup").hooks =
+        Hooks { post_start: vec![hook], pre_stop: vec![Hook::default()] }.into();
+    let trials = [(COPY, Trial { kind: TrialKind::Ended, is_hidden: false })].into();
+    let with_jobs = Project { services: vec![tied], trials, completed: vec![741].into(), ..project() };
+    records.check_stored(vec![("project.jobs", with_jobs)]);
     records.finish();
 }

@@ -1,5 +1,6 @@
 //! A service of a project, as a deploy describes it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
@@ -23,6 +24,8 @@ pub struct Service {
     /// Its networks keep all its containers on the project's host. `None`: a release before 0.15.0
     /// has deployed it. As [`Added`] needs it, the first byte of `copies` is 0 or 1.
     pub stays_home: Added<Option<bool>, 5>,
+    /// Since release 0.15.0. The first byte of `copies` is 0 or 1.
+    pub ties: Added<Ties, 4>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -33,6 +36,15 @@ pub struct Service {
     pub published: Vec<Published>,
     /// TCP ports that other services reach by its name, besides those of its image.
     pub exposed: Vec<u16>,
+}
+
+/// What `depends_on` says besides the conditions. Both name services of [`Service::needs`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Ties {
+    /// It also starts if these fail.
+    pub optional: BTreeSet<String>,
+    /// An update of these replaces its containers too.
+    pub restarts_with: BTreeSet<String>,
 }
 
 /// How many containers a service has.
@@ -184,6 +196,23 @@ impl Service {
         }
     }
 
+    /// Whether it waits for the service with this name.
+    pub fn depends_on(&self, name: &str) -> bool {
+        self.needs.iter().any(|(needed, _)| needed == name)
+    }
+
+    /// Whether it is in a namespace of the container of `owner`: network, processes or IPC.
+    pub fn joins(&self, owner: &Self) -> bool {
+        let ContainerSpec { network, more, .. } = &self.container;
+        let mut modes = [network.as_deref(), more.option("pid"), more.option("ipc")].into_iter().flatten();
+        modes.any(|mode| mode.strip_prefix("container:") == Some(&owner.container_name))
+    }
+
+    /// Whether the proxies or the engine publish a port of it.
+    pub fn has_ports(&self) -> bool {
+        !self.published.is_empty() || !self.container.ports.is_empty()
+    }
+
     /// Whether a host can run only one of its containers.
     pub fn has_host_port(&self) -> bool {
         self.container.ports.iter().any(|port| port.host_port.is_some())
@@ -218,7 +247,7 @@ impl Service {
 }
 
 /// Gives each service the version that follows from its content. A service that shares something
-/// with another one changes with that. Services without a setup are left alone.
+/// with another one, or restarts with it, changes with that. Those without a setup are left alone.
 pub fn set_versions(services: &mut [Service]) {
     for at in 0..services.len() {
         let (earlier, rest) = services.split_at_mut(at);
@@ -231,7 +260,9 @@ pub fn set_versions(services: &mut [Service]) {
         // The tag of the image stands for the build.
         setup.build = None;
         setup.compose = setup.compose.for_version().into();
-        let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
+        let shared = earlier.iter().filter(|other| {
+            service.shares.contains(&other.name) || service.ties.restarts_with.contains(&other.name)
+        });
         let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
         codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);
         let version = blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it));

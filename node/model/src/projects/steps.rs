@@ -149,25 +149,30 @@ impl Project {
             }
             None if self.service(&failure.service).is_some() => {
                 self.unready.insert(failure.service.clone());
-                self.failure.get_or_insert(failure);
+                if self.failure.as_ref().is_none_or(|first| self.is_optional(&first.service)) {
+                    self.failure = Some(failure);
+                }
             }
             None => {}
         }
     }
 
     fn finish(&mut self) {
+        let lacks = |name: &String| self.unready.contains(name) && !self.is_optional(name);
+        let is_complete = !self.unready.iter().any(lacks);
         if self.phase == Phase::Deploying {
             let mut proven: Vec<Service> = Vec::new();
             for service in &self.services {
                 let has_needs =
                     service.needs.iter().all(|(name, _)| proven.iter().any(|it| it.name == *name));
-                let is_ready = has_needs && !self.unready.contains(&service.name);
+                let is_ready = has_needs && !lacks(&service.name);
                 proven.extend((is_ready || self.previous.is_some()).then(|| service.clone()));
             }
             self.previous = (!proven.is_empty()).then_some(proven);
+            self.forget_replaced_jobs();
         }
         self.phase = match self.phase {
-            phase if phase.is_rolling() && !self.unready.is_empty() => Phase::Incomplete,
+            phase if phase.is_rolling() && !is_complete => Phase::Incomplete,
             Phase::Deploying => Phase::Deployed,
             Phase::RollingBack => Phase::RolledBack,
             phase => phase,

@@ -105,6 +105,7 @@ impl Projects {
         if !name.is_valid() || name.partition() != around.occasion.id.partition {
             return Err(invalid("the project belongs to another partition"));
         }
+        self.note_completed(&name, around.operations, around.level);
         let (revision, is_forgotten) = match change {
             ProjectChange::Deploy(deployment) => (self.deploy(around, &name, *deployment)?, false),
             ProjectChange::Remove { forgets_data } => {
@@ -112,6 +113,7 @@ impl Projects {
                 project.begin(Phase::Removed, Vec::new(), around.occasion);
                 (project.previous, project.standby) = (None, None);
                 project.trials.clear();
+                project.completed.clear();
                 project.data.retain(|_, _| !forgets_data);
                 (project.revision, false)
             }
@@ -131,6 +133,13 @@ impl Projects {
             self.records.remove(&name);
         }
         Ok(revision)
+    }
+
+    /// Must precede every command that can remove or replace runs of the project.
+    pub(crate) fn note_completed(&mut self, name: &SessionId, operations: &Operations, level: FormatLevel) {
+        if let Some(project) = self.records.get_mut(name).filter(|_| level >= FormatLevel::V0_15) {
+            project.note_completed(operations);
+        }
     }
 
     fn deploy(
@@ -157,6 +166,9 @@ impl Projects {
             project.edits += 1;
         } else {
             project.begin(Phase::Deploying, new.services, around.occasion);
+            if around.level >= FormatLevel::V0_15 {
+                project.review_copies(around.operations);
+            }
             project.try_unchanged(around.operations);
         }
         if let Some(node) = *new.take_over {
@@ -330,10 +342,12 @@ impl Project {
         if around.has_job(&self.name) {
             return Err(ProjectError::Busy);
         }
+        let is_0_15 = around.level >= FormatLevel::V0_15;
+        let jobs = if is_0_15 { self.forget_jobs(around.operations) } else { Vec::new() };
         let with_volumes = around.operations.of_project(&self.name).filter(|run| !run.volumes().is_empty());
         let copies = with_volumes
             .flat_map(|run| run.wanted().map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 }));
-        for copy in copies.collect::<Vec<_>>() {
+        for copy in copies.chain(jobs).collect::<BTreeSet<_>>() {
             around.operations.release_copy(copy, around.occasion);
             self.trials.remove(&copy);
         }

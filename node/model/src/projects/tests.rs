@@ -1,5 +1,7 @@
 //! Projects on hosts that do at once what the log says.
 
+mod jobs;
+
 use std::collections::BTreeMap;
 
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
@@ -27,6 +29,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
         container,
         container_name: format!("shop-{name}"),
         stays_home: Default::default(),
+        ties: Default::default(),
         copies: Copies::Replicas(replicas),
         places: Default::default(),
         needs: Vec::new(),

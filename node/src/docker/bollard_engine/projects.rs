@@ -18,7 +18,7 @@ use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
 use longshore_model::projects::Health;
 
 use super::super::classify::Subject;
-use super::super::{ContainerDetails, ContainerState, EngineError};
+use super::super::{ContainerDetails, ContainerState, EngineError, HealthCheck};
 use super::containers::checked;
 use super::time::unix_time;
 use super::{BollardEngine, convert};
@@ -65,6 +65,28 @@ fn unhealthy_for(check: &HealthConfig, failures: u32) -> Duration {
     span(check.interval).unwrap_or(HEALTH_DEFAULT).saturating_mul(further)
 }
 
+fn health_check(config: &bollard::models::ContainerConfig) -> Option<HealthCheck> {
+    let check = config.healthcheck.as_ref()?;
+    let shell = match check.test.as_ref()?.first()?.as_str() {
+        "CMD" => Vec::new(),
+        "CMD-SHELL" => config.shell.clone().unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]),
+        _ => return None,
+    };
+    let [interval, timeout] = [check.interval, check.timeout].map(|ns| span(ns).unwrap_or(HEALTH_DEFAULT));
+    let command = shell.into_iter().chain(check.test.iter().flatten().skip(1).cloned()).collect();
+    Some(HealthCheck {
+        command,
+        interval,
+        timeout,
+        start_period: span(check.start_period).unwrap_or_default(),
+    })
+}
+
+fn joined(config: &bollard::models::HostConfig) -> Vec<String> {
+    let modes = [&config.network_mode, &config.pid_mode, &config.ipc_mode].into_iter().flatten();
+    modes.filter_map(|mode| mode.strip_prefix("container:")).map(str::to_owned).collect()
+}
+
 fn udp_ports(ports: &PortMap) -> Vec<u16> {
     let bindings = ports.iter().filter(|(port, _)| port.ends_with("/udp")).flat_map(|(_, it)| it).flatten();
     bindings.filter_map(|it| it.host_port.as_ref()?.parse().ok()).collect()
@@ -90,7 +112,9 @@ fn bridge(endpoint: &EndpointSettings) -> Option<(IpAddr, String)> {
 fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetails {
     let (state, config) = (found.state.unwrap_or_default(), found.config.unwrap_or_default());
     let is_running = matches!(convert::state(&state), ContainerState::Running | ContainerState::Paused);
-    let started = state.started_at.as_deref().and_then(unix_time).filter(|_| is_running);
+    let last_start = state.started_at.as_deref().and_then(unix_time).filter(|at| !at.is_zero());
+    let started = last_start.filter(|_| is_running);
+    let (health_check, joined) = (health_check(&config), found.host_config.as_ref().map(joined));
     let settings = found.network_settings.unwrap_or_default();
     let mut networks: Vec<_> = settings.networks.into_iter().flatten().collect();
     // The host can reach a network with a gateway. It cannot reach a macvlan or an internal one.
@@ -115,6 +139,9 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
         address: networks.iter().find_map(|(_, endpoint)| endpoint.ip_address.as_ref()?.parse().ok()),
         bridges: networks.iter().filter_map(|(_, endpoint)| bridge(endpoint)).collect(),
         started_unix_ms: started.map(|at| at.as_millis() as u64),
+        last_start_unix_ms: last_start.map(|at| at.as_millis() as u64),
+        joined: joined.unwrap_or_default(),
+        health_check,
         running_ms: started.map(|at| now.saturating_sub(at).as_millis() as u64),
         has_exited: state.finished_at.as_deref().and_then(unix_time).is_some_and(|at| !at.is_zero()),
         health: match health.status {
@@ -317,6 +344,15 @@ impl BollardEngine {
             .docker
             .rename_container(checked(container)?, RenameContainerOptionsBuilder::new().name(name).build());
         self.request(Subject::of(name), self.limits.silence, rename).await
+    }
+
+    /// The API has no such field. But an engine creates its default network anew at each start,
+    /// after it has ended the containers of its predecessor, unless those keep running.
+    pub(crate) async fn started_unix_ms(&self) -> Result<Option<u64>, EngineError> {
+        let connection = self.connect().await?;
+        let found =
+            self.query(connection.docker.inspect_network("bridge", None::<InspectNetworkOptions>)).await?;
+        Ok(found.and_then(|it| unix_time(it.created.as_deref()?)).map(|at| at.as_millis() as u64))
     }
 
     pub(crate) async fn is_rootless(&self) -> Result<bool, EngineError> {

@@ -95,6 +95,7 @@ impl BollardEngine {
             env: Some(command.env.iter().cloned().chain(term).collect()),
             user: command.user.clone(),
             working_dir: command.working_dir.clone(),
+            privileged: command.is_privileged.then_some(true),
             ..CreateExecOptions::default()
         };
         let create = connection.docker.create_exec(key, options);

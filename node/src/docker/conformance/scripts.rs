@@ -61,5 +61,6 @@ pub(super) fn command() -> ExecSpec {
         env: vec!["WHO=out".to_owned()],
         user: Some("0".to_owned()),
         working_dir: Some("/bin".to_owned()),
+        ..ExecSpec::default()
     }
 }

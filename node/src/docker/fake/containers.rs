@@ -56,6 +56,8 @@ pub(super) struct Pending {
 pub(super) struct Containers {
     engine: String,
     created_count: u64,
+    /// Of the engine; 0 until it restarts.
+    pub(super) started_unix_ms: u64,
     pub(super) by_name: BTreeMap<String, FakeContainer>,
     pub(super) journal: Vec<JournalEntry>,
     delivered: usize,
@@ -81,6 +83,7 @@ impl Containers {
         Self {
             engine: engine.to_owned(),
             created_count: 0,
+            started_unix_ms: 0,
             by_name: BTreeMap::new(),
             journal: Vec::new(),
             delivered: 0,
@@ -374,6 +377,7 @@ impl Containers {
     /// Acts as a starting engine: ends the containers that still run, and starts those whose policy
     /// says so.
     pub(super) fn engine_starts(&mut self, programs: ProgramFn<'_>, now_ms: u64) {
+        self.started_unix_ms = now_ms;
         for name in self.names(|container| container.state.is_up()) {
             self.record_exit_while_down(&name, LOST);
         }

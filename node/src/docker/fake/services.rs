@@ -31,6 +31,9 @@ impl FakeEngine {
             bridges: Vec::new(),
             running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),
             started_unix_ms: is_up.then_some(found.started_unix_ms),
+            last_start_unix_ms: (found.run > 0).then_some(found.started_unix_ms),
+            joined: Vec::new(),
+            health_check: None,
             has_exited: found.run > u64::from(is_up),
             health: match found.health.as_deref() {
                 Some("healthy") => Health::Healthy,
@@ -75,6 +78,14 @@ impl FakeEngine {
             }
         };
         Ok(self.up()?.containers.all().map(user).collect())
+    }
+
+    /// When the engine last started.
+    ///
+    /// # Errors
+    /// If the engine is down.
+    pub fn started_unix_ms(&self) -> Result<u64, EngineError> {
+        Ok(self.up()?.containers.started_unix_ms)
     }
 
     /// The containers that run, also while the engine is down: id, request, and ms since the start.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::{Base, disk_floor, run_until_stopped};
 use crate::builds::BuildRunner;
 use crate::docker::{EngineListener, listen};
-use crate::engines::ContainerReconciler;
+use crate::engines::{ContainerReconciler, Lifecycle};
 use crate::hosting::{Hosting, HostingParts, ProxyIdentity};
 use crate::inventory::Inventory;
 use crate::leases::{LeaseWatch, Leases};
@@ -89,23 +89,25 @@ impl Base<'_> {
         run_until_stopped("lease watch", tasks, LeaseWatch::new(core.clone(), fence).run());
         let projects = self.projects(hosting.clone());
         let asked = projects.clone();
+        let lifecycle = Arc::new(Lifecycle {
+            core: core.clone(),
+            router: self.router(),
+            hosting: hosting.clone(),
+            expected: intake.expected.clone(),
+            disk: self.disk.clone(),
+        });
         let reconciler = ContainerReconciler::new(
-            core.clone(),
-            self.router(),
-            intake.expected.clone(),
-            (
-                leases.clone(),
-                hosting.clone(),
-                Box::new(move |name, origin| Box::pin(asked.clone().do_all_fail(name, origin))),
-            ),
+            lifecycle.clone(),
+            leases.clone(),
+            Box::new(move |name, origin| Box::pin(asked.clone().do_all_fail(name, origin))),
             tasks.clone(),
         );
         if let Some(reconciler) = reconciler {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
         let (points, scaler) =
-            (self.start_points(volumes, leases.clone(), hosting.clone()), self.start_scaler());
-        let pools = self.start_operations(leases, hosting);
+            (self.start_points(volumes, leases.clone(), lifecycle.clone()), self.start_scaler());
+        let pools = self.start_operations(leases, lifecycle);
         intake.projects.open(&projects);
         run_until_stopped("project controller", tasks, projects.clone().run());
         Work { usage, points, scaler, pools, projects }
@@ -145,8 +147,9 @@ impl Base<'_> {
         &self,
         volumes: Option<Arc<dyn VolumeHost>>,
         leases: Arc<Leases>,
-        hosting: Arc<Hosting>,
+        lifecycle: Arc<Lifecycle>,
     ) -> Arc<Points> {
+        let hosting = Arc::clone(&lifecycle.hosting);
         let points = Points::new(PointsOptions {
             core: self.core.clone(),
             router: self.router(),
@@ -155,6 +158,7 @@ impl Base<'_> {
             neighbours: Box::new(move || hosting.neighbours()),
             volumes,
             leases,
+            lifecycle,
             disk: self.disk.clone(),
             floor: disk_floor(self.options),
             timings: self.options.point_timings,
@@ -185,14 +189,18 @@ impl Base<'_> {
         scaler
     }
 
-    fn start_operations(&self, leases: Arc<Leases>, hosting: Arc<Hosting>) -> Arc<Pools> {
+    fn start_operations(&self, leases: Arc<Leases>, lifecycle: Arc<Lifecycle>) -> Arc<Pools> {
         let Self { core, replicas, transport, intake, tasks, .. } = self;
         let pools = Pools::new(&self.options.work_limits);
         if let Some(engine) = core.engine.clone() {
             run_until_stopped("worker pools", tasks, pools.clone().follow(engine));
         }
-        let tools =
-            AttemptTools { expected: intake.expected.clone(), builds: self.build_runner(), leases, hosting };
+        let tools = AttemptTools {
+            expected: intake.expected.clone(),
+            builds: self.build_runner(),
+            leases,
+            lifecycle,
+        };
         let executor = Executor::new(
             core.clone(),
             self.router(),

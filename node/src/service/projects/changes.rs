@@ -60,11 +60,21 @@ fn depends_on(service: &Service, other: &Service) -> bool {
     service.needs.iter().any(|(name, _)| *name == other.name)
 }
 
+fn words(service: &Service) -> impl Iterator<Item = &str> {
+    texts(service).flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)))
+}
+
+/// Compose's name for one of several containers of `other`, such as `shop-web-2`, if a variable or
+/// the command of a service has one.
+pub(super) fn numbered_name<'a>(service: &'a Service, other: &Service) -> Option<&'a str> {
+    let prefix =
+        other.setup().compose.name_prefix.as_deref().filter(|_| other.copies != Copies::Replicas(1))?;
+    words(service).find(|word| word.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok()))
+}
+
 /// Whether a service depends on another one, or has its name as a word in a variable or command.
 pub(super) fn names_other(service: &Service, other: &Service) -> bool {
-    let mut words =
-        texts(service).flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)));
-    depends_on(service, other) || words.any(|word| aliases(other).any(|alias| alias == word))
+    depends_on(service, other) || words(service).any(|word| aliases(other).any(|alias| alias == word))
 }
 
 /// Whether a service may address one on another host. Only then its queries go through the proxy,
@@ -124,12 +134,14 @@ fn differences(old: &ContainerSpec, new: &Service) -> Vec<String> {
         ("new containers", a.compose.recreated != b.compose.recreated),
         ("mounted image", a.compose.mounted_images != b.compose.mounted_images),
         ("secrets", a.secrets != b.secrets),
+        ("hooks", a.hooks != b.hooks),
         ("labels", old.clone().without_marks().labels != container.clone().without_marks().labels),
         ("networks", (&a.networks, a.uses_names) != (&b.networks, b.uses_names)),
     ];
     let parts = parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned());
     let all: Vec<String> = image_change(old, new).into_iter().chain(variables).chain(parts).collect();
-    if all.is_empty() { vec!["settings".to_owned()] } else { all }
+    let others = new.ties.restarts_with.iter().map(|name| format!(" or {name}"));
+    if all.is_empty() { vec![format!("settings{}", others.collect::<String>())] } else { all }
 }
 
 /// Compares with the containers that exist, since a restore or a failure may have left others than

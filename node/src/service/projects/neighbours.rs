@@ -79,7 +79,7 @@ impl Service {
         let mut companions = own.map(|own| own.companions(&all)).unwrap_or_default();
         companions.retain(|it| it.hold == Hold::Data && own.is_some_and(|own| own.home == it.home));
         if companions.is_empty() {
-            return self.submit_job(name, asked).await;
+            return Box::pin(self.submit_job(name, asked)).await;
         }
         let to = self.submit_job(name.clone(), JobSubmission { dry_run: true, ..asked.clone() }).await?.to;
         let asked = JobSubmission { to: Some(to), ..asked };

@@ -7,7 +7,7 @@ use longshore_model::container::{ContainerSpec, NetworkSpec};
 use longshore_model::operations::placement::PlacementConstraints;
 use longshore_model::projects::{Copies, Neighbour, ProjectInfo, Service};
 
-use super::changes::{blindness, names_other};
+use super::changes::{blindness, names_other, numbered_name};
 
 fn shared_network<'a>(a: &'a Service, b: &Service) -> Option<&'a String> {
     a.networks().find(|name| a.name != b.name && b.networks().any(|other| other == *name))
@@ -16,6 +16,10 @@ fn shared_network<'a>(a: &'a Service, b: &Service) -> Option<&'a String> {
 /// Why a service and one on its networks would not find each other across hosts.
 fn separation(service: &Service, all: &[Service]) -> Option<String> {
     let mut near = all.iter().filter(|other| shared_network(service, other).is_some());
+    let numbered = |other| numbered_name(service, other).or_else(|| numbered_name(other, service));
+    if let Some(name) = all.iter().find_map(numbered) {
+        return Some(format!("the name {name} works on one host only"));
+    }
     near.find_map(|other| {
         let (blind, why) = [service, other].into_iter().find_map(|it| Some((it, blindness(it)?)))?;
         Some(format!("{} {why}", blind.name))

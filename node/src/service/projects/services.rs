@@ -73,6 +73,26 @@ fn update(given: ServiceUpdate) -> Update {
     }
 }
 
+fn ties(request: &ServiceRequest) -> Result<model::Ties, ApiError> {
+    let ServiceRequest { optional, restarts_with, depends_on, .. } = request;
+    if let Some(name) = optional.iter().chain(restarts_with).find(|name| !depends_on.contains_key(*name)) {
+        return Err(invalid(format!("{name} is in `optional` or `restarts_with`, but not in `depends_on`")));
+    }
+    let [optional, restarts_with] = [optional, restarts_with].map(|names| names.iter().cloned().collect());
+    Ok(model::Ties { optional, restarts_with })
+}
+
+fn hooks(given: &[ServiceHook]) -> Result<Vec<Hook>, ApiError> {
+    let hook = |ServiceHook { command, env, user, working_dir, privileged }| match command
+        .first()
+        .is_none_or(String::is_empty)
+    {
+        true => Err(invalid("a hook has no command")),
+        false => Ok(Hook { command, env, user, working_dir, is_privileged: privileged }),
+    };
+    given.iter().cloned().map(hook).collect()
+}
+
 /// Lets a container use the namespaces or volumes of other services' containers.
 fn share(
     container: &mut RunRequest,
@@ -202,6 +222,7 @@ impl Service {
         Ok(model::Service {
             container: container(state, project, request, &container_name)?,
             stays_home: Default::default(),
+            ties: ties(request)?.into(),
             copies: if request.global {
                 Copies::Global
             } else {
@@ -306,6 +327,7 @@ fn container(
             .iter()
             .map(|secret| secret_mount(state, secret))
             .collect::<Result<_, _>>()?,
+        hooks: Hooks { post_start: hooks(&request.post_start)?, pre_stop: hooks(&request.pre_stop)? }.into(),
         ..ServiceSetup::default()
     }));
     Ok(container)

@@ -30,10 +30,12 @@ fn state_of(info: &ProjectInfo) -> ProjectState {
     }
 }
 
-fn container_state(run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
+fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
     let container = seen.map(|seen| seen.containers.iter().rfind(|it| it.origin.sub == copy.part));
+    let has_ports =
+        run.service().and_then(|it| project.service(&it.service)).is_some_and(|it| it.has_ports());
     let word = match (&copy.state, container) {
-        (CopyState::Completed | CopyState::Released, _) => "completed",
+        _ if project.is_completed(run, copy) => "completed",
         (CopyState::Exited { code }, _) => return format!("exited ({code})"),
         _ if run.stopped => "stopped",
         (CopyState::Down { why, .. }, _) => return format!("down: {why}"),
@@ -45,6 +47,8 @@ fn container_state(run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
             Health::Healthy => "healthy",
             Health::Unhealthy => "unhealthy",
         },
+        // A loop between two of its runs.
+        (_, Some(Some(SeenContainer { exit_code: Some(0), .. }))) if !has_ports => "completed",
         (_, Some(_)) => "restarting",
     };
     word.to_owned()
@@ -125,20 +129,22 @@ impl Service {
         let container = |(run, index, copy): (&Kept, usize, &KeptCopy)| ServiceContainerView {
             name: run.spec.container_name(run.run, index as u32),
             node: if copy.is_placed() { self.node_name(copy.node) } else { String::new() },
-            state: container_state(run, copy, seen.get(&copy.node)),
+            state: container_state(&info.project, run, copy, seen.get(&copy.node)),
             current: run.service().is_some_and(|setup| setup.version == service.version()),
         };
         let containers: Vec<ServiceContainerView> = copies.map(container).collect();
+        let wanted = match service.copies {
+            Copies::Replicas(count) => count,
+            Copies::Global => {
+                containers.iter().map(|it| &it.node).collect::<BTreeSet<_>>().len().max(1) as u32
+            }
+        };
+        let ready = containers.iter().filter(|it| READY.contains(&&*it.state)).count() as u32;
         ServiceView {
             name: service.name.clone(),
             image: service.container.unpinned().image.familiar(),
-            wanted: match service.copies {
-                Copies::Replicas(count) => count,
-                Copies::Global => {
-                    containers.iter().map(|it| &it.node).collect::<BTreeSet<_>>().len().max(1) as u32
-                }
-            },
-            ready: containers.iter().filter(|it| READY.contains(&&*it.state)).count() as u32,
+            wanted,
+            ready: if info.project.has_completed(service, info.runs.iter()) { wanted } else { ready },
             ports: ports::describe(service),
             containers,
             waiting: None,

@@ -84,6 +84,18 @@ pub struct ServiceRequest {
     /// One container on each host.
     pub global: bool,
     pub depends_on: BTreeMap<String, ServiceCondition>,
+    /// Services of `depends_on`: it also starts if these fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub optional: Vec<String>,
+    /// Services of `depends_on`: an update of these replaces its containers too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restarts_with: Vec<String>,
+    /// Commands that run in a container after each start. If one fails, so does the start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<ServiceHook>,
+    /// Commands that run in a container before the fleet stops it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<ServiceHook>,
     /// Options of the container whose value is the container of another service.
     pub shares: Vec<ServiceShare>,
     /// The first one is the container's main network.
@@ -131,6 +143,18 @@ pub struct ServiceBuild {
     /// The container's image is pulled instead, if the host has built none and a registry has it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_first: bool,
+}
+
+/// A command that runs in the container of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ServiceHook {
+    pub command: Vec<String>,
+    /// As `NAME=VALUE`.
+    pub env: Vec<String>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub privileged: bool,
 }
 
 /// Which exits of a container the fleet answers with a restart.

@@ -19,6 +19,11 @@ const BLOCKED_MAX: Duration = Duration::from_secs(10);
 /// Shortest time between two lines about a service that differ only in their numbers.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
+/// How often the last table is read again if a busy host has not told the state of its containers.
+const LAST_LOOKS_MAX: u32 = 5;
+const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthcheck` a longer `start_period`; \
+                           to run it without a check, set `healthcheck: {disable: true}`";
+
 /// The project after a moment. `None`: it is gone.
 async fn look_again(
     session: &mut Session<'_>,
@@ -78,6 +83,7 @@ pub(super) async fn until_ended(
     begun: &DeployView,
 ) -> Result<ProjectView, CliError> {
     let (mut progress, mut moving, mut has_failed) = (Progress::default(), Instant::now(), false);
+    let mut last_looks = 0;
     loop {
         let view = look_again(session, &begun.project, "deploy").await?;
         let Some(view) = view.filter(|view| view.revision == begun.revision) else {
@@ -93,9 +99,13 @@ pub(super) async fn until_ended(
         if !view.blocked {
             moving = Instant::now();
         }
-        if !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack)
-            || moving.elapsed() > BLOCKED_MAX
-        {
+        let has_ended = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
+        let is_unknown = view.services.iter().flat_map(|it| &it.containers).any(|it| it.state == "unknown");
+        if has_ended && is_unknown && last_looks < LAST_LOOKS_MAX {
+            last_looks += 1;
+            continue;
+        }
+        if has_ended || moving.elapsed() > BLOCKED_MAX {
             return Ok(view);
         }
         session.terminal.report(&progress.news(&view));
@@ -124,14 +134,21 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         .services
         .iter()
         .any(|it| it.ready > 0 && view.failure.as_ref().is_none_or(|failed| failed.service != it.name));
+    let is_unhealthy = why.ends_with(" fails its health check") || why.contains(" is not healthy after ");
+    if view.state == ProjectState::Deployed && view.failure.is_some() {
+        report(&format!("warning: {why}; the others run without it, as `required: false` allows\n"));
+    }
     match (view.state, view.unserved_ports.first()) {
         (ProjectState::RolledBack, _) => {
-            Err(CliError::new(Exit::Failed, format!("deploy {revision} of {name} was rolled back: {why}")))
+            let error =
+                CliError::new(Exit::Failed, format!("deploy {revision} of {name} was rolled back: {why}"));
+            Err(if is_unhealthy { error.hint(HEALTH_HINT) } else { error })
         }
         (ProjectState::Incomplete, _) => {
             let exit = if some_run { Exit::Partial } else { Exit::Failed };
             let error = CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}"));
-            Err(error.hint(format!("see `longshore deploy logs {name}`, and deploy again")))
+            let logs = format!("see `longshore deploy logs {name}`, and deploy again");
+            Err(error.hint(if is_unhealthy { format!("{logs}; {HEALTH_HINT}") } else { logs }))
         }
         (ProjectState::Deploying | ProjectState::RollingBack, _) => {
             let waits = waits

@@ -109,6 +109,10 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
         replicas: if let compose::Copies::Replicas(count) = service.copies { Some(count) } else { None },
         global: service.copies == compose::Copies::Global,
         depends_on: service.depends_on.iter().map(condition).collect(),
+        optional: service.optional.iter().cloned().collect(),
+        restarts_with: service.restarts_with.iter().cloned().collect(),
+        post_start: service.post_start.iter().map(hook).collect(),
+        pre_stop: service.pre_stop.iter().map(hook).collect(),
         shares: service.shares.iter().map(share).collect(),
         exposed: service.exposed.clone(),
         update: ServiceUpdate { parallelism, delay_ms, monitor_ms, stops_first },
@@ -119,6 +123,11 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
     };
     connect(project, service, &mut request);
     request
+}
+
+fn hook(hook: &compose::Hook) -> ServiceHook {
+    let compose::Hook { command, environment, user, working_dir, is_privileged } = hook.clone();
+    ServiceHook { command, env: pairs(&environment), user, working_dir, privileged: is_privileged }
 }
 
 fn container(service: &compose::Service) -> RunRequest {

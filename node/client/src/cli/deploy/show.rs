@@ -130,7 +130,8 @@ pub(super) fn removed(view: &ProjectView, forgets_data: bool) -> String {
 /// What a project waits for, and why its last deploy has failed.
 fn remarks(view: &ProjectView) -> String {
     let waits = view.services.iter().filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
-    let failure = view.failure.iter().map(|it| format!("deploy {} failed: {}", view.revision, it.why));
+    let verb = if view.state == ProjectState::Deployed { "lacks an optional service" } else { "failed" };
+    let failure = view.failure.iter().map(|it| format!("deploy {} {verb}: {}", view.revision, it.why));
     let data = (view.state == ProjectState::Removed).then(|| format!("its data stays: {}", data(view)));
     let all = waits.chain(failure).chain(view.problems.iter().cloned()).chain(data);
     all.map(|remark| format!("{}: {}\n", view.name, printable(&remark))).collect()
@@ -138,7 +139,10 @@ fn remarks(view: &ProjectView) -> String {
 
 fn projects(views: &[ProjectView], colour: bool) -> String {
     let row = |view: &ProjectView| {
-        let sum = |of: fn(&ServiceView) -> u32| view.services.iter().map(of).sum::<u32>();
+        let has_work = |it: &&ServiceView| {
+            it.ready < it.wanted || it.containers.iter().any(|it| it.state != "completed")
+        };
+        let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
         let ports: Vec<&str> =
             view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next()).collect();
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };

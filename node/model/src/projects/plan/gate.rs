@@ -3,14 +3,18 @@
 use longshore_core::machine::LogTime;
 
 use super::world::{Health, SeenContainer};
+use crate::container::Restart;
 use crate::operations::{CopyState, KeptCopy};
-use crate::projects::record::TrialKind;
+use crate::projects::record::{Project, TrialKind};
 use crate::projects::service::Service;
 
 /// How long a container that replaces nothing may keep exiting. Many exit until their database is
 /// ready, and count on being restarted.
 const PATIENCE_MS: u64 = 15_000;
 const PATIENCE_WITH_NEEDS_MS: u64 = 60_000;
+/// A container may be unhealthy until it has run for this many times its `monitor`. Many start for
+/// longer than their retries last, since Compose only displays the result.
+const SLOW_START_FACTOR: u64 = 6;
 /// Hosts on which a container of a spread service may fail to start. A port may be taken there.
 const STARTS_MAX: u32 = 3;
 
@@ -24,6 +28,7 @@ pub(super) enum Gate {
 
 /// A container on trial.
 pub(super) struct Entrant<'a> {
+    pub(super) project: &'a Project,
     pub(super) service: &'a Service,
     pub(super) is_spread: bool,
     pub(super) kind: TrialKind,
@@ -32,19 +37,29 @@ pub(super) struct Entrant<'a> {
     pub(super) seen: Option<&'a SeenContainer>,
 }
 
+fn exit_of(seen: &SeenContainer) -> String {
+    seen.exit_code.map_or_else(|| "exited".to_owned(), |code| format!("exited with code {code}"))
+}
+
 impl Entrant<'_> {
-    /// `began`: the deploy.
-    pub(super) fn judge(&self, began: LogTime, now: LogTime) -> Gate {
+    pub(super) fn judge(&self, now: LogTime) -> Gate {
+        let is_job = self.project.is_job(&self.service.name);
         let is_server = self.kind == TrialKind::Replacing || !self.service.published.is_empty();
         match (&self.copy.state, self.seen) {
-            (CopyState::Completed, _) if !is_server => Gate::Passed,
+            (CopyState::Completed, _) if is_job || !is_server => Gate::Passed,
             (CopyState::Completed, _) => Gate::Failed("exited with code 0".to_owned()),
             (CopyState::Exited { code }, _) => Gate::Failed(format!("exited with code {code}")),
             (CopyState::Down { why, .. }, _) if self.copy.failures >= self.starts_max() => {
                 Gate::Failed(format!("cannot start: {why}"))
             }
             (CopyState::Up { since, .. }, Some(seen)) => {
-                self.judge_running(seen, now.0.saturating_sub(since.0.max(began.0)))
+                let tried_ms = now.0.saturating_sub(since.0.max(self.project.began.0));
+                match is_job {
+                    // Its host is about to report that.
+                    _ if self.stays_down(seen, is_job) => Gate::Pending(exit_of(seen)),
+                    true => self.judge_job(seen, tried_ms),
+                    false => self.judge_running(seen, tried_ms),
+                }
             }
             _ => Gate::Pending("is starting".to_owned()),
         }
@@ -54,23 +69,57 @@ impl Entrant<'_> {
         if self.is_spread { STARTS_MAX } else { 1 }
     }
 
+    fn patience_ms(&self) -> u64 {
+        if self.service.needs.is_empty() { PATIENCE_MS } else { PATIENCE_WITH_NEEDS_MS }
+    }
+
+    fn stays_down(&self, seen: &SeenContainer, is_job: bool) -> bool {
+        let code = seen.exit_code.filter(|_| seen.running_ms.is_none());
+        code.is_some_and(|code| self.service.setup().restart.leaves_down(code) || is_job && code == 0)
+    }
+
+    /// Whether it is a loop, such as a backup that sleeps, exits, and counts on being restarted. A
+    /// server that detaches by mistake exits with 0 too.
+    fn is_periodic(&self, seen: &SeenContainer) -> bool {
+        let is_needed = self.project.services.iter().any(|other| other.depends_on(&self.service.name));
+        let is_server = self.service.has_ports()
+            || seen.health != Health::Unchecked
+            || is_needed && self.kind == TrialKind::Replacing;
+        self.service.setup().restart == Restart::Always && seen.exit_code == Some(0) && !is_server
+    }
+
+    /// A job may take any time. Only its restart policy can start it again.
+    fn judge_job(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
+        let last_start_ms = tried_ms.saturating_sub(seen.running_ms.unwrap_or_default());
+        match seen.running_ms {
+            _ if seen.has_exited && last_start_ms > self.patience_ms() => Gate::Failed(exit_of(seen)),
+            None => Gate::Pending(format!("{}, and is started again", exit_of(seen))),
+            Some(_) => Gate::Pending("must complete".to_owned()),
+        }
+    }
+
     fn judge_running(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
-        let monitor_ms = self.service.update.monitor_ms;
-        let exit =
-            seen.exit_code.map_or_else(|| "exited".to_owned(), |code| format!("exited with code {code}"));
-        let patience_ms = if self.service.needs.is_empty() { PATIENCE_MS } else { PATIENCE_WITH_NEEDS_MS };
+        let (monitor_ms, patience_ms, exit) =
+            (self.service.update.monitor_ms, self.patience_ms(), exit_of(seen));
+        // Others wait for it, although they can do without it.
+        let is_dispensable =
+            self.kind != TrialKind::Replacing && self.project.is_optional(&self.service.name);
+        let start_ms = if is_dispensable { 0 } else { monitor_ms.saturating_mul(SLOW_START_FACTOR) };
+        let limit_ms = patience_ms + seen.health_limit_ms.max(monitor_ms);
         longshore_core::mutant!("admit-without-a-gate" => return Gate::Passed);
         match (seen.health, seen.running_ms) {
-            (Health::Unhealthy, _) => Gate::Failed("fails its health check".to_owned()),
+            _ if self.is_periodic(seen) => Gate::Passed,
             _ if seen.has_exited && self.kind == TrialKind::Replacing => Gate::Failed(exit),
+            (Health::Unhealthy, Some(ms)) if ms.max(tried_ms) < start_ms => {
+                Gate::Pending(format!("is unhealthy, and has {} s to start", start_ms.div_ceil(1_000)))
+            }
+            (Health::Unhealthy, _) => Gate::Failed("fails its health check".to_owned()),
             (Health::Healthy, Some(_)) => Gate::Passed,
             (Health::Unchecked, Some(ms)) if ms >= monitor_ms => Gate::Passed,
             (_, None) if tried_ms > patience_ms => Gate::Failed(exit),
             (_, None) => Gate::Pending(format!("{exit}, and is started again")),
-            _ if tried_ms > patience_ms + seen.health_limit_ms.max(monitor_ms) => match seen.has_exited {
-                true => Gate::Failed("keeps exiting".to_owned()),
-                false => Gate::Failed(format!("is not healthy after {} s", tried_ms / 1_000)),
-            },
+            _ if tried_ms > limit_ms && seen.has_exited => Gate::Failed("keeps exiting".to_owned()),
+            _ if tried_ms > limit_ms => Gate::Failed(format!("is not healthy after {} s", tried_ms / 1_000)),
             (Health::Starting, _) => Gate::Pending("waits for its health check".to_owned()),
             _ => Gate::Pending(format!("must run for {} s", monitor_ms.div_ceil(1_000))),
         }

@@ -104,6 +104,10 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
 }
 
 impl Placed<'_> {
+    fn name(&self) -> String {
+        self.run.spec.container_name(self.run.run, self.id.copy)
+    }
+
     fn is_up(&self) -> bool {
         !self.run.stopped && matches!(self.copy.state, CopyState::Up { .. })
     }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use longshore_core::NodeId;
 
 use super::gate::{Entrant, Gate};
-use super::{HostState, Lineup, Placed, Planner};
+use super::{HostState, Lineup, Placed, Planner, SeenContainer};
 use crate::operations::CopyState;
 use crate::projects::command::{STEPS_MAX, Step};
 use crate::projects::record::{EXPOSED_MAX, Phase, Trial, TrialKind};
-use crate::projects::service::Copies;
+use crate::projects::service::{Copies, Service};
 
 /// The place of a further container, and the old one that it replaces.
 type Vacancy<'a> = (NodeId, Option<Placed<'a>>);
@@ -26,16 +26,15 @@ impl<'a> Planner<'a> {
         if self.info.has_job && (has_volumes || !service.container.named_volumes().is_empty()) {
             return self.wait(service, "waits for a job of its session".to_owned());
         }
-        let is_unproven =
-            |old: &mut Placed<'_>| old.trial.is_some_and(|trial| trial.kind != TrialKind::Unchanged);
-        let must_restart = |new: &mut Placed<'_>| {
-            let has_ended = new.run.stopped || matches!(new.copy.state, CopyState::Exited { .. });
-            phase == Phase::Deploying
-                && new.trial.is_none()
-                && has_ended
-                && !service.setup().compose.is_left_alone
-        };
-        let ended: Vec<Placed<'_>> = lineup.new.extract_if(.., must_restart).collect();
+        if self.project.has_completed(service, self.info.runs.iter()) {
+            self.settled.extend(lineup.old.is_empty().then_some(service.name.as_str()));
+            let old = lineup.old.extract_if(.., |_| may_change);
+            return self.plan.steps.extend(old.map(|placed| Step::Release(placed.id)));
+        }
+        let is_unproven = |old: &mut Placed<'_>| old.trial.is_some_and(|trial| trial.kind.is_new());
+        let ended: Vec<Placed<'_>> =
+            lineup.new.iter().filter(|new| self.must_restart(lineup, new)).copied().collect();
+        lineup.new.retain(|new| ended.iter().all(|other| other.id != new.id));
         let dropped: Vec<Placed<'_>> = lineup.old.extract_if(.., is_unproven).collect();
         self.plan.steps.extend(ended.iter().chain(&dropped).map(|placed| Step::Release(placed.id)));
         self.judge_trials(lineup);
@@ -54,13 +53,70 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Whether the deploy starts a copy anew that had ended, or was lost, before it.
+    fn must_restart(&self, lineup: &Lineup<'_>, new: &Placed<'_>) -> bool {
+        let has_failed = new.run.stopped || matches!(new.copy.state, CopyState::Exited { .. });
+        let is_due = match new.trial.map(|trial| trial.kind) {
+            Some(TrialKind::Ended) => new.has_ended(),
+            Some(TrialKind::Unchanged) => self.is_lost_job(lineup, new),
+            // Release 0.14 does not mark them.
+            None => has_failed && !self.hosts.know_0_15,
+            Some(_) => false,
+        };
+        is_due && self.project.phase == Phase::Deploying && !lineup.service.setup().compose.is_left_alone
+    }
+
+    /// Whether nobody knows how far a job has come, and its project goes on without its host.
+    fn is_lost_job(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+        self.is_running_job(lineup.service, placed)
+            && self.hosts.state(placed.copy.node) == HostState::Lost
+            && self.node_for(lineup, Some(placed)).is_ok()
+    }
+
+    /// `None`: the deploy has no interest in the copy.
+    fn judge(
+        &self,
+        lineup: &Lineup<'a>,
+        placed: &Placed<'a>,
+        seen: Option<&'a SeenContainer>,
+    ) -> Option<Gate> {
+        let (service, project, copy) = (lineup.service, self.project, placed.copy);
+        let Some(Trial { kind, .. }) = placed.trial else {
+            let CopyState::Exited { code } = copy.state else { return None };
+            return (project.phase == Phase::Deploying)
+                .then(|| Gate::Failed(format!("exited with code {code}")));
+        };
+        let is_away = service.copies == Copies::Global && self.hosts.state(copy.node) == HostState::Lost;
+        Some(match kind {
+            // A rollback leaves it as it was.
+            TrialKind::Ended if placed.has_ended() => Gate::Passed,
+            _ if is_away || placed.run.stopped && project.is_completed(placed.run, copy) => Gate::Passed,
+            _ if placed.run.stopped => Gate::Failed("was stopped".to_owned()),
+            _ if self.is_lost_job(lineup, placed) => Gate::Failed("was lost with its host".to_owned()),
+            _ => Entrant { project, service, is_spread: lineup.is_spread, kind, copy, seen }
+                .judge(self.info.now),
+        })
+    }
+
+    /// Whether a return to the last good deploy can undo the failure of a copy.
+    fn rolls_back(&self, service: &Service, placed: &Placed<'_>) -> bool {
+        let mut previous = self.project.previous.iter().flatten();
+        match placed.trial.map(|trial| trial.kind) {
+            Some(TrialKind::Replacing) => true,
+            _ if self.project.is_optional(&service.name) => false,
+            Some(kind) => kind.is_new(),
+            None => previous.all(|old| old.version() != service.version()),
+        }
+    }
+
     fn judge_trials(&mut self, lineup: &mut Lineup<'a>) {
         let (service, project) = (lineup.service, self.project);
-        for placed in &mut lineup.new {
-            let Some(trial) = placed.trial else { continue };
-            let (copy, seen) = (placed.copy, self.container_of(placed));
-            let entrant = Entrant { service, is_spread: lineup.is_spread, kind: trial.kind, copy, seen };
-            let is_away = service.copies == Copies::Global && self.hosts.state(copy.node) == HostState::Lost;
+        for at in 0..lineup.new.len() {
+            let (placed, copy) = (lineup.new[at], lineup.new[at].copy);
+            let has_failed =
+                matches!(copy.state, CopyState::Exited { .. }) && project.phase == Phase::Deploying;
+            let seen = (placed.trial.is_some() || has_failed).then(|| self.container_of(&placed)).flatten();
+            let Some(gate) = self.judge(lineup, &placed, seen) else { continue };
             let known = project.exposed.get(&service.name).map_or(&[][..], Vec::as_slice);
             if let Some(ports) =
                 seen.map(|it| &it.exposed[..it.exposed.len().min(EXPOSED_MAX)]).filter(|it| *it != known)
@@ -68,22 +124,20 @@ impl<'a> Planner<'a> {
                 self.plan.steps.push(Step::Expose { service: service.name.clone(), ports: ports.to_vec() });
             }
             let on = self.hosts.name(copy.node);
-            match if is_away { Gate::Passed } else { entrant.judge(project.began, self.info.now) } {
+            match gate {
                 Gate::Passed => {
                     self.plan.steps.push(Step::Admit(placed.id));
-                    placed.trial = None;
+                    lineup.new[at].trial = None;
                 }
                 Gate::Pending(why) => self.wait(service, format!("{why} on {on}")),
-                // Its host has the output, which tells why.
-                Gate::Failed(_) if self.plan.look.contains(&copy.node) => {}
+                // Its host has the output, which tells why. Until then it must not count as proven.
+                Gate::Failed(_) if self.plan.look.contains(&copy.node) => {
+                    lineup.new[at].trial.get_or_insert(Trial { kind: TrialKind::Added, is_hidden: true });
+                }
                 Gate::Failed(why) => {
-                    let name = placed.run.spec.container_name(placed.run.run, placed.id.copy);
                     self.plan.failed = seen.map(|seen| (copy.node, seen.id.clone()));
-                    return self.fail(
-                        service,
-                        format!("{name} on {on} {why}"),
-                        trial.kind != TrialKind::Unchanged,
-                    );
+                    let rolls_back = self.rolls_back(service, &placed);
+                    return self.fail(service, format!("{} on {on} {why}", placed.name()), rolls_back);
                 }
             }
         }
@@ -146,7 +200,8 @@ impl<'a> Planner<'a> {
             let is_running = old.is_some_and(|old| old.is_up());
             let is_busy = is_pausing
                 || service.update.parallelism > 0 && replacing >= service.update.parallelism as usize;
-            let stopped = old.filter(|old| !old.is_up() || service.stops_first(&project.services));
+            let stops_first = service.stops_first(&project.services) || project.is_job(&service.name);
+            let stopped = old.filter(|old| !old.is_up() || stops_first);
             if is_running && is_busy
                 || !self.are_needs_met(service, is_running)
                 || is_running && project.phase == Phase::Deploying && !self.is_prepared(service, node)

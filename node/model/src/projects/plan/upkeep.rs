@@ -14,7 +14,13 @@ use crate::projects::service::{Condition, Copies, Service};
 impl<'a> Planner<'a> {
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
         let (service, copies) = (lineup.service, [&lineup.new[..], &lineup.old[..]].concat());
-        for placed in copies.iter().filter(|placed| !placed.has_ended()) {
+        // Only a deploy runs a job again.
+        let is_failed_job =
+            self.project.is_job(&service.name) && self.project.unready.contains(&service.name);
+        for placed in copies.iter().filter(|placed| !placed.has_ended() && !is_failed_job) {
+            if self.is_running_job(service, placed) {
+                continue;
+            }
             // The pause before its next start ends without any change.
             self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
             let is_held = self.info.is_held && !placed.run.volumes().is_empty();
@@ -30,8 +36,7 @@ impl<'a> Planner<'a> {
             };
             match node {
                 // It has nowhere to go, and still runs.
-                Ok(node)
-                    if node == placed.copy.node && !matches!(placed.copy.state, CopyState::Down { .. }) => {}
+                Ok(node) if node == placed.copy.node && !self.is_broken(lineup, placed) => {}
                 Err(_) if placed.is_up() && self.hosts.state(placed.copy.node).can_start() => {}
                 Ok(node) if lineup.is_spread || self.are_needs_running(service) => {
                     self.plan.steps.push(Step::Replace {
@@ -46,6 +51,31 @@ impl<'a> Planner<'a> {
                 Err(why) => self.block(service, why),
             }
         }
+    }
+
+    /// Whether a copy of a job has begun its work, or may have.
+    pub(super) fn is_running_job(&self, service: &Service, placed: &Placed<'_>) -> bool {
+        let may_run = matches!(placed.copy.state, CopyState::Starting | CopyState::Up { .. });
+        may_run && !placed.run.stopped && self.project.is_job(&service.name)
+    }
+
+    /// Whether a new container on the same host would do better.
+    fn is_broken(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+        matches!(placed.copy.state, CopyState::Down { .. }) || self.replaced_owner(lineup, placed).is_some()
+    }
+
+    /// The service whose namespace a copy has joined, if that has had a new container since.
+    fn replaced_owner(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<&'a Service> {
+        let since = |it: &Placed<'_>| match it.copy.state {
+            CopyState::Up { since, .. } if it.is_up() => Some(since),
+            _ => None,
+        };
+        let mut owners = lineup.service.shares.iter().filter_map(|name| self.project.service(name));
+        owners.find(|owner| {
+            let own = since(placed).filter(|_| lineup.new.iter().any(|new| new.id == placed.id));
+            let is_later = |other: &Placed<'_>| own.is_some() && since(other) > own;
+            lineup.service.joins(owner) && self.lineup(owner).new.iter().any(is_later)
+        })
     }
 
     fn reason_to_replace(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<String> {
@@ -64,7 +94,9 @@ impl<'a> Planner<'a> {
             _ if lineup.is_spread && placed.run.ails_again(index) => {
                 Some("its health check failed again".to_owned())
             }
-            _ => None,
+            _ => {
+                self.replaced_owner(lineup, placed).map(|owner| format!("{} has a new container", owner.name))
+            }
         }
     }
 
@@ -116,9 +148,10 @@ impl<'a> Planner<'a> {
         let project = self.project;
         for (name, condition) in &service.needs {
             let Some(needed) = project.service(name) else { continue };
+            let Some(condition) = self.awaited(service, name, *condition) else { continue };
             let is_met = match replaces && !self.settled.contains(name.as_str()) {
                 true => false,
-                false => self.meets(&self.lineup(needed).new, needed, *condition),
+                false => self.is_ready_for_dependants(needed, condition),
             };
             match is_met {
                 true => continue,
@@ -126,21 +159,44 @@ impl<'a> Planner<'a> {
                     let why = format!("{} needs {name}, which is not ready", service.name);
                     self.fail(service, why, project.phase == Phase::Deploying);
                 }
-                false => self.wait_for(service, name, *condition),
+                false => self.wait_for(service, name, condition),
             }
             return false;
         }
         true
     }
 
+    /// What a service waits for in another one. `None`: that has failed, and is not required.
+    fn awaited(&self, service: &Service, needed: &str, condition: Condition) -> Option<Condition> {
+        match service.ties.optional.contains(needed) {
+            false => Some(condition),
+            true if self.project.unready.contains(needed) => None,
+            // Only a deploy decides that a service has failed, so the wait would have no end.
+            true if self.project.phase != Phase::Deploying => Some(Condition::Started),
+            true => Some(condition),
+        }
+    }
+
+    /// One replica of a server is enough, but all of a job must have completed.
+    fn is_ready_for_dependants(&mut self, needed: &'a Service, condition: Condition) -> bool {
+        let copies = self.lineup(needed).new;
+        let is_at_work =
+            |it: &Placed<'_>| !it.has_ended() && self.hosts.state(it.copy.node) != HostState::Lost;
+        let has_failed = |it: &Placed<'_>| matches!(it.copy.state, CopyState::Exited { .. });
+        let is_unfinished =
+            condition == Condition::Completed && copies.iter().any(|it| is_at_work(it) || has_failed(it));
+        !is_unfinished && self.meets(&copies, needed, condition)
+    }
+
     /// Whether the services that it needs run, in any version.
     fn are_needs_running(&mut self, service: &Service) -> bool {
         service.needs.iter().all(|(name, condition)| {
             let Some(needed) = self.project.service(name) else { return true };
+            let Some(condition) = self.awaited(service, name, *condition) else { return true };
             let Lineup { new, old, .. } = self.lineup(needed);
-            let is_met = self.meets(&[new, old].concat(), needed, *condition);
+            let is_met = self.meets(&[new, old].concat(), needed, condition);
             if !is_met {
-                self.wait_for(service, name, *condition);
+                self.wait_for(service, name, condition);
             }
             is_met
         })
@@ -157,13 +213,22 @@ impl<'a> Planner<'a> {
 
     fn meets(&mut self, copies: &[Placed<'_>], service: &Service, condition: Condition) -> bool {
         let home = self.home.clone().ok().filter(|_| !service.is_spread(&self.project.services));
+        let project = self.project;
+        if service.copies == Copies::Replicas(0) || project.has_completed(service, self.info.runs.iter()) {
+            return true;
+        }
         let mut is_met = |placed: &Placed<'_>| {
             let is_in_place = home.is_none_or(|home| home == placed.copy.node)
                 && self.hosts.state(placed.copy.node) != HostState::Lost;
             match condition {
-                // A move stops the runs that have completed.
-                _ if placed.copy.state == CopyState::Completed || placed.run.stopped => true,
-                Condition::Completed => false,
+                _ if project.is_completed(placed.run, placed.copy) => true,
+                // A restore may bring back a job that the record has forgotten.
+                Condition::Completed => {
+                    placed.run.stopped
+                        && placed.copy.was_replaced()
+                        && !project.unready.contains(&service.name)
+                }
+                _ if placed.run.stopped => true,
                 Condition::Started => placed.has_ended() || placed.is_up() && is_in_place,
                 Condition::Healthy => {
                     let seen = (placed.is_up() && is_in_place).then(|| self.container_of(placed)).flatten();
@@ -173,6 +238,6 @@ impl<'a> Planner<'a> {
                 }
             }
         };
-        service.copies == Copies::Replicas(0) || copies.iter().any(&mut is_met)
+        copies.iter().any(&mut is_met)
     }
 }

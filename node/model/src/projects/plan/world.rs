@@ -56,7 +56,7 @@ pub struct SeenContainer {
     pub running_ms: Option<u64>,
     /// It has exited at least once.
     pub has_exited: bool,
-    /// `None` while it runs.
+    /// Of its last exit, as far as its node knows.
     pub exit_code: Option<i64>,
     pub health: Health,
     /// How long its health check may take to pass for the first time.
