@@ -93,6 +93,18 @@ class Hosts(Fleet):
         for number in NUMBERS:
             self.start_node(number, "run")  # type: ignore[no-untyped-call]
         self.start_guards()
+        self.until_all_are_alive()
+
+    def upgrade(self, longshore: str) -> None:
+        """Restarts one node after the other with this binary."""
+        self.longshore = longshore
+        for number, node in zip(NUMBERS, self.processes[: len(NUMBERS)], strict=True):
+            node.terminate()
+            node.wait()
+            self.start_node(number, "run")  # type: ignore[no-untyped-call]
+            self.until_all_are_alive()
+
+    def until_all_are_alive(self) -> None:
         until("all nodes to return", lambda: (self.show("status") or {}).get("nodes_alive") == len(NUMBERS))  # type: ignore[no-untyped-call]
 
 

@@ -27,11 +27,14 @@ fi
 
 if [[ -n "${LONGSHORE_TEST_LINTERS:-}" ]]; then
     shellcheck --external-sources scripts/app-images scripts/lib/{debian,modern-engine}.sh scripts/images/*/{setup,entrypoint}
-    typed=(scripts/lib/{hosts,sites,applications-bench,jobs-bench}.py docs/examples/notes/app/notes.py)
+    typed=(scripts/lib/{hosts,sites,adoption-bench,applications-bench,jobs-bench}.py docs/examples/notes/app/notes.py)
     "$LONGSHORE_TEST_LINTERS/ruff" check --no-cache --config scripts/ruff.toml "${typed[@]}"
     "$LONGSHORE_TEST_LINTERS/ruff" format --check --no-cache --config scripts/ruff.toml "${typed[@]}"
     # fleet.py has no annotations.
     "$LONGSHORE_TEST_LINTERS/mypy" --strict --cache-dir /dev/null --follow-imports silent --untyped-calls-exclude fleet "${typed[@]}"
+    "$LONGSHORE_TEST_LINTERS/ruff" check --no-cache tests/compose-cases
+    "$LONGSHORE_TEST_LINTERS/ruff" format --check --no-cache tests/compose-cases
+    "$LONGSHORE_TEST_LINTERS/mypy" --strict --cache-dir /dev/null tests/compose-cases
 fi
 
 step "Simulation: every profile and every scenario, each run twice"

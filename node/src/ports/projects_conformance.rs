@@ -6,9 +6,9 @@ use std::sync::Arc;
 use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
 use longshore_model::projects::Health;
 
-use super::{InUse, Place, ProjectHost};
+use super::{DataHost, FolderState, InUse, Place, ProjectHost};
 use crate::docker::conformance::{ContainerFixture, STOPS_ON_TERM, Suite};
-use crate::docker::{ContainerDetails, ContainerEngine, EngineError};
+use crate::docker::{ContainerDetails, ContainerEngine, EngineError, Mounted};
 
 const PROJECT: &str = "conformance";
 
@@ -22,6 +22,30 @@ pub async fn project_host_conforms(
     external_things_must_exist(host).await;
     containers_have_details_and_names(host, &Suite { engine, fixture }).await;
     files_go_when_unused_and_data_stays(host).await;
+    volumes_are_read_and_go_only_when_unused(host.data(), &Suite { engine, fixture }).await;
+}
+
+async fn volumes_are_read_and_go_only_when_unused(host: &dyn DataHost, suite: &Suite<'_>) {
+    const VOLUME: &str = "conformance-data";
+    let mut container = suite.container("writer", STOPS_ON_TERM);
+    container.spec.mounts = vec![format!("{VOLUME}:/data").parse().expect("a valid mount")];
+    let exists = async || host.files(VOLUME).await.expect("it can look").is_some();
+    assert!(!exists().await);
+    let id = suite.create(&container).await;
+    let users = host.mount_users().await.expect("the engine answers");
+    let mounts = users.into_iter().filter(|user| user.id == id).flat_map(|user| user.mounts);
+    let expected = Mounted { source: VOLUME.into(), target: "/data".into(), is_writable: true };
+    assert_eq!(mounts.collect::<Vec<_>>(), [expected]);
+    assert_eq!(host.restart_policy(&id).await.expect("the engine answers"), "no");
+    host.remove_volume(VOLUME).await.expect("a volume in use is no error");
+    assert!(exists().await);
+    host.remove_without_volumes(&id).await.expect("it is removed");
+    assert!(exists().await);
+    host.remove_volume(VOLUME).await.expect("nothing uses it");
+    assert!(!exists().await);
+    let state = async |folder| host.locate(folder).await.expect("it can look").state;
+    assert_eq!(state("conformance/data/a/b").await, FolderState::Own);
+    assert_eq!(state("conformance/data/none").await, FolderState::Missing);
 }
 
 fn network(name: &str, is_external: bool) -> NetworkSpec {

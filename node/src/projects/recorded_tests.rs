@@ -1,4 +1,4 @@
-//! The bytes of requests about projects, as release 0.14.0 encodes them.
+//! The bytes of requests about projects, as releases 0.14.0 and 0.15.0 encode them.
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
@@ -60,6 +60,17 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("resolve", Call::Resolve { image: image(), asks_registry: true }),
         ("failing", Call::Failing("shop".into())),
         ("volumes", Call::Volumes(vec!["shop_data".into()])),
+        ("tend", Call::Tend { project: "shop".into(), stops: true }),
+        (
+            "survey",
+            Call::Survey {
+                project: "shop".into(),
+                containers: vec![ContainerSpec::of(image())],
+                compares: true
+            }
+        ),
+        ("locate", Call::Locate("shop/data/d".into())),
+        ("hand-over", Call::HandOver("shop".into())),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {

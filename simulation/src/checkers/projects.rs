@@ -1,11 +1,15 @@
 //! Checks projects. The rules:
 //!
 //! - Only one container with a project's volume runs at a time, and always on the same host.
+//! - A container finds what earlier ones on its host have written to an anonymous volume. Once the
+//!   fleet has said that this data pins the project, no container starts without it.
 //! - A deploy whose containers exit never succeeds.
 //! - No version of a job starts twice.
 //! - Without faults, no request fails during an update or a rollback.
 //! - Liveness: after the faults a good deploy succeeds, and the engines then run exactly its
 //!   containers, under their names. They still do after a deploy that is rolled back.
+
+use std::collections::BTreeSet;
 
 use super::unsafe_at;
 use crate::observation::projects::ProjectEvent;
@@ -18,6 +22,9 @@ const NAME: &str = "projects";
 #[derive(Debug, Default)]
 pub struct Projects {
     home: Option<HostId>,
+    /// The hosts on which a container has written to an anonymous volume.
+    written: BTreeSet<HostId>,
+    is_pinned: bool,
     deploys: u64,
     requests: u64,
     jobs: usize,
@@ -40,6 +47,13 @@ impl Checker for Projects {
                 }
                 _ => return Err(is_unsafe(format!("several containers write to one volume: {writers:?}"))),
             },
+            ProjectEvent::Opened { host, container, has_data } => {
+                let was_written = !self.written.insert(*host) || self.is_pinned;
+                if was_written && !has_data {
+                    return Err(is_unsafe(format!("{container} on h{host} lacks the data of its anonymous volume")));
+                }
+            }
+            ProjectEvent::Pinned => self.is_pinned = true,
             ProjectEvent::Ended { project, crashes: true, has_succeeded: true } => {
                 return Err(is_unsafe(format!(
                     "a deploy of {project} has succeeded, although its containers exit"

@@ -75,6 +75,16 @@ impl HostEngine {
         }));
     }
 
+    /// Puts a file into a volume, unless that has it. Returns whether it had.
+    pub fn write_once(&self, name: &str) -> bool {
+        let volume = self.shared.volumes.0.lock().volume(name);
+        let has_data = volume.get("rows").is_some();
+        if !has_data {
+            volume.put("rows", b"rows".to_vec());
+        }
+        has_data
+    }
+
     fn write(&self, user: &VolumeUser, name: &str) {
         let (host, mut state) = (self.shared.host, self.shared.volumes.0.lock());
         if state.frozen.get(&user.id).is_some_and(|until_ns| global_ns() < *until_ns) {

@@ -557,6 +557,7 @@ pub const MUTANTS: &[Mutant] = &[
     projects::ROUTE_TO_ANY_CONTAINER,
     projects::MOVE_A_PROJECT_WITHOUT_ITS_DATA,
     projects::FORGET_COMPLETED_JOBS,
+    projects::FORGET_ANONYMOUS_VOLUMES,
     Mutant {
         name: "switch-without-a-stop",
         description: "a restore or a move starts the new containers while the old ones run",

@@ -50,3 +50,12 @@ pub(super) const FORGET_COMPLETED_JOBS: Mutant = Mutant {
     exposed_by: "A version that crashes, with a new job.",
     profiles: &[Profile::Projects],
 };
+
+pub(super) const FORGET_ANONYMOUS_VOLUMES: Mutant = Mutant {
+    name: "forget-anonymous-volumes",
+    description: "each container gets new anonymous volumes",
+    class: BugClass::WronglyDeployed,
+    plant: InjectionPoint::Hook(&["node/src/hosting/data/anonymous.rs"]),
+    exposed_by: "An update of a database whose volume has no name.",
+    profiles: &[Profile::Projects],
+};

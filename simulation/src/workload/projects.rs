@@ -1,7 +1,8 @@
 //! A client that deploys two projects again and again: a site on several hosts, and a shop whose
-//! database has a volume. Both have a job, and some versions crash. After the faults it updates them
-//! under requests.
+//! database has a volume, with or without a name. Both have a job, and some versions crash. After the
+//! faults it updates them under requests.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::world::World;
 use crate::{random, runtime};
 
 const PROJECTS: [&str; 2] = ["site", "shop"];
+const NAMED_VOLUME: &str = "shop_data";
 const IMAGE: &str = "registry.example/app:1";
 /// A container with `CRASH=late` exits after this time, which is within its health gate.
 const LATE: &str = "late";
@@ -62,7 +64,8 @@ impl Version {
         }
     }
 
-    fn request(&self) -> DeployRequest {
+    /// `mount`: of the database.
+    fn request(&self, mount: String) -> DeployRequest {
         let is_site = self.project == PROJECTS[0];
         let (mut web, mut other) =
             (self.service("web", self.web), self.service(if is_site { "agent" } else { "db" }, self.other));
@@ -73,7 +76,7 @@ impl Version {
         });
         (web.replicas, other.global) = (Some(self.replicas), is_site);
         if !is_site {
-            other.container.volumes.push("shop_data:/data".to_owned());
+            other.container.volumes.push(mount);
             web.depends_on.insert("db".to_owned(), ServiceCondition::Healthy);
         }
         let mut job = ServiceRequest { restart: ServiceRestart::No, ..self.service("job", self.job) };
@@ -141,11 +144,17 @@ impl Deployer {
     /// Returns whether it has succeeded. `None`: the client does not know.
     async fn deploy(&self, version: Version, host: u32, patience: Duration) -> Option<bool> {
         let client = self.world.client(host)?;
+        let is_named = random::stream(self.world.plan.seed, "volume of the shop").random_bool(0.5);
+        let mount = if is_named { format!("{NAMED_VOLUME}:/data") } else { "/data".to_owned() };
         let follow = async {
-            let begun = client.deploy(version.project, &version.request()).await.ok()?;
+            let begun = client.deploy(version.project, &version.request(mount)).await.ok()?;
             loop {
                 runtime::sleep_global(POLL).await;
-                match client.inspect_project(version.project).await.ok()? {
+                let view = client.inspect_project(version.project).await.ok()?;
+                if !is_named && !view.data.is_empty() {
+                    self.tell(ProjectEvent::Pinned);
+                }
+                match view {
                     view if view.revision != begun.revision => return None,
                     view if matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack) => {}
                     view => return Some(view.state == ProjectState::Deployed),
@@ -203,7 +212,7 @@ impl Deployer {
 
     /// Lets containers crash, and reports who writes to the volume. Never returns.
     async fn watch(&self) {
-        let mut last = Vec::new();
+        let (mut last, mut opened) = (Vec::new(), BTreeSet::new());
         loop {
             runtime::sleep_global(LOOK_INTERVAL).await;
             let (engines, mut writers) = (self.world.engines(), Vec::new());
@@ -212,9 +221,16 @@ impl Deployer {
                     if variable(&container, "CRASH") == Some(LATE) && running_ms >= LATE_MS {
                         engine.crash_container(&id);
                     }
-                    writers.extend(
-                        (!container.spec.named_volumes().is_empty()).then(|| (engine.host(), container.name)),
-                    );
+                    match container.spec.named_volumes().first() {
+                        Some(&NAMED_VOLUME) => writers.push((engine.host(), container.name)),
+                        // The host gives an anonymous volume a name.
+                        Some(volume) if opened.insert(id) => self.tell(ProjectEvent::Opened {
+                            host: engine.host(),
+                            has_data: engine.write_once(volume),
+                            container: container.name,
+                        }),
+                        _ => {}
+                    }
                 }
             }
             if std::mem::replace(&mut last, writers.clone()) != writers {

@@ -166,7 +166,9 @@ fn drain(hosts: &Hosts) {
         project(hosts, "memory", "trap 'echo saved > /data/dump; exit 0' TERM", "    volumes: [/data]\n"),
     ];
     let deploys = files.map(|file| hosts.deploy(0, &file).arg("--on=p3").start());
-    deploys.into_iter().for_each(|deploy| drop(deploy.wait(WAIT).ok()));
+    for deploy in deploys {
+        deploy.wait(WAIT).ok();
+    }
     hosts.run(0, "node drain p3");
     eventually("two projects to move", WAIT, || ["config", "empty"].iter().all(|it| hosts.home(0, it) != 2));
     until_it_says(hosts, "config-app", "cat /app.conf", "listen 80");

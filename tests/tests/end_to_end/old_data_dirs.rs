@@ -180,7 +180,14 @@ fn assert_baseline(peer: &Peer, report: &Path) {
 
 /// Releases before 0.14.0 have no projects. The same file is no change, which needs the secret.
 fn assert_projects(peer: &Peer, file: &Path) {
-    assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), if file.exists() { "blog\n" } else { "" });
+    let wiki = file.with_file_name("wiki.yaml");
+    let names = [(file, "blog\n"), (&wiki, "wiki\n")].map(|(file, name)| if file.exists() { name } else { "" });
+    assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), names.concat());
+    // Since release 0.15.0.
+    if wiki.exists() {
+        let shown = peer.cli(["deploy", "ls", "wiki"]).run();
+        assert!(shown.ok().contains("./rows has data"), "{shown}");
+    }
     if file.exists() {
         let tried = peer.cli(["deploy", "--dry-run", "--take-over", "-p", "blog", "-f"]).arg(file).run();
         assert!(tried.ok().lines().any(|line| line.split_whitespace().eq(["cms", "none"])), "{tried}");

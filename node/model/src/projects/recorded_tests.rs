@@ -1,4 +1,4 @@
-//! The bytes of projects, their commands and their replies, as release 0.14.0 encodes them.
+//! The bytes of projects, their commands and their replies, as releases 0.14.0 and 0.15.0 encode them.
 
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
@@ -162,6 +162,8 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         secrets_revision: 728,
         ..Deployment::default()
     };
+    let store = Store { spot: Spot::Volume("/data".into()), volume: "v".into() };
+    let report = SpotReport { service: "web".into(), store, is_written: true, is_in_place: false };
     each![
         ("change.deploy", ProjectChange::Deploy(Box::new(deployment))),
         ("change.remove", ProjectChange::Remove { forgets_data: true }),
@@ -169,7 +171,37 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             "change.steps",
             ProjectChange::Steps { edits: 729, steps: steps.into_iter().map(|(_, step)| step).collect() }
         ),
+        ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
     ]
+}
+
+fn data() -> DataSetup {
+    let source = FolderSource {
+        path: "d".into(),
+        is_file: true,
+        is_data: false,
+        archive: Some(BuildContext { digest: [9; 32], bytes: 770, holder: NODE }),
+        is_versioned: true,
+        in_place: Some((NODE, "/srv/shop/d".into())),
+    };
+    DataSetup {
+        scratch: vec!["/cache".into()],
+        unsaved: vec!["/var/log".into()],
+        sources: vec![source],
+        stores: vec![Store { spot: Spot::Folder("d".into()), volume: "shop/data/d".into() }],
+        exclusive: vec![Spot::Volume("/data".into())],
+    }
+}
+
+fn stores() -> Stores {
+    let spot = |target: &str| ("web".to_owned(), Spot::Volume(target.into()));
+    Stores {
+        written: [(spot("/a"), "shop_web_a".to_owned())].into(),
+        local: [spot("/b")].into(),
+        exclusive: [spot("/c")].into(),
+        began_in_place: ["d".to_owned()].into(),
+        take_over: Some(NODE),
+    }
 }
 
 #[test]
@@ -188,6 +220,11 @@ fn projects_are_encoded_as_recorded() {
         .check_stored(vec![("service.stays-home", Service { stays_home: Some(true).into(), ..service() })]);
     records.check_standard(changes());
     records.check_stored(vec![("setup.compose", ServiceSetup { compose: compose().into(), ..setup() })]);
+    records.check_stored(vec![("setup.data", ServiceSetup { data: data().into(), ..setup() })]);
+    records.check_stored(vec![("project.stores", Project { stores: stores().into(), ..project() })]);
+    let take_over =
+        Deployment { is_of_0_15: true.into(), take_over: Some(NODE).into(), ..Deployment::default() };
+    records.check_standard(vec![("deployment.take-over", take_over)]);
     records.check_standard(each![
         ("error.unknown", ProjectError::Unknown),
         ("error.outdated", ProjectError::Outdated),

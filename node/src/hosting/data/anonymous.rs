@@ -43,6 +43,12 @@ fn new_name(setup: &ServiceSetup, target: &str) -> String {
     format!("{}-{:06x}", plain.take(WORDS_BYTES_MAX).collect::<String>(), Runtime::random_u64() >> 40)
 }
 
+fn volume_for(setup: &ServiceSetup, slot: &Slot, target: &str) -> String {
+    longshore_core::mutant!("forget-anonymous-volumes" => return new_name(setup, target));
+    let stored = setup.data.volume_at(&Spot::Volume(target.to_owned())).map(str::to_owned);
+    stored.or_else(|| slot.get(target).cloned()).unwrap_or_else(|| new_name(setup, target))
+}
+
 fn has(user: &MountUser, slot: &Slot) -> bool {
     user.mounts.iter().any(|mount| slot.values().any(|volume| *volume == mount.source))
 }
@@ -108,9 +114,7 @@ impl Hosting {
         let (slot, mut empty) =
             (ledger.take_slot(&setup.service, &siblings, !matches!(number, Some(Ok(_)))), Vec::new());
         for target in targets {
-            let stored = setup.data.volume_at(&Spot::Volume(target.clone())).map(str::to_owned);
-            let volume =
-                stored.or_else(|| slot.get(&target).cloned()).unwrap_or_else(|| new_name(setup, &target));
+            let volume = volume_for(setup, slot, &target);
             let is_busy = users.iter().any(|it| it.is_up && it.mounts.iter().any(|it| it.source == volume));
             let is_stored = setup.data.stores.iter().any(|store| store.volume == volume);
             let is_empty = async || {

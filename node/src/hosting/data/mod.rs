@@ -17,6 +17,8 @@ mod folders;
 mod handover;
 mod ledger;
 mod merge;
+#[cfg(test)]
+mod recorded_tests;
 mod strangers;
 mod watch;
 

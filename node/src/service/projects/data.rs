@@ -54,6 +54,11 @@ impl DataPlan<'_> {
         self.known.is_some_and(|project| !project.services.is_empty())
     }
 
+    /// Whether a first deploy could use the user's folders in place, on this node's host.
+    pub(super) fn prefers_this_host(&self) -> bool {
+        self.is_local && !self.is_running() && self.request.folders.iter().any(|folder| !folder.is_file)
+    }
+
     fn has_begun_in_place(&self, path: &str) -> bool {
         self.known.is_some_and(|project| project.stores.began_in_place.contains(path))
     }
@@ -287,8 +292,7 @@ impl Service {
                 _ => return Ok(Some(node)),
             }
         }
-        let has_folders = plan.request.folders.iter().any(|folder| !folder.is_file || folder.is_data);
-        Ok((plan.is_local && has_folders).then_some(me))
+        Ok((plan.is_local && plan.request.folders.iter().any(|folder| folder.is_data)).then_some(me))
     }
 
     async fn survey_host(

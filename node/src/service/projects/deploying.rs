@@ -116,7 +116,12 @@ impl Service {
         let node = self.place_project(&mut deployment, (request, &data), &services, known).await?;
         let others = neighbours::others(name, &all);
         let chosen = (&mut deployment, request.on.is_some());
-        let node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
+        let mut node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
+        let is_free = deployment.home.is_none() && deployment.found.is_empty();
+        let is_ready = self.work.projects.hosts().state(self.core.me) == HostState::Ready;
+        if is_free && is_ready && data.prefers_this_host() {
+            node = *deployment.home.insert(self.core.me);
+        }
         self.check_host(&mut data, &mut deployment, &mut services).await?;
         let mut notes = self.pin_images(&mut services, known, node).await;
         notes.extend(self.compose_notes(request, &services, node).await);

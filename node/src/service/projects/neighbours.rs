@@ -81,7 +81,8 @@ impl Service {
         if companions.is_empty() {
             return Box::pin(self.submit_job(name, asked)).await;
         }
-        let to = self.submit_job(name.clone(), JobSubmission { dry_run: true, ..asked.clone() }).await?.to;
+        let trial = JobSubmission { dry_run: true, ..asked.clone() };
+        let to = Box::pin(self.submit_job(name.clone(), trial)).await?.to;
         let asked = JobSubmission { to: Some(to), ..asked };
         let submit = async |dry_run| {
             let mut jobs = Vec::new();
@@ -101,7 +102,7 @@ impl Service {
         if asked.kind == JobKind::Move {
             check_all_can_move(&name, &submit(true).await?)?;
         }
-        let plan = self.submit_job(name, asked.clone()).await?;
+        let plan = Box::pin(self.submit_job(name, asked.clone())).await?;
         Ok(JobPlan { along: submit(asked.dry_run).await?, ..plan })
     }
 }
