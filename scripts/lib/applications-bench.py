@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from fleet import until
 from hosts import NUMBERS, SCRIPTS, CheckError, Hosts, require, running_hosts
 from sites import Guestbook, Notes, RequestError, Site, WordPress
 
@@ -204,7 +205,7 @@ class LifeCycle:
             for container in view["containers"]
         ]
         self.hosts.command("op", "stop", *names)
-        require(not any(self.running(number) for number in NUMBERS), "containers run after `op stop`")
+        until("the containers to stop", lambda: not any(self.running(number) for number in NUMBERS))
         self.hosts.command("op", "start", *names)
 
     def reboot(self) -> None:

@@ -15,7 +15,13 @@ Facts = dict[str, str]
 COMPOSE = "com.docker.compose."
 TIMEOUT_S = 120
 # These differ on purpose for many services, so they count only in cases that ask for them.
-ON_REQUEST = ("Name", "HostConfig.Dns", "HostConfig.RestartPolicy", "HostConfig.PortBindings")
+ON_REQUEST = (
+    "Name",
+    "HostConfig.Dns",
+    "HostConfig.ExtraHosts",
+    "HostConfig.RestartPolicy",
+    "HostConfig.PortBindings",
+)
 # There are several ways to ask for the same image, mount or address. The effect counts instead.
 SPELLINGS = (
     "Config.Image",
@@ -30,6 +36,8 @@ STREAMS = ("Config.AttachStdout", "Config.AttachStderr")
 # The other labels of Compose are notes to itself, such as its version and hashes.
 COMPOSE_LABELS = ("project", "service", "container-number", "oneoff", "network", "volume")
 ID = re.compile(r"\b[0-9a-f]{64}\b")
+# Longshore gives anonymous volumes names such as shop_db_data-3fa91c.
+ANONYMOUS = re.compile(r"[0-9a-f]{64}|.+_.+_.+-[0-9a-f]{6}")
 
 
 class Engine:
@@ -119,10 +127,13 @@ def describe(container: Json, defaults: Json) -> Iterator[tuple[str, Json]]:
     yield from settings(container, defaults)
     for mount in container["Mounts"]:
         name = mount.get("Name", "") if mount["Type"] == "volume" else ""
-        words = [mount["Type"], ID.sub("anonymous", name), "rw" if mount["RW"] else "ro"]
+        name = "anonymous" if ANONYMOUS.fullmatch(name) else name
+        words = [mount["Type"], name, "rw" if mount["RW"] else "ro"]
         yield f"mount {mount['Destination']}", " ".join(filter(None, words))
     for network, endpoint in container["NetworkSettings"]["Networks"].items():
-        aliases = set(endpoint["Aliases"] or ()) - {container["Id"][:12]}
+        # Longshore's name of a container is a further one; the case `names` covers it.
+        own = "-".join(container["Config"]["Labels"][COMPOSE + key] for key in ("project", "service"))
+        aliases = set(endpoint["Aliases"] or ()) - {container["Id"][:12], own}
         yield f"network {network}", sorted(aliases)
         if fixed := {key: value for key, value in (endpoint["IPAMConfig"] or {}).items() if value}:
             yield f"network {network} address", fixed

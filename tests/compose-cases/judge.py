@@ -53,6 +53,10 @@ def verdict(case: Case, compose: Facts, longshore: Facts) -> Iterator[str]:
                 yield f"{name}: no longer differs; remove it from the case, and check {DOCS.name}"
             else:
                 expected[name] = value
+            # A container that is missing on purpose has no settings either.
+            if name.endswith(" state") and value == ABSENT:
+                subject = name.removesuffix("state")
+                expected = {key: fact for key, fact in expected.items() if not key.startswith(subject)}
     yield from mismatches(expected, longshore)
 
 

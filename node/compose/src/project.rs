@@ -208,6 +208,7 @@ pub struct Attachment {
     pub ipv4: Option<IpAddr>,
     pub ipv6: Option<IpAddr>,
     pub mac: Option<String>,
+    pub interface: Option<String>,
 }
 
 /// Something that a container shares with that of another service.

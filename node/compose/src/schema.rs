@@ -261,7 +261,7 @@ const ATTACHMENT: Table = &[
     ("aliases", TEXTS),
     ("driver_opts", Refused("options of the driver can be set only for a whole network")),
     ("gw_priority", Refused("the engine chooses the gateway")),
-    ("interface_name", Refused("the engine names the interfaces")),
+    ("interface_name", Text),
     ("ipv4_address", Text),
     ("ipv6_address", Text),
     ("link_local_ips", TEXTS),

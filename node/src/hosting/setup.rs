@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
 use longshore_model::container::{
-    Attachment, ContainerSpec, EnvVar, PortMapping, Protocol, SecretMount, ServiceSetup,
+    Attachment, ContainerSpec, EnvVar, NetworkSpec, PortMapping, Protocol, SecretMount, ServiceSetup,
 };
 use longshore_model::operations::{BuildContext, NEXT_SUFFIX, Verdict};
 use longshore_storage::BlobReader;
@@ -74,7 +74,7 @@ impl Hosting {
             host.ensure_volume(volume).await?;
         }
         for attachment in &setup.networks {
-            host.ensure_network(project, &attachment.network).await?;
+            self.ensure_network(project, &attachment.network).await?;
         }
         setup.networks.first().into_iter().for_each(|first| attach(spec, first));
         let has_network = !setup.networks.is_empty() || spec.network.as_deref() == Some("bridge");
@@ -86,6 +86,21 @@ impl Hosting {
         self.add_stable_names(spec, setup).await?;
         self.note_use(setup);
         Ok(())
+    }
+
+    /// A network with other settings can be replaced when the project's old containers have left it.
+    async fn ensure_network(&self, project: &str, network: &NetworkSpec) -> Result<(), EngineError> {
+        let mut may_be_left = !network.is_external;
+        loop {
+            match self.parts.host.ensure_network(project, network).await {
+                Err(EngineError::Host { .. }) if may_be_left => {}
+                result => return result,
+            }
+            let hosted = self.hosted().await?;
+            let own: Vec<&Hosted> = hosted.iter().filter(|it| it.label(PROJECT_LABEL) == project).collect();
+            may_be_left = self.has_released(&own).await?;
+            Runtime::sleep(PREDECESSOR_POLL).await;
+        }
     }
 
     /// Gives the proxy a way to the container of a rootless engine. Such a container cannot reach
@@ -168,9 +183,11 @@ impl Hosting {
         Ok(())
     }
 
-    /// Connects a created container to its other networks.
+    /// Connects a created container to its other networks. Its first one is connected again for the
+    /// name of the interface, which no option of a run can set.
     pub(crate) async fn connect(&self, container: &str, setup: &ServiceSetup) -> Result<(), EngineError> {
-        for attachment in setup.networks.iter().skip(1) {
+        let is_complete = setup.networks.first().is_some_and(|first| first.interface.is_none());
+        for attachment in setup.networks.iter().skip(is_complete.into()) {
             self.parts.host.connect(container, attachment).await?;
         }
         Ok(())

@@ -50,7 +50,9 @@ impl Checker for Projects {
             ProjectEvent::Opened { host, container, has_data } => {
                 let was_written = !self.written.insert(*host) || self.is_pinned;
                 if was_written && !has_data {
-                    return Err(is_unsafe(format!("{container} on h{host} lacks the data of its anonymous volume")));
+                    return Err(is_unsafe(format!(
+                        "{container} on h{host} lacks the data of its anonymous volume"
+                    )));
                 }
             }
             ProjectEvent::Pinned => self.is_pinned = true,

@@ -111,7 +111,8 @@ fn job_ends_while_its_node_is_down(hosts: &mut Hosts) {
     assert_eq!(wait.output().expect("docker runs").stdout, b"0\n");
     hosts.fleet.peers[2].restart();
     eventually("the job to count as completed", WAIT, || {
-        hosts.run(0, "op ls").stdout.lines().any(|it| it.contains("import-job") && it.contains("completed"))
+        let mut containers = hosts.project(0, "import").services.into_iter().flat_map(|it| it.containers);
+        containers.any(|it| it.name == "import-job" && it.state == "completed")
     });
     assert_eq!(log(&out), "run");
 

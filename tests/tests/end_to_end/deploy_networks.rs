@@ -21,7 +21,7 @@ fn service(name: &str, script: &str, more: &str) -> String {
 
 /// Answers on a port that nothing declares: with `VERSION` after a moment, or with the client's address.
 fn server(name: &str, more: &str) -> String {
-    let script = "mkdir -p /w/cgi-bin; cd /w/cgi-bin; \
+    let script = "mkdir -p /w/cgi-bin; echo up > /w/index.html; cd /w/cgi-bin; \
         echo 'echo; busybox sleep 0.3; echo v${VERSION:-1}' > version; echo 'echo; echo $$REMOTE_ADDR' > client; \
         busybox sed -i '1i#!/bin/sh' *; busybox chmod +x *; httpd -f -p 0.0.0.0:8000 -h /w";
     service(name, script, more)
@@ -90,11 +90,23 @@ fn survives_updates_behind_a_firewall(hosts: &Hosts) {
     assert_eq!(address("wall-api", "api"), Some(exec(hosts, "wall-api", "hostname -i")));
 
     let changed = project(hosts, "wall", &services, &back.replace("true", "true, labels: {a: b}"));
-    let refused = hosts.deploy(0, &changed).env("VERSION", "3").run();
-    refused.fails(1, &["labels of the network wall_back"], &["longshore deploy rm wall"]);
+    let refused = hosts.deploy(0, &changed).arg("api").run();
+    refused.fails(1, &["network wall_back cannot change while the service front"], &["all services"]);
     assert_eq!(hosts.project(0, "wall").revision, 2);
-    hosts.run(0, "deploy rm wall").ok();
-    hosts.deploy(0, &changed).arg("--on=p1").run().ok();
+    let deployed = hosts.deploy(0, &changed).env("VERSION", "3").run();
+    assert!(deployed.code == 0 && deployed.stderr.contains("wall_back is created anew"), "{deployed}");
+    answers_until(hosts, "wall-front", "v3");
+    let missing = project(
+        hosts,
+        "lost",
+        &[server("api", ""), server("db", "networks: [x]")],
+        "networks: {x: {external: true}}",
+    );
+    hosts.deploy(0, &missing).arg("--on=p3").run().fails(
+        1,
+        &["p3 lacks the external network x"],
+        &["docker network create"],
+    );
 }
 
 fn survives_updates_in_another_project(hosts: &Hosts) {
@@ -136,7 +148,7 @@ fn serves_ranges_and_single_addresses(hosts: &Hosts) {
     let ports = format!("ports: ['8100-8109:8000', '{}:8200-8202:8000-8002']", hosts.engines.address(2));
     let web = server("web", &format!("{ports}, deploy: {{replicas: 2, update_config: {{monitor: 1s}}}}"));
     hosts.deploy(2, &project(hosts, "ports", &[web], "")).run().ok();
-    assert_eq!(hosts.get(1, 8101, "/cgi-bin/version"), Ok("v1".into()));
+    assert_eq!(hosts.get(1, 8101, "/"), Ok("up".into()));
     let view = hosts.project(0, "ports");
     let range = format!("{}:8200-8202->8000-8002", hosts.engines.address(2));
     assert_eq!((&view.services[0].ports[2..], &view.problems[..]), (&[range][..], &[][..]));

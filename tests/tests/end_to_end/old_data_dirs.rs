@@ -181,7 +181,8 @@ fn assert_baseline(peer: &Peer, report: &Path) {
 /// Releases before 0.14.0 have no projects. The same file is no change, which needs the secret.
 fn assert_projects(peer: &Peer, file: &Path) {
     let wiki = file.with_file_name("wiki.yaml");
-    let names = [(file, "blog\n"), (&wiki, "wiki\n")].map(|(file, name)| if file.exists() { name } else { "" });
+    let names =
+        [(file, "blog\n"), (&wiki, "wiki\n")].map(|(file, name)| if file.exists() { name } else { "" });
     assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), names.concat());
     // Since release 0.15.0.
     if wiki.exists() {

@@ -139,7 +139,7 @@ fn container_name(node: &Node) -> Result<String> {
 }
 
 fn hooks(context: &Context, service: &Node, key: &str) -> Result<Vec<Hook>> {
-    let hook = |node: &Node| match command(context, node.required("command")?)? {
+    let hook = |node: &Node| match node.get("command").map_or(Ok(Vec::new()), |it| command(context, it))? {
         command if command.is_empty() => Err(node.error("`command` is empty; write one, or remove the hook")),
         command => Ok(Hook {
             command,

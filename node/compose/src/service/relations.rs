@@ -86,6 +86,7 @@ fn attachment(node: &Node) -> Result<Attachment> {
         ipv4: address("ipv4_address", true)?,
         ipv6: address("ipv6_address", false)?,
         mac: node.string("mac_address"),
+        interface: node.string("interface_name"),
     })
 }
 

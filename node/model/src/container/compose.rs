@@ -58,6 +58,11 @@ impl ComposeSetup {
 }
 
 impl NetworkSpec {
+    /// Whether it is the network `old` with other settings.
+    pub fn replaces(&self, old: &Self) -> bool {
+        self.name == old.name && !self.is_external && !old.is_external && self != old
+    }
+
     /// Hosts add these labels. A network from an earlier release lacks them, and is the same.
     pub fn without_compose_labels(&self) -> Self {
         let mut plain = self.clone();

@@ -89,6 +89,8 @@ pub struct Attachment {
     pub aliases: Vec<String>,
     pub ipv4: Option<IpAddr>,
     pub ipv6: Option<IpAddr>,
+    /// Its name in the container. Since release 0.15.0.
+    pub interface: Added<Option<String>, 2>,
     pub mac: Option<String>,
 }
 

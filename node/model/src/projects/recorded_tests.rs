@@ -36,7 +36,13 @@ fn setup() -> ServiceSetup {
         service: "web".into(),
         version: 709,
         restart: Restart::Always,
-        networks: vec![Attachment { network, aliases, ipv4, ipv6: None, mac: text("02:00:00:00:00:01") }],
+        networks: vec![Attachment {
+            network,
+            aliases,
+            ipv4,
+            mac: text("02:00:00:00:00:01"),
+            ..Attachment::default()
+        }],
         uses_names: true,
         volumes: vec![VolumeSpec {
             name: "v".into(),
@@ -222,6 +228,8 @@ fn projects_are_encoded_as_recorded() {
     records.check_stored(vec![("setup.compose", ServiceSetup { compose: compose().into(), ..setup() })]);
     records.check_stored(vec![("setup.data", ServiceSetup { data: data().into(), ..setup() })]);
     records.check_stored(vec![("project.stores", Project { stores: stores().into(), ..project() })]);
+    let named = Attachment { interface: Some("lan".into()).into(), ..Attachment::default() };
+    records.check_stored(vec![("attachment.interface", named)]);
     let take_over =
         Deployment { is_of_0_15: true.into(), take_over: Some(NODE).into(), ..Deployment::default() };
     records.check_standard(vec![("deployment.take-over", take_over)]);

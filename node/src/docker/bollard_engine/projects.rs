@@ -37,6 +37,7 @@ const SPARE_PREFIX_MAX: u32 = 24;
 const SPARE_MAX: usize = 4_096;
 /// The broadcast address, and those below it that people like to choose.
 const SPARE_SKIPPED: usize = 6;
+const INTERFACE_OPTION: &str = "com.docker.network.endpoint.ifname";
 
 fn missing(what: &str, name: &str) -> EngineError {
     let reason = format!(
@@ -158,6 +159,17 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
     }
 }
 
+/// Whether a network that Compose has created differs from the file. The engine fills in the rest.
+fn lacks_settings(found: &NetworkInspect, spec: &NetworkSpec) -> bool {
+    let ranges = || found.ipam.iter().flat_map(|it| it.config.iter().flatten());
+    let has_subnets =
+        spec.subnets.iter().all(|it| ranges().any(|range| range.subnet.as_ref() == Some(&it.subnet)));
+    let label = |name: &str| found.labels.as_ref().and_then(|all| all.get(name));
+    let has_labels =
+        spec.without_compose_labels().labels.iter().all(|(name, value)| label(name) == Some(value));
+    !has_subnets || !has_labels || found.internal.unwrap_or(false) != spec.is_internal
+}
+
 /// The first and the last address of a subnet of IPv4.
 fn bounds(subnet: &str) -> Option<(u32, u32)> {
     let (base, prefix) = subnet.split_once('/')?;
@@ -232,10 +244,13 @@ impl BollardEngine {
                 let label = |name: &str| {
                     found.labels.as_ref().and_then(|labels| labels.get(name)).map(String::as_str)
                 };
-                if spec.is_external
-                    || label(PROJECT_LABEL) != Some(project)
-                    || label(SETTINGS_LABEL) == Some(&settings)
-                {
+                let is_outdated = match label(PROJECT_LABEL) {
+                    Some(owner) => owner == project && label(SETTINGS_LABEL) != Some(&settings),
+                    None => {
+                        label("com.docker.compose.project") == Some(project) && lacks_settings(&found, spec)
+                    }
+                };
+                if spec.is_external || !is_outdated {
                     return Ok(());
                 }
                 self.remove_network(name).await.map_err(|_| EngineError::Host {
@@ -321,6 +336,8 @@ impl BollardEngine {
         // Links apply on all networks, and the container was created with those of its first one.
         let connection = self.connect().await?;
         let found = self.find(&connection, container).await?.and_then(|it| it.network_settings?.networks);
+        let present = found.as_ref().and_then(|all| all.get(&to.network.name)?.ipam_config.clone());
+        let interface = to.interface.0.clone().map(|name| [(INTERFACE_OPTION.to_owned(), name)].into());
         let settings = EndpointSettings {
             links: found
                 .into_iter()
@@ -328,7 +345,8 @@ impl BollardEngine {
                 .find_map(|(_, it)| it.links)
                 .filter(|_| !to.aliases.is_empty()),
             aliases: Some(to.aliases.clone()),
-            ipam_config: to.ipv4.or(to.ipv6).map(|_| addresses),
+            ipam_config: present.or(to.ipv4.or(to.ipv6).map(|_| addresses)),
+            driver_opts: interface,
             mac_address: to.mac.clone(),
             ..Default::default()
         };

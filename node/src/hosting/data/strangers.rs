@@ -1,5 +1,6 @@
 //! Finds the containers of Compose that run a project, and others that can write to its data.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
@@ -32,6 +33,8 @@ pub(crate) struct Survey {
     pub(crate) folders: Vec<(String, Located)>,
     /// Sentences about files that both the user and a container have changed.
     pub(crate) conflicts: Vec<String>,
+    /// The external networks that it does not have.
+    pub(crate) missing_networks: Vec<String>,
 }
 
 /// A volume, or an absolute path, that has data of a project.
@@ -193,6 +196,14 @@ impl Hosting {
             survey.folders.push((source.path.clone(), self.locate(&volume).await?));
             if compares {
                 survey.conflicts.extend(self.conflict_in(&volume, source).await?);
+            }
+        }
+        let attachments = specs.iter().flat_map(|it| &it.service).flat_map(|setup| &setup.networks);
+        let external = attachments.map(|it| &it.network).filter(|it| it.is_external);
+        for (name, network) in external.map(|it| (&it.name, it)).collect::<BTreeMap<_, _>>() {
+            match self.parts.host.ensure_network(project, network).await {
+                Err(EngineError::Host { .. }) => survey.missing_networks.push(name.clone()),
+                found => found?,
             }
         }
         Ok(survey)

@@ -321,6 +321,7 @@ impl Service {
         let placed = known.into_iter().flat_map(|it| services.iter().flat_map(|service| it.data_of(service)));
         let pinned = placed.chain(deployment.found.iter().cloned()).map(|(_, node)| node).next();
         let home = pinned.or(deployment.home).or(known.and_then(|it| it.home));
+        let home = home.or(hosts.states.keys().next().copied().filter(|_| hosts.states.len() == 1));
         let home = home.filter(|home| !matches!(hosts.state(*home), HostState::Lost | HostState::Silent));
         for source in sources(services) {
             let before = plan.previous_source(&source.path).and_then(|it| it.in_place.clone());
@@ -333,6 +334,8 @@ impl Service {
         let mut survey = Survey::default();
         if let Some(home) = home {
             survey = self.survey_host(plan, services, home).await?;
+            // Constraints may take a service to another host.
+            survey.missing_networks.retain(|_| services.iter().all(|it| it.places == Default::default()));
             self.refuse_others(plan, &survey, home)?;
             *deployment.take_over = (!survey.of_compose.is_empty()).then_some(home);
         }
@@ -366,7 +369,7 @@ impl Service {
     }
 
     fn refuse_others(&self, plan: &mut DataPlan<'_>, survey: &Survey, home: NodeId) -> Result<(), ApiError> {
-        let (project, node, of_compose) = (plan.name, self.node_name(home), names(&survey.of_compose));
+        let (project, node, of_compose) = (plan.name, self.node_name(home), survey.of_compose.join(", "));
         let is_begun =
             plan.known.is_some_and(|it| it.phase == Phase::Deploying && it.stores.take_over == Some(home));
         if !survey.of_compose.is_empty() && !plan.request.take_over && !is_begun {
@@ -393,6 +396,13 @@ impl Service {
                  `x-longshore: {{data: true}}`, which keeps what {node} has"
             );
             return Err(conflict(first.clone(), hint));
+        }
+        if let Some(network) = survey.missing_networks.first() {
+            let message = format!("{node} lacks the external network {network}");
+            if !plan.request.dry_run {
+                return Err(conflict(message, format!("run `docker network create {network}` on each host")));
+            }
+            plan.notes.push(message);
         }
         let replaced = format!("this replaces the containers of Compose on {node}: {of_compose}");
         plan.notes.extend((!survey.of_compose.is_empty()).then_some(replaced));

@@ -145,7 +145,7 @@ impl Service {
         share_sources(new, kept);
         deployment.services = changes::in_order(services).map_err(invalid)?;
         let notes = notes.into_iter().chain(networks::keep_together(&mut deployment.services, &others));
-        networks::check_settings(&deployment.services, info)?;
+        let notes = notes.chain(networks::check_settings(&deployment.services, info, &others)?);
         networks::choose_orders(&mut deployment.services, info, &others);
         if self.work.projects.hosts().states.len() > 1 {
             networks::check_names(&deployment.services)?;
@@ -234,11 +234,13 @@ impl Service {
                 let home = deployment.home.or(with_data).or(present);
                 deployment.found = self.find_volumes(&pins, deployment.home, home.unwrap_or(me)).await?;
                 deployment.home = deployment.home.or(with_data);
-                // Who mounts a path means that of this host.
-                let has_paths =
-                    pins.iter().any(|pin| matches!(pin, Pin::Folder(path) if path.starts_with('/')));
-                deployment.home =
-                    deployment.home.or(Some(me).filter(|me| has_paths && home.is_none() && is_ready(me)));
+                // Who mounts a path means that of this host, whatever its neighbours prefer.
+                let paths =
+                    pins.iter().filter(|pin| matches!(pin, Pin::Folder(path) if path.starts_with('/')));
+                if home.is_none() && is_ready(&me) && deployment.found.is_empty() {
+                    deployment.found = paths.map(|pin| (pin.clone(), me)).collect();
+                    deployment.home = deployment.found.first().map(|_| me);
+                }
             }
         }
         let found = deployment.found.first().map(|(_, node)| *node);

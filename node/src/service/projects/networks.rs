@@ -100,24 +100,34 @@ pub(super) fn choose_orders(services: &mut [Service], known: Option<&ProjectInfo
     }
 }
 
-/// Refuses other settings for a network that containers of the project are on.
-pub(super) fn check_settings(services: &[Service], known: Option<&ProjectInfo>) -> Result<(), ApiError> {
-    let used =
-        || containers(known).flat_map(|it| &it.service).flat_map(|it| &it.networks).map(|it| &it.network);
-    for new in services.iter().flat_map(|it| &it.setup().networks).map(|it| &it.network) {
-        let Some(old) =
-            used().find(|old| old.name == new.name && !old.is_external && !new.is_external && *old != new)
-        else {
-            continue;
-        };
-        let keys = [("labels", old.labels != new.labels), ("ipam", old.subnets != new.subnets)];
-        let key = keys.into_iter().find(|(_, differs)| *differs).map_or("settings", |(key, _)| key);
-        let project = known.map_or("", |info| info.project.name.as_str());
-        let message =
-            format!("the {key} of the network {} cannot change while containers are on it", new.name);
-        return Err(ApiError::new(ErrorCode::Conflict, message).hint(format!(
-            "give the network another `name`, or run `longshore deploy rm {project}`, which keeps the data, and deploy again"
-        )));
-    }
-    Ok(())
+/// A network with other settings is created anew. Refuses that while containers are on it that the
+/// deploy does not replace, and returns notes otherwise.
+pub(super) fn check_settings(
+    services: &[Service],
+    known: Option<&ProjectInfo>,
+    others: &[Neighbour],
+) -> Result<BTreeSet<String>, ApiError> {
+    let used = || containers(known).flat_map(|it| &it.service).flat_map(|it| &it.networks);
+    let wanted = services.iter().flat_map(|it| &it.setup().networks).map(|it| &it.network);
+    let note = |new: &NetworkSpec| {
+        let name = &new.name;
+        let keeps_it = |it: &&Service| it.setup().networks.iter().any(|old| new.replaces(&old.network));
+        let (user, hint) =
+            match (services.iter().find(keeps_it), others.iter().find(|it| it.networks.contains(name))) {
+                (Some(service), _) => {
+                    (format!("the service {}", service.name), "deploy all services, or use --prune")
+                }
+                (_, Some(project)) => {
+                    (format!("the project {}", project.name), "give the network another `name`")
+                }
+                _ => {
+                    return Ok(format!(
+                        "the network {name} is created anew, so all its containers stop first"
+                    ));
+                }
+            };
+        let message = format!("the settings of the network {name} cannot change while {user} is on it");
+        Err(ApiError::new(ErrorCode::Conflict, message).hint(hint))
+    };
+    wanted.filter(|new| used().any(|old| new.replaces(&old.network))).map(note).collect()
 }

@@ -39,6 +39,7 @@ fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
         ipv4,
         ipv6,
         mac,
+        interface,
     } = network;
     let subnets = subnets
         .into_iter()
@@ -58,7 +59,14 @@ fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
         has_ipv6,
         subnets,
     };
-    Attachment { network, aliases: aliases.into_iter().collect(), ipv4, ipv6, mac }
+    Attachment {
+        network,
+        aliases: aliases.into_iter().collect(),
+        ipv4,
+        ipv6,
+        interface: interface.into(),
+        mac,
+    }
 }
 
 fn update(given: ServiceUpdate) -> Update {

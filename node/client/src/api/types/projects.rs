@@ -207,6 +207,9 @@ pub struct ServiceNetwork {
     #[schema(value_type = Option<String>)]
     pub ipv6: Option<IpAddr>,
     pub mac: Option<String>,
+    /// Its name in the container. Engines before 28 ignore it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub interface: Option<String>,
 }
 
 /// Addresses of a network, in CIDR notation.

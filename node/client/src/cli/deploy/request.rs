@@ -197,7 +197,7 @@ fn network(network: &compose::Network, attachment: &compose::Attachment) -> Serv
     let compose::Network {
         name, is_external, driver, options, labels, is_internal, has_ipv6, subnets, ..
     } = network.clone();
-    let compose::Attachment { aliases, ipv4, ipv6, mac, .. } = attachment.clone();
+    let compose::Attachment { aliases, ipv4, ipv6, mac, interface } = attachment.clone();
     let subnets = subnets.into_iter().map(|it| NetworkRange {
         subnet: it.subnet,
         gateway: it.gateway,
@@ -217,5 +217,6 @@ fn network(network: &compose::Network, attachment: &compose::Attachment) -> Serv
         ipv4,
         ipv6,
         mac,
+        interface,
     }
 }

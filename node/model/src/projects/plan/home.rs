@@ -25,6 +25,8 @@ impl<'a> Planner<'a> {
     pub(super) fn choose_home(&mut self) {
         let project = self.project;
         let pinned = node_of_volumes(self.info.runs.iter()).or(project.pins().into_values().next());
+        // What Compose's containers have written is not on record yet.
+        let pinned = pinned.or(project.stores.take_over.filter(|_| project.phase == Phase::Deploying));
         self.home = pinned.map(Ok).or_else(|| self.shared_home()).unwrap_or_else(|| self.free_home());
         if let Ok(home) = self.home
             && project.home != Some(home)

@@ -35,7 +35,8 @@ impl<'a> Planner<'a> {
         let ended: Vec<Placed<'_>> =
             lineup.new.iter().filter(|new| self.must_restart(lineup, new)).copied().collect();
         lineup.new.retain(|new| ended.iter().all(|other| other.id != new.id));
-        let dropped: Vec<Placed<'_>> = lineup.old.extract_if(.., is_unproven).collect();
+        let mut dropped: Vec<Placed<'_>> = lineup.old.extract_if(.., is_unproven).collect();
+        dropped.extend(lineup.old.extract_if(.., |old| may_change && self.is_on_an_outdated_network(old)));
         self.plan.steps.extend(ended.iter().chain(&dropped).map(|placed| Step::Release(placed.id)));
         self.judge_trials(lineup);
         if self.has_failed() {
@@ -51,6 +52,13 @@ impl<'a> Planner<'a> {
         {
             self.settled.insert(&service.name);
         }
+    }
+
+    /// A host can create a network with other settings only when no container is on it.
+    fn is_on_an_outdated_network(&self, old: &Placed<'_>) -> bool {
+        let wanted = || self.project.services.iter().flat_map(|it| &it.setup().networks);
+        let mut used = old.run.service().into_iter().flat_map(|setup| &setup.networks);
+        used.any(|used| wanted().any(|it| it.network.replaces(&used.network)))
     }
 
     /// Whether the deploy starts a copy anew that had ended, or was lost, before it.
@@ -83,7 +91,7 @@ impl<'a> Planner<'a> {
         let (service, project, copy) = (lineup.service, self.project, placed.copy);
         let Some(Trial { kind, .. }) = placed.trial else {
             let CopyState::Exited { code } = copy.state else { return None };
-            return (project.phase == Phase::Deploying)
+            return (project.phase == Phase::Deploying && !service.setup().compose.is_left_alone)
                 .then(|| Gate::Failed(format!("exited with code {code}")));
         };
         let is_away = service.copies == Copies::Global && self.hosts.state(copy.node) == HostState::Lost;
