@@ -21,6 +21,8 @@ use crate::{random, runtime};
 const PROJECTS: [&str; 2] = ["site", "shop"];
 const NAMED_VOLUME: &str = "shop_data";
 const IMAGE: &str = "registry.example/app:1";
+/// Tags may move at every lookup, which would make each deploy a new version of the job.
+const JOB_IMAGE: &str = "registry.example/job:1";
 /// A container with `CRASH=late` exits after this time, which is within its health gate.
 const LATE: &str = "late";
 const LATE_MS: u64 = 1_000;
@@ -80,6 +82,8 @@ impl Version {
             web.depends_on.insert("db".to_owned(), ServiceCondition::Healthy);
         }
         let mut job = ServiceRequest { restart: ServiceRestart::No, ..self.service("job", self.job) };
+        job.container.image = JOB_IMAGE.to_owned();
+        job.container.options.insert("pull".to_owned(), vec!["missing".to_owned()]);
         job.container.labels.insert(JOB_LABEL.to_owned(), format!("{} of {}", self.job, self.project));
         web.depends_on.insert(job.name.clone(), ServiceCondition::Completed);
         DeployRequest { services: vec![web, other, job], ..DeployRequest::default() }
@@ -88,6 +92,7 @@ impl Version {
 
 pub(super) async fn run(world: Arc<World>, stop: CancellationToken) {
     world.registry.publish(IMAGE);
+    world.registry.publish(JOB_IMAGE);
     let this = Deployer { world, requested: Default::default() };
     tokio::select! {
         biased;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bollard::models::{
     ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, HealthConfig, HealthStatusEnum, Ipam,
-    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, NetworkInspect, PortBinding, PortMap,
-    VolumeCreateRequest,
+    IpamConfig, NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest, NetworkInspect,
+    PortBinding, PortMap, VolumeCreateRequest,
 };
 use bollard::query_parameters::{
     InspectNetworkOptions, ListNetworksOptionsBuilder, RenameContainerOptionsBuilder,
@@ -336,7 +336,14 @@ impl BollardEngine {
         // Links apply on all networks, and the container was created with those of its first one.
         let connection = self.connect().await?;
         let found = self.find(&connection, container).await?.and_then(|it| it.network_settings?.networks);
-        let present = found.as_ref().and_then(|all| all.get(&to.network.name)?.ipam_config.clone());
+        let present =
+            found.as_ref().and_then(|all| all.get(&to.network.name)).map(|it| it.ipam_config.clone());
+        // The engine ignores a second connection to a network.
+        if present.is_some() {
+            let request = NetworkDisconnectRequest { container: container.to_owned(), force: None };
+            let disconnect = connection.docker.disconnect_network(checked(&to.network.name)?, request);
+            self.request(Subject::of(container), self.limits.silence, disconnect).await?;
+        }
         let interface = to.interface.0.clone().map(|name| [(INTERFACE_OPTION.to_owned(), name)].into());
         let settings = EndpointSettings {
             links: found
@@ -345,7 +352,7 @@ impl BollardEngine {
                 .find_map(|(_, it)| it.links)
                 .filter(|_| !to.aliases.is_empty()),
             aliases: Some(to.aliases.clone()),
-            ipam_config: present.or(to.ipv4.or(to.ipv6).map(|_| addresses)),
+            ipam_config: present.flatten().or(to.ipv4.or(to.ipv6).map(|_| addresses)),
             driver_opts: interface,
             mac_address: to.mac.clone(),
             ..Default::default()
