@@ -20,7 +20,7 @@ fn folder() -> Store {
 
 impl Fleet {
     /// Returns the node that has reported.
-    fn report(&mut self, service: &str, store: Store, is_written: bool) -> NodeId {
+    fn report_spot(&mut self, service: &str, store: Store, is_written: bool) -> NodeId {
         let node = self.info().runs_of(service).next().unwrap().copies[0].node;
         let report = SpotReport { service: service.into(), store, is_written, is_in_place: false };
         let info = self.info();
@@ -40,13 +40,13 @@ impl Fleet {
 fn anonymous_volume_pins_once_it_is_written_and_outlives_updates() {
     let mut fleet = Fleet::new(3);
     fleet.deploy(vec![service("web", "web:1", 1)]);
-    fleet.report("web", volume(), false);
+    fleet.report_spot("web", volume(), false);
     fleet.deploy(vec![service("web", "web:2", 1)]);
     assert_eq!(fleet.most_at_once(), 1, "it may write when it is stopped");
     let first = fleet.lose_home();
     assert_ne!(fleet.info().project.home, Some(first));
 
-    let (part, home) = (fleet.info().runs[0].copies[0].part, fleet.report("web", volume(), true));
+    let (part, home) = (fleet.info().runs[0].copies[0].part, fleet.report_spot("web", volume(), true));
     fleet.deploy(vec![service("web", "web:2", 1)]);
     assert_eq!(fleet.info().runs[0].copies[0].part, part, "neither report nor deploy replaces the container");
     fleet.deploy(vec![service("web", "web:3", 1)]);
@@ -59,7 +59,7 @@ fn anonymous_volume_pins_once_it_is_written_and_outlives_updates() {
 fn scratch_frees_a_service_from_its_volume() {
     let (mut fleet, mut web) = (Fleet::new(3), service("web", "web:1", 1));
     fleet.deploy(vec![web.clone()]);
-    fleet.report("web", volume(), true);
+    fleet.report_spot("web", volume(), true);
     web.container.service.as_deref_mut().unwrap().data.scratch.push("/data".into());
     fleet.deploy(vec![web]);
     let home = fleet.lose_home();
@@ -70,7 +70,7 @@ fn scratch_frees_a_service_from_its_volume() {
 fn replicas_hand_their_volumes_over_and_do_not_pin() {
     let mut fleet = Fleet::new(3);
     fleet.deploy(vec![service("web", "web:1", 3)]);
-    fleet.report("web", volume(), true);
+    fleet.report_spot("web", volume(), true);
     fleet.deploy(vec![service("web", "web:2", 3)]);
     assert_eq!(fleet.running(), ["web:2 h1", "web:2 h2", "web:2 h3"]);
     assert_eq!((fleet.most_at_once(), fleet.info().project.pins().len()), (3, 0));
@@ -84,7 +84,7 @@ fn written_folder_goes_to_all_that_mount_it_and_can_move() {
     };
     fleet.deploy(services("web:1"));
     assert_eq!((fleet.info().project.pins().len(), fleet.volumes().concat().len()), (0, 0));
-    let home = fleet.report("app", folder(), true);
+    let home = fleet.report_spot("app", folder(), true);
     assert_eq!(fleet.info().project.pins(), [(Pin::Folder("up".into()), home)].into());
     assert_eq!(fleet.volumes(), [[folder().volume], [folder().volume]]);
     assert_eq!(fleet.info().project.folder_without_points(), None);
@@ -98,7 +98,7 @@ fn report_makes_earlier_steps_outdated() {
     fleet.deploy(vec![service("web", "web:1", 1)]);
     fleet.begin(vec![service("web", "web:2", 1)]);
     let (steps, edits) = (fleet.plan().steps, fleet.info().project.edits);
-    fleet.report("web", volume(), true);
+    fleet.report_spot("web", volume(), true);
     assert_eq!(fleet.change(ProjectChange::Steps { edits, steps }), Err(ProjectError::Outdated));
 }
 
