@@ -132,7 +132,9 @@ def describe(container: Json, defaults: Json) -> Iterator[tuple[str, Json]]:
         yield f"mount {mount['Destination']}", " ".join(filter(None, words))
     for network, endpoint in container["NetworkSettings"]["Networks"].items():
         # Longshore's name of a container is a further one; the case `names` covers it.
-        own = "-".join(container["Config"]["Labels"][COMPOSE + key] for key in ("project", "service"))
+        own = "-".join(
+            container["Config"]["Labels"][COMPOSE + key] for key in ("project", "service")
+        )
         aliases = set(endpoint["Aliases"] or ()) - {container["Id"][:12], own}
         yield f"network {network}", sorted(aliases)
         if fixed := {key: value for key, value in (endpoint["IPAMConfig"] or {}).items() if value}:

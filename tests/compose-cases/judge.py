@@ -21,6 +21,8 @@ DOCS = HERE.parents[1] / "docs/deploy.md"
 TABLE = "Differences from Compose"
 # The value of a fact that only the other tool has.
 ABSENT = "(absent)"
+# The state of a container that Longshore creates and removes again and again.
+VARIES = "(varies)"
 
 SLEEP = 'CMD ["sleep", "1000"]'
 IMAGES = {
@@ -44,20 +46,29 @@ def mismatches(expected: Facts, found: Facts) -> Iterator[str]:
             yield f"{name}: expected {wanted!r}, found {seen!r}"
 
 
+def without_container(facts: Facts, state: str) -> Facts:
+    """`state`: the name of the fact that has the container's state."""
+    return {
+        name: fact
+        for name, fact in facts.items()
+        if not name.startswith(state.removesuffix("state"))
+    }
+
+
 def verdict(case: Case, compose: Facts, longshore: Facts) -> Iterator[str]:
     """Longshore must do what Compose does, except for exactly the differences that a case names."""
-    expected = dict(compose)
+    expected, found = dict(compose), dict(longshore)
     for difference in case.differences:
         for name, value in difference.longshore.items():
-            if longshore.get(name, ABSENT) == compose.get(name, ABSENT):
+            if value == VARIES:
+                expected, found = without_container(expected, name), without_container(found, name)
+            elif longshore.get(name, ABSENT) == compose.get(name, ABSENT):
                 yield f"{name}: no longer differs; remove it from the case, and check {DOCS.name}"
+            elif name.endswith(" state") and value == ABSENT:
+                expected = without_container(expected, name)
             else:
                 expected[name] = value
-            # A container that is missing on purpose has no settings either.
-            if name.endswith(" state") and value == ABSENT:
-                subject = name.removesuffix("state")
-                expected = {key: fact for key, fact in expected.items() if not key.startswith(subject)}
-    yield from mismatches(expected, longshore)
+    yield from mismatches(expected, found)
 
 
 def recording(case: Case) -> Path:

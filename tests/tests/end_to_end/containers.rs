@@ -221,8 +221,11 @@ fn a_run_is_kept_up_when_hosts_die_and_return() {
     // Copies of a node that stops cleanly are not moved, because the node will probably return
     // soon.
     let stopped = testbed.fleet.follower();
-    let before: Vec<EngineContainer> =
-        (0..3).flat_map(|number| engine_containers(&testbed, number)).collect();
+    // An engine's list may show the killed container as running before it shows it as stopped.
+    let before = eventually_value("all containers to run", TIMEOUT, || {
+        let now: Vec<EngineContainer> = (0..3).flat_map(|number| engine_containers(&testbed, number)).collect();
+        if now.iter().all(|it| it.running) { Ok(now) } else { Err(format!("{now:?}")) }
+    });
     assert_eq!(testbed.fleet.peers[stopped].terminate(TIMEOUT), 0);
     let name = testbed.fleet.peers[stopped].name().to_owned();
     let watcher = (0..3).find(|number| *number != stopped).expect("there are three");

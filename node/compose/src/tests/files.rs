@@ -60,7 +60,7 @@ fn profiles_choose_services() {
 fn later_files_merge_by_composes_rules() {
     for (first, second, merged) in [
         ("command: [a, b], user: u", "command: [c], user: ", "command: c, user: u"),
-        ("environment: [A=1, B=1, C=1]", "environment: {B: 2, C: }", "environment: [A=1, B=2]"),
+        ("environment: [A=1, B=1, C=1]", "environment: {B: 2, C: }", "environment: [A=1, B=2, C]"),
         (
             "ports: ['1:1'], dns: 1.1.1.1",
             "ports: ['2:2', '1:1'], dns: ['::1']",

@@ -54,9 +54,10 @@ impl Entrant<'_> {
             }
             (CopyState::Up { since, .. }, Some(seen)) => {
                 let tried_ms = now.0.saturating_sub(since.0.max(self.project.began.0));
+                let may_wait = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
                 match is_job {
                     // Its host is about to report that.
-                    _ if self.stays_down(seen, is_job) => Gate::Pending(exit_of(seen)),
+                    _ if may_wait && self.stays_down(seen, is_job) => Gate::Pending(exit_of(seen)),
                     true => self.judge_job(seen, tried_ms),
                     false => self.judge_running(seen, tried_ms),
                 }

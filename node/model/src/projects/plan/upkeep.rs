@@ -182,7 +182,11 @@ impl<'a> Planner<'a> {
         let copies = self.lineup(needed).new;
         let is_at_work =
             |it: &Placed<'_>| !it.has_ended() && self.hosts.state(it.copy.node) != HostState::Lost;
-        let has_failed = |it: &Placed<'_>| matches!(it.copy.state, CopyState::Exited { .. });
+        let was_stopped = |it: &Placed<'_>| {
+            it.run.stopped && !self.project.is_completed(it.run, it.copy) && !it.copy.was_replaced()
+        };
+        let has_failed =
+            |it: &Placed<'_>| matches!(it.copy.state, CopyState::Exited { .. }) || was_stopped(it);
         let is_unfinished =
             condition == Condition::Completed && copies.iter().any(|it| is_at_work(it) || has_failed(it));
         !is_unfinished && self.meets(&copies, needed, condition)
