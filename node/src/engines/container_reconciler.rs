@@ -281,7 +281,8 @@ impl ContainerReconciler {
             Verdict::Keep => !listed.state.is_up() || is_unhealthy(listed) || fenced.is_some(),
             Verdict::Remove => is_of_a_project(listed),
             Verdict::Leave => fenced.is_some(),
-            Verdict::Wait | Verdict::Stop => false,
+            Verdict::Stop => is_of_a_project(listed) && listed.state.is_up(),
+            Verdict::Wait => false,
         };
         let inspected = if must_inspect { self.engine.inspect_container(&listed.id).await? } else { None };
         let Some(container) = inspected.as_ref().or((!must_inspect).then_some(listed)) else {

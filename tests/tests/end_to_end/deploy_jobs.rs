@@ -172,7 +172,7 @@ fn hooks_surround_every_start_and_stop(hosts: &Hosts) {
         "{mount}, restart: always, user: '1000', \
          post_start: [{{command: 'sh -c \"echo $$W >> log; exit ${{X:-0}}\"', user: '0', working_dir: /out, \
          environment: [W=start]}}], \
-         pre_stop: [{{command: [sh, -c, 'busybox hostname new && echo stop >> /out/log'], user: '0', privileged: true}}]"
+         pre_stop: [{{command: [sh, -c, 'busybox grep -q CapEff.*fff /proc/self/status && echo stop >> /out/log'], user: '0', privileged: true}}]"
     );
     let file = project(hosts, "hooks", &[service("app", IDLE, &more)]);
     hosts.deploy(0, &file).run().ok();
