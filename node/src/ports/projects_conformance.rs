@@ -26,7 +26,7 @@ pub async fn project_host_conforms(
 }
 
 async fn volumes_are_read_and_go_only_when_unused(host: &dyn DataHost, suite: &Suite<'_>) {
-    const VOLUME: &str = "conformance-data";
+    const VOLUME: &str = "conformance-written";
     let mut container = suite.container("writer", STOPS_ON_TERM);
     container.spec.mounts = vec![format!("{VOLUME}:/data").parse().expect("a valid mount")];
     let exists = async || host.files(VOLUME).await.expect("it can look").is_some();
