@@ -115,6 +115,9 @@ fn commands_of_the_manual_work_as_they_stand() {
         // Several pages use the same name.
         fleet.peers[0].cli(["op", "rm", "-f", "web"]).run();
         fleet.peers[0].cli(["deploy", "rm", "shop"]).run();
+        eventually("the containers of the run to be gone", TIMEOUT, || {
+            !fleet.peers[0].cli(["op", "ps", "--all"]).run().ok().contains("web.")
+        });
     }
 }
 
