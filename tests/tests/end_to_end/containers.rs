@@ -223,7 +223,8 @@ fn a_run_is_kept_up_when_hosts_die_and_return() {
     let stopped = testbed.fleet.follower();
     // An engine's list may show the killed container as running before it shows it as stopped.
     let before = eventually_value("all containers to run", TIMEOUT, || {
-        let now: Vec<EngineContainer> = (0..3).flat_map(|number| engine_containers(&testbed, number)).collect();
+        let now: Vec<EngineContainer> =
+            (0..3).flat_map(|number| engine_containers(&testbed, number)).collect();
         if now.iter().all(|it| it.running) { Ok(now) } else { Err(format!("{now:?}")) }
     });
     assert_eq!(testbed.fleet.peers[stopped].terminate(TIMEOUT), 0);
