@@ -93,7 +93,8 @@ fn thousand_probes_end_once_and_leave_nothing() {
     if !have(Tool::Docker) {
         return;
     }
-    let _machine = machine::lock_shared();
+    // The phase rightly fails if a node stalls under its load, so no other test may add to that.
+    let _machine = machine::lock_exclusive();
     let testbed = Testbed::of(3, "validate", UNLIMITED);
     let fleet = &testbed.fleet;
     fleet.wait_ring_settled();
