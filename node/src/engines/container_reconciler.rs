@@ -357,7 +357,7 @@ impl ContainerReconciler {
         self.restart_unhealthy(container, origin, info.map(|it| it.project.revision)).await
     }
 
-    /// A later attempt at the same part takes over a container that [`Lifecycle::is_irreplaceable`].
+    /// A later attempt at the same part adopts a container if [`Lifecycle::is_irreplaceable`].
     /// Its labels still have the token of the earlier one.
     async fn remove_unless_adopted(&self, container: &Container, origin: Origin) -> Step {
         let info = self.lifecycle.project_of(container).await?;
@@ -471,7 +471,7 @@ impl ContainerReconciler {
 
     async fn restart(&self, container: &Container, origin: Origin) -> Step {
         self.lifecycle.stop(container).await?;
-        // Record this even if the start fails, so that the stop does not count as an exit by itself.
+        // Even if the start fails, this stop must not count as an exit by itself.
         self.expected.was_stopped(&container.id);
         if !self.is_leased(origin).await {
             return Ok(Some(RETRY_PAUSE));

@@ -134,12 +134,12 @@ impl Lifecycle {
         self.start(&self.inspect(id).await?).await
     }
 
-    /// Stops at the first one that fails. The error is never transient: the hook may have had effects.
+    /// Stops at the first failure. It is never transient, since the hook may have had effects.
     pub(crate) async fn run_hooks(&self, id: &str, key: &str, hooks: &[Hook]) -> Result<(), EngineError> {
         for (number, hook) in (1..).zip(hooks) {
             let Hook { command, env, user, working_dir, is_privileged } = hook.clone();
             let exec = ExecSpec { command, env, is_privileged: is_privileged.into(), user, working_dir };
-            // The reason has neither the command nor its output: every reader of the project sees it.
+            // Every reader of the project sees the reason, so it omits the command and its output.
             let why = match Runtime::timeout(HOOK_TIMEOUT, self.hosting.exec(id, &exec)).await {
                 Ok(Ok((0, _))) => continue,
                 Ok(Ok((code, output))) => {

@@ -1,7 +1,7 @@
 //! Checks the health of new containers early, and decides which ones get connections.
 //!
-//! An engine runs the first check after its `interval`, which may be minutes. `start_interval` needs
-//! Engine 25 and a `start_period`. So this node runs the same command until the engine has a result.
+//! An engine runs the first check after its `interval`, which may be minutes. `start_interval`
+//! needs Engine 25 and a `start_period`. So this node runs the check until the engine has a result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ impl Hosting {
         self.hear(&EngineEvent::Changed(Changed::Container(id.to_owned())));
     }
 
-    /// Records whether all containers of a service fail with this one. Returns whether that is news.
+    /// Records whether all containers of its service are unhealthy. Returns whether that changed.
     pub(crate) fn set_spared(&self, id: &str, is_spared: bool) -> bool {
         let mut spared = self.checks.spared.lock();
         if is_spared { spared.insert(id.to_owned()) } else { spared.remove(id) }

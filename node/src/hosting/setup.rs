@@ -88,7 +88,7 @@ impl Hosting {
         Ok(())
     }
 
-    /// A network with other settings can be replaced when the project's old containers have left it.
+    /// Replaces a network with other settings once the project's old containers have left it.
     async fn ensure_network(&self, project: &str, network: &NetworkSpec) -> Result<(), EngineError> {
         let mut may_be_left = !network.is_external;
         loop {

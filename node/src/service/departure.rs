@@ -166,7 +166,7 @@ impl Service {
         if !work.open.is_empty() || self.core.peer_state(node) != PeerState::Alive {
             return Ok(work);
         }
-        // Nobody could stop the containers of an engine that does not answer.
+        // An engine that does not answer cannot stop containers, so the drain does not wait.
         let listed =
             Runtime::timeout(LISTING_TIMEOUT, self.work.engines.ask(node, EngineCall::Containers)).await;
         let Ok(Ok(EngineReply::Containers(listing))) = listed else { return Ok(work) };

@@ -1,6 +1,6 @@
 //! A client that deploys two projects again and again: a site on several hosts, and a shop whose
-//! database has a volume, with or without a name. Both have a job, and some versions crash. After the
-//! faults it updates them under requests.
+//! database has a volume, with or without a name. Both have a job, and some versions crash. After
+//! the faults it updates them under requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The bytes of projects, their commands and their replies, as releases 0.14.0 and 0.15.0 encode them.
+//! The bytes of projects, their commands and their replies, in releases 0.14.0 and 0.15.0.
 
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;

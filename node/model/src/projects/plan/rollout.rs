@@ -74,7 +74,7 @@ impl<'a> Planner<'a> {
         is_due && self.project.phase == Phase::Deploying && !lineup.service.setup().compose.is_left_alone
     }
 
-    /// Whether nobody knows how far a job has come, and its project goes on without its host.
+    /// Whether a running job's host is lost, and the project can continue on another one.
     fn is_lost_job(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
         self.is_running_job(lineup.service, placed)
             && self.hosts.state(placed.copy.node) == HostState::Lost

@@ -43,7 +43,7 @@ impl Fleet {
         self.apply(PartitionCommand::Operation(OperationCommand::Upkeep { run, change, unix_ms: 0 }));
     }
 
-    /// Deploys while each container of `job` exits with `code` after 20 s. Also returns their number.
+    /// Deploys; each container of `job` exits with `code` after 20 s. Also returns their number.
     fn deploy_with_job(&mut self, services: Vec<Service>, code: i64) -> (Phase, usize) {
         let mut started = BTreeSet::new();
         self.begin(services);
