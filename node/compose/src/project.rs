@@ -90,6 +90,8 @@ pub struct Service {
     pub secrets: Vec<Grant>,
     pub configs: Vec<Grant>,
     pub restart: Restart,
+    /// The limit of [`Restart::OnFailure`], if it has one.
+    pub restarts_max: Option<u32>,
     pub copies: Copies,
     pub update: Update,
     pub placement: Placement,
@@ -203,7 +205,7 @@ impl Default for Networking {
 /// A service's settings in one network.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Attachment {
-    /// Without the service's name. With the aliases that `links` of other services give it.
+    /// Without the service's name.
     pub aliases: Vec<String>,
     pub ipv4: Option<IpAddr>,
     pub ipv6: Option<IpAddr>,

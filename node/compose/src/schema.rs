@@ -292,9 +292,9 @@ const RESERVATIONS: Table = &[
     ("generic_resources", Refused("hosts announce no generic resources; use `devices`")),
     ("memory", Text),
 ];
-const RESTART_PACE: Shape = NoEffect("the fleet restarts a container without limit, with growing pauses");
+const RESTART_PACE: Shape = NoEffect("the fleet restarts a container with growing pauses");
 const RESTART_POLICY: Table =
-    &[("condition", Text), ("delay", RESTART_PACE), ("max_attempts", RESTART_PACE), ("window", RESTART_PACE)];
+    &[("condition", Text), ("delay", RESTART_PACE), ("max_attempts", Text), ("window", RESTART_PACE)];
 const UPDATE: Table = &[
     ("delay", Text),
     ("failure_action", Text),

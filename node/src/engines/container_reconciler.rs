@@ -17,25 +17,28 @@
 //! Must never: touch a container without the fleet's labels, one whose labels belong to another
 //! container name, or one that the replicated state does not know.
 
+mod running;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyNews, CopyState, OperationCommand, OperationReply, Origin, Verdict};
 use longshore_model::partition::PartitionId;
 use longshore_model::projects::ProjectInfo;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::running::is_unhealthy;
 use super::expected_containers::ExpectedContainers;
-use super::lifecycle::{Lifecycle, is_job, is_of_a_project};
+use super::lifecycle::{Lifecycle, is_of_a_project};
 use super::restarts::Restarts;
 use crate::core::Core;
 use crate::docker::{BoxFuture, Container, ContainerEngine, ContainerState, EngineError};
-use crate::hosting::{Hosting, Namespaces, PROJECT_LABEL};
+use crate::hosting::{Hosting, Namespaces};
 use crate::leases::Leases;
 use crate::ring::PartitionRouter;
 
@@ -47,26 +50,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// been assigned the work and have started it. It also keeps a group without a quorum from delaying
 /// the next reconciliation.
 pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often an unhealthy container asks whether all others of its service still fail too, and how
-/// long that may take.
-const COMMON_FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// Most verdict requests at a time.
 const CONCURRENT_REQUESTS: usize = 16;
-/// Health values that the engine reports.
-const UNHEALTHY: &str = "unhealthy";
-const HEALTHY: &str = "healthy";
-/// The group needs to know when a container younger than this becomes healthy, since a restart of
-/// another copy may wait for it.
-const HEALTH_REPORT_AGE_S: u64 = 900;
 /// Delay after an event, since events come in bursts.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Pause while the log is about to learn of a start. No event of the engine tells when it has.
 const RECORDING_PAUSE: Duration = Duration::from_millis(300);
 /// How soon a container that waits for its restart notices a deploy.
 const DEPLOY_NOTICED_WITHIN: Duration = Duration::from_secs(5);
-/// A container of a project that has not been healthy yet is left alone for this long. A restart
-/// would only make a slow start begin again.
-const SLOW_START_MAX: Duration = Duration::from_secs(300);
 
 /// Tells for a container of a project whether the health checks of all others of its service fail.
 type DoAllFail = Box<dyn Fn(String, Origin) -> BoxFuture<'static, bool> + Send + Sync>;
@@ -177,6 +168,7 @@ impl ContainerReconciler {
             self.lifecycle.keep_marks_of(ids.iter().map(|id| (*id).to_owned()).collect()).await;
         }
         self.expected.retain(|id| ids.contains(id));
+        self.lifecycle.failures.lock().retain(|id, _| ids.contains(id.as_str()));
         for managed in managed.iter().filter(|managed| managed.container.state.is_up()) {
             self.expected.is_up(&managed.container.id);
         }
@@ -332,29 +324,10 @@ impl ContainerReconciler {
         origin: Origin,
         info: Option<&ProjectInfo>,
     ) -> Result<Option<bool>, EngineError> {
-        let Some(news) = self.lifecycle.last_news(container, is_job(container, info)).await? else {
+        let Some(news) = self.lifecycle.last_news(container, info).await? else {
             return Ok(None);
         };
         Ok(Some(self.propose(origin, news).await.is_some()))
-    }
-
-    async fn keep_running(&self, container: &Container, origin: Origin) -> Step {
-        let is_left_behind = is_of_a_project(container)
-            && self.hosting.namespaces_of(&container.id).await? == Namespaces::Outdated;
-        if !is_left_behind && !is_unhealthy(container) {
-            self.hosting.set_spared(&container.id, false);
-            self.report_healthy(container, origin).await;
-            return Ok(None);
-        }
-        let info = self.lifecycle.project_of(container).await?;
-        if is_job(container, info.as_ref()) {
-            return Ok(None);
-        }
-        if is_left_behind {
-            tracing::info!(container = %container.name, "restarting a container after the owner of its namespace");
-            return self.restart(container, origin).await;
-        }
-        self.restart_unhealthy(container, origin, info.map(|it| it.project.revision)).await
     }
 
     /// A later attempt at the same part adopts a container if [`Lifecycle::is_irreplaceable`].
@@ -440,42 +413,7 @@ impl ContainerReconciler {
         }
         tracing::info!(container = %container.name, "starting a stopped copy, since it should run");
         self.hosting.note_exit(container);
-        self.start_if_wanted(container, origin).await
-    }
-
-    /// Restarts an unhealthy copy if the group allows it, which it does not while another copy of
-    /// the run recovers. After a repeated failure, the group also places the copy on another host.
-    async fn restart_unhealthy(&self, container: &Container, origin: Origin, revision: Option<u64>) -> Step {
-        if let Some(project) = container.labels.get(PROJECT_LABEL) {
-            let asked = Runtime::timeout(COMMON_FAILURE_PAUSE, (self.do_all_fail)(project.clone(), origin));
-            let do_all_fail = asked.await.unwrap_or(false);
-            if self.hosting.set_spared(&container.id, do_all_fail) && do_all_fail {
-                tracing::warn!(container = %container.name, "not restarting an unhealthy container: all others fail too");
-            }
-            let was_healthy = self.healthy.lock().contains(&container.id);
-            let age = self.hosting.running_for(&container.id).await?;
-            if do_all_fail || age.is_none_or(|age| !was_healthy && age < SLOW_START_MAX) {
-                return Ok(Some(COMMON_FAILURE_PAUSE));
-            }
-        }
-        if self.core.formats.agreed() < FormatLevel::V0_3
-            || self.propose(origin, CopyNews::Unhealthy).await != Some(true)
-        {
-            // The next reconciliation tries again.
-            return Ok(None);
-        }
-        tracing::warn!(container = %container.name, "restarting a copy, since its health check fails");
-        self.restarts.lock().count(&container.id, revision, Instant::now());
-        self.restart(container, origin).await
-    }
-
-    async fn restart(&self, container: &Container, origin: Origin) -> Step {
-        self.lifecycle.stop(container).await?;
-        // Even if the start fails, this stop must not count as an exit by itself.
-        self.expected.was_stopped(&container.id);
-        if !self.is_leased(origin).await {
-            return Ok(Some(RETRY_PAUSE));
-        }
+        self.lifecycle.count_failure(container);
         self.start_if_wanted(container, origin).await
     }
 
@@ -506,23 +444,6 @@ impl ContainerReconciler {
         matches!(verdicts, Ok(Ok(verdicts)) if verdicts.first() == Some(&Verdict::Keep))
     }
 
-    /// Reports once that a copy is healthy, since the restart of another may wait for that. Not
-    /// needed for old containers.
-    async fn report_healthy(&self, container: &Container, origin: Origin) {
-        let is_healthy = container.health.as_deref() == Some(HEALTHY);
-        if !is_healthy || self.core.formats.agreed() < FormatLevel::V0_3 {
-            return;
-        }
-        let age = (Runtime::unix_time_ms() / 1_000).saturating_sub(container.created_unix_s);
-        let was_restarted = self.restarts.lock().has(&container.id);
-        let must_report =
-            self.healthy.lock().insert(container.id.clone()) && (was_restarted || age < HEALTH_REPORT_AGE_S);
-        if must_report && self.propose(origin, CopyNews::Healthy).await.is_none() {
-            // The next reconciliation reports it.
-            self.healthy.lock().remove(&container.id);
-        }
-    }
-
     /// Reports news of a copy. If that fails, the next reconciliation reports it again.
     async fn report(&self, origin: Origin, news: CopyNews) {
         self.propose(origin, news).await;
@@ -540,10 +461,6 @@ impl ContainerReconciler {
             }
         }
     }
-}
-
-fn is_unhealthy(container: &Container) -> bool {
-    container.health.as_deref() == Some(UNHEALTHY)
 }
 
 fn cannot_start(error: &EngineError) -> CopyNews {

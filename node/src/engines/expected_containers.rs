@@ -48,6 +48,8 @@ pub(crate) struct ExpectedContainers {
     event_session: AtomicU64,
     /// Containers that some task is changing, each with whether another task was turned away.
     reserved: Mutex<BTreeMap<String, bool>>,
+    /// Containers that should restart, each with when that was asked and its least age then.
+    restarts: Mutex<BTreeMap<String, (Instant, Duration)>>,
     changed: Notify,
     /// The earliest call of [`Self::look_after`] that still waits.
     next_look: Mutex<Option<Instant>>,
@@ -124,6 +126,24 @@ impl ExpectedContainers {
         self.fenced.lock().get(container).copied()
     }
 
+    /// Asks for the restart of a container, if it has run for longer than `age`. So a repeated or
+    /// late request does not restart it twice.
+    pub(crate) fn ask_for_restart(&self, container: String, age: Duration) {
+        let mut restarts = self.restarts.lock();
+        if restarts.len() < EXPECTED_MAX && restarts.insert(container, (Instant::now(), age)).is_none() {
+            self.look();
+        }
+    }
+
+    /// The age from which a container should restart, if that was asked.
+    pub(super) fn restart_age(&self, container: &str) -> Option<Duration> {
+        self.restarts.lock().get(container).map(|(asked, age)| age.saturating_add(asked.elapsed()))
+    }
+
+    pub(super) fn forget_restart(&self, container: &str) {
+        self.restarts.lock().remove(container);
+    }
+
     /// Handles an event of the engine.
     pub(crate) fn hear(&self, event: &EngineEvent) {
         match event {
@@ -154,6 +174,7 @@ impl ExpectedContainers {
     /// Forgets containers that no longer exist.
     pub(super) fn retain(&self, exists: impl Fn(&str) -> bool) {
         self.up.lock().retain(|id, _| exists(id));
+        self.restarts.lock().retain(|id, _| exists(id));
     }
 
     pub(crate) fn unfence(&self, container: &str) {

@@ -4,7 +4,7 @@
 //! former must never start again, and the latter must. So an empty file marks each container of a
 //! project that this node has stopped, and the engine tells whether it has restarted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use longshore_model::container::{ACTOR_LABEL, Hook, Hooks, Restart};
 use longshore_model::operations::CopyNews;
 use longshore_model::projects::ProjectInfo;
 use longshore_storage::Disk;
+use parking_lot::Mutex;
 
 use super::expected_containers::ExpectedContainers;
 use crate::core::Core;
@@ -38,6 +39,8 @@ pub(crate) struct Lifecycle {
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) disk: Arc<dyn Disk>,
+    /// By container: how often this process has started it again after a failure.
+    pub(crate) failures: Mutex<BTreeMap<String, u32>>,
 }
 
 /// Every container of a project needs it, or it would have that of its image.
@@ -183,19 +186,38 @@ impl Lifecycle {
             || Runtime::blocking(move || disk.open(&path, false).is_ok()).await.unwrap_or(false)
     }
 
+    /// Call it before a container starts again.
+    pub(super) fn count_failure(&self, container: &Container) {
+        if matches!(container.state, ContainerState::Exited { code } if code != 0) {
+            *self.failures.lock().entry(container.id.clone()).or_default() += 1;
+        }
+    }
+
+    /// The policy of a container, which ends once it has used up the restarts of `on-failure:N`.
+    fn policy_of(&self, container: &Container, info: Option<&ProjectInfo>) -> Restart {
+        let service = info.zip(container.labels.get(SERVICE_LABEL));
+        let limit = service.and_then(|(info, name)| info.project.service(name)?.setup().compose.restarts_max);
+        let failures = self.failures.lock().get(&container.id).copied().unwrap_or_default();
+        match restart_of(container) {
+            Restart::OnFailure if limit.is_some_and(|limit| failures >= limit) => Restart::No,
+            policy => policy,
+        }
+    }
+
     /// What to report of a container that has exited for good. `None`: it should run.
     pub(super) async fn last_news(
         &self,
         container: &Container,
-        is_job: bool,
+        info: Option<&ProjectInfo>,
     ) -> Result<Option<CopyNews>, EngineError> {
         let ContainerState::Exited { code } = container.state else { return Ok(None) };
-        let (restart, was_watched) = (restart_of(container), self.expected.exited_by_itself(&container.id));
+        let restart = self.policy_of(container, info);
+        let was_watched = self.expected.exited_by_itself(&container.id);
         if !is_of_a_project(container) {
             return Ok((was_watched && restart.leaves_down(code)).then(|| news(code)));
         }
         let was_stopped = self.was_stopped(container, code).await;
-        if is_job {
+        if is_job(container, info) {
             let code = if was_stopped && code == 0 { TERMINATED } else { code };
             return Ok((restart == Restart::No || code == 0).then(|| news(code)));
         }
@@ -212,8 +234,9 @@ impl Lifecycle {
     /// Whether a container has done work that no other one may repeat. Its attempt may have ended
     /// before the log knew of the start; the next attempt then takes it as its own.
     pub(crate) async fn is_irreplaceable(&self, container: &Container) -> Result<bool, EngineError> {
-        let is_job = is_job(container, self.project_of(container).await?.as_ref());
-        Ok(is_job && container.state.is_up() || self.last_news(container, is_job).await?.is_some())
+        let info = self.project_of(container).await?;
+        let is_at_work = is_job(container, info.as_ref()) && container.state.is_up();
+        Ok(is_at_work || self.last_news(container, info.as_ref()).await?.is_some())
     }
 }
 

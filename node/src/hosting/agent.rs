@@ -299,7 +299,7 @@ impl Hosting {
         }
     }
 
-    /// Keeps new connections from a container that is about to be removed, and lets it finish the
+    /// Keeps new connections from a container that is about to be stopped, and lets it finish the
     /// open ones. The proxy of this host counts them all, so no other node needs to know.
     pub(crate) async fn withdraw(&self, container: &Container) {
         if !container.labels.contains_key(PROJECT_LABEL) {
@@ -312,6 +312,12 @@ impl Hosting {
         while self.table.was_used() && self.route().await.is_ok_and(is_busy) && Instant::now() < deadline {
             Runtime::sleep(DRAIN_POLL).await;
         }
+    }
+
+    /// Undoes [`Self::withdraw`].
+    pub(crate) fn readmit(&self, container: &Container) {
+        self.withdrawn.lock().remove(&container.id);
+        self.wake.notify_one();
     }
 
     /// The state of the proxy, with the present routes.

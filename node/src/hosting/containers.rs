@@ -1,4 +1,5 @@
-//! The containers of projects on this engine. They are listed again only after an event.
+//! The containers of projects on this engine. After an event, only its container is read again: with
+//! the containerd store, a listing looks up the image of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -26,6 +27,8 @@ const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most changed containers that are remembered one by one.
 const CHANGED_MAX: usize = 1_024;
+/// A container that is older when this node first sees it run was not started a moment ago.
+const START_MS_MAX: u64 = 10_000;
 const OUTPUT_LINES: u32 = 20;
 
 /// A container of a project.
@@ -35,6 +38,9 @@ pub(super) struct Hosted {
     pub(super) origin: Origin,
     pub(super) details: ContainerDetails,
     read: Instant,
+    /// Its age when this node first saw it run. An engine counts from before it creates the process,
+    /// which takes seconds on a busy host, so that time proves nothing.
+    start_ms: u64,
 }
 
 #[derive(Default)]
@@ -91,7 +97,7 @@ impl Hosted {
             origin: self.origin,
             id: container.id.clone(),
             awaits_name: self.awaited_name().is_some(),
-            running_ms: details.running_ms,
+            running_ms: details.running_ms.map(|ms| ms.saturating_sub(self.start_ms)),
             has_exited: details.has_exited,
             exit_code: if let ContainerState::Exited { code } = container.state {
                 Some(code)
@@ -145,41 +151,59 @@ impl Hosting {
         let changed = self.local.changed.lock().replace(BTreeSet::new()).filter(|_| complete.is_some());
         let (hosted, complete) = match changed {
             Some(ids) if ids.is_empty() => (known, complete),
-            Some(ids) => (
-                self.read(known.iter().filter(|it| !ids.contains(&it.container.id)).collect()).await?,
-                complete,
-            ),
-            None => (self.read(Vec::new()).await?, Some(Instant::now())),
+            Some(ids) => (self.read(&known, Some(ids)).await?, complete),
+            None => (self.read(&known, None).await?, Some(Instant::now())),
         };
         *self.local.known.lock() = (Arc::clone(&hosted), complete);
         Ok(hosted)
     }
 
-    async fn read(&self, unchanged: Vec<&Hosted>) -> Result<Arc<Vec<Hosted>>, EngineError> {
+    /// `changed`: the ids of the containers to read, or all.
+    async fn read(
+        &self,
+        known: &[Hosted],
+        changed: Option<BTreeSet<String>>,
+    ) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
-        let (core, mut all) = (&self.parts.core, Vec::new());
+        let (core, mut all, mut found) = (&self.parts.core, Vec::new(), Vec::new());
         let fleet = core.fleet.to_string();
         let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
-        for container in
-            Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
-        {
+        match changed {
+            Some(ids) => {
+                all.extend(known.iter().filter(|it| !ids.contains(&it.container.id)).cloned());
+                for id in &ids {
+                    found.extend(
+                        Runtime::timeout(LISTING_TIMEOUT, engine.inspect_container(id))
+                            .await
+                            .map_err(silent)??,
+                    );
+                }
+            }
+            None => {
+                found =
+                    Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
+            }
+        }
+        for container in found {
             let is_own = container.labels.contains_key(PROJECT_LABEL)
                 && Origin::made_by(&container.labels) == Some(core.me);
             let Some(origin) = Origin::of(&container.labels, &container.name, &fleet).filter(|_| is_own)
             else {
                 continue;
             };
-            if let Some(known) = unchanged.iter().find(|known| known.container == container) {
-                all.push((*known).clone());
-                continue;
-            }
             let details = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.details(&container.id))
                 .await
                 .map_err(silent)??;
             let Some(mut details) = details else { continue };
             self.checks.complete(&container.id, &mut details);
-            all.push(Hosted { container, origin, details, read: Instant::now() });
+            let same_start = known.iter().find(|it| {
+                it.container.id == container.id && it.details.started_unix_ms == details.started_unix_ms
+            });
+            let first_age = details.running_ms.filter(|ms| *ms < START_MS_MAX).unwrap_or_default();
+            let start_ms = same_start.map_or(first_age, |it| it.start_ms);
+            all.push(Hosted { container, origin, details, read: Instant::now(), start_ms });
         }
+        all.sort_by_key(|it| std::cmp::Reverse(it.container.created_unix_s));
         let exists = |id: &str| all.iter().any(|it| it.container.id == id);
         self.checks.retain(exists);
         self.local.exits.lock().retain(|id, _| exists(id));

@@ -84,6 +84,7 @@ impl Hosting {
             add(spec, "dns", proxy::DNS_ADDRESS);
         }
         self.add_stable_names(spec, setup).await?;
+        self.add_far_links(spec, setup).await?;
         self.note_use(setup);
         Ok(())
     }

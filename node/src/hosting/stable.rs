@@ -62,14 +62,20 @@ fn read(label: &str) -> impl Iterator<Item = (Name, Ipv4Addr)> {
     })
 }
 
+/// The names for which a container has aliases of its own, with those.
+fn links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
+    let all = spec.more.options.get("link").into_iter().flatten();
+    all.filter_map(|link| link.split_once(':')).filter(|(name, alias)| name != alias)
+}
+
 /// Lets a container resolve these names to their addresses.
 pub(super) fn write(addresses: &Addresses, spec: &mut ContainerSpec) {
-    let links = spec.more.options.get("link").cloned().unwrap_or_default();
+    let links: Vec<(String, String)> =
+        links(spec).map(|(name, alias)| (name.to_lowercase(), alias.into())).collect();
     let (hosts, mut words) = (spec.more.options.entry("add-host".to_owned()).or_default(), Vec::new());
     for ((network, name), address) in addresses {
         hosts.extend([format!("{name}:{address}"), format!("{name}.{network}:{address}")]);
-        let aliases = links.iter().filter_map(|link| link.strip_prefix(name.as_str())?.strip_prefix(':'));
-        hosts.extend(aliases.filter(|alias| alias != name).map(|alias| format!("{alias}:{address}")));
+        hosts.extend(links.iter().filter(|it| it.0 == *name).map(|(_, alias)| format!("{alias}:{address}")));
         words.push(format!("{network}/{name}={address}"));
     }
     spec.labels.insert(LABEL.to_owned(), words.join(" "));
@@ -85,8 +91,7 @@ fn is_plain(name: &str) -> bool {
 fn own_names(spec: &ContainerSpec, setup: &ServiceSetup, services: &[Service]) -> BTreeSet<String> {
     let values = |option: &str| spec.more.options.get(option).into_iter().flatten();
     let hosts = values("add-host").filter_map(|it| it.split([':', '=']).next());
-    let links = values("link").filter_map(|it| it.split_once(':').filter(|(name, alias)| name != alias));
-    let links = links.map(|(_, alias)| alias);
+    let links = links(spec).map(|(_, alias)| alias);
     let aliases = setup.networks.iter().flat_map(|it| &it.aliases).chain(values("hostname"));
     let given = hosts.chain(links).chain(aliases.map(String::as_str)).map(str::to_lowercase);
     let own = services.iter().filter(|it| it.name == setup.service);
@@ -156,6 +161,33 @@ impl Hosting {
         }
         promised.0.extend(chosen.iter().map(|(name, address)| (name.clone(), (*address, Instant::now()))));
         Ok(chosen)
+    }
+
+    /// The engine resolves an alias only to a container on this host. So one that has no stable
+    /// address leads to the proxy, if the containers may be apart.
+    pub(super) async fn add_far_links(
+        &self,
+        spec: &mut ContainerSpec,
+        setup: &ServiceSetup,
+    ) -> Result<(), EngineError> {
+        let hosts = spec.more.options.get("add-host").cloned().unwrap_or_default();
+        let is_open = |alias: &str| hosts.iter().all(|host| host.split([':', '=']).next() != Some(alias));
+        let open: Vec<(&str, &str)> = links(spec).filter(|(_, alias)| is_open(alias)).collect();
+        if open.is_empty() || !setup.uses_names {
+            return Ok(());
+        }
+        let (services, groups) = (self.services_of(&setup.project).await?, self.table.groups());
+        let is_spread = |name: &str| services.iter().any(|it| it.name == name && it.is_spread(&services));
+        let own = groups.iter().flat_map(|group| &group.projects).filter(|it| it.name == setup.project);
+        let routes: Vec<&ServiceRoutes> = own.flat_map(|project| &project.services).collect();
+        let far = open.into_iter().filter(|(name, _)| is_spread(name) || is_spread(&setup.service));
+        let entries: Vec<String> = far
+            .filter_map(|(name, alias)| {
+                Some(format!("{alias}:{}", routes.iter().find(|it| it.name == name)?.address?))
+            })
+            .collect();
+        entries.into_iter().for_each(|entry| super::options::add(spec, "add-host", entry));
+        Ok(())
     }
 
     /// From the record, since the routes may lack a service of the present deploy.

@@ -40,6 +40,8 @@ pub(super) enum Call {
     Locate(String),
     /// `()`, at once. Later looks tell how far the take-over of this project is.
     HandOver(String),
+    /// `()`, at once. The container restarts if it has run for longer than this.
+    Restart { container: String, older_than_ms: u64 },
 }
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.

@@ -116,6 +116,9 @@ impl Projects {
         if let Some(node) = plan.hand_over {
             self.ask::<()>(node, Call::HandOver(name.to_string())).await;
         }
+        for Renewal { node, container, older_than_ms } in std::mem::take(&mut plan.restarts) {
+            self.ask::<()>(node, Call::Restart { container, older_than_ms }).await;
+        }
         if !self.are_tended(&info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
             return false;

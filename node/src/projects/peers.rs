@@ -21,7 +21,8 @@ use crate::wire;
 
 /// A plan waits for the slowest host. A dead one is noticed in about this time anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a registry may take to tell a digest, and a proxy to start.
+/// How long a registry may take to tell a digest, a proxy to start, and an engine to read a log
+/// while it starts the container again.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
 /// A survey may fetch and compare the files of folders.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(25);
@@ -54,7 +55,9 @@ impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
     pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let timeout = match call {
-            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
+            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } | Call::Output(_) => {
+                CALL_TIMEOUT + SLOW_TIMEOUT
+            }
             Call::Survey { .. } => SURVEY_TIMEOUT,
             _ => CALL_TIMEOUT,
         };
@@ -96,6 +99,10 @@ impl Projects {
             Call::Locate(folder) => wire::encode_reply(&hosting.locate(&folder).await.ok()),
             Call::HandOver(project) => {
                 hosting.hand_over(project);
+                wire::encode_reply(&())
+            }
+            Call::Restart { container, older_than_ms } => {
+                self.parts.expected.ask_for_restart(container, Duration::from_millis(older_than_ms));
                 wire::encode_reply(&())
             }
             Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),

@@ -71,6 +71,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ),
         ("locate", Call::Locate("shop/data/d".into())),
         ("hand-over", Call::HandOver("shop".into())),
+        ("restart", Call::Restart { container: "id".into(), older_than_ms: 824 }),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {

@@ -80,6 +80,7 @@ impl Version {
         if !is_site {
             other.container.volumes.push(mount);
             web.depends_on.insert("db".to_owned(), ServiceCondition::Healthy);
+            web.restarts_with.push("db".to_owned());
         }
         let mut job = ServiceRequest { restart: ServiceRestart::No, ..self.service("job", self.job) };
         job.container.image = JOB_IMAGE.to_owned();
@@ -179,13 +180,15 @@ impl Deployer {
         Some(has_succeeded)
     }
 
-    /// After the faults: a good deploy, an update, and one that is rolled back.
-    async fn conclude(&self, first: Version) {
+    /// After the faults: a good deploy, two updates, and one that is rolled back.
+    async fn conclude(&self, before: Version) {
         runtime::sleep_global(TIDY_WITHIN).await;
         let Some(host) = self.world.healthy().first().copied() else { return };
+        // The shop's web servers stay, and restart after its database.
+        let first = Version { other: before.other + 1, ..before };
         let update = Version { web: first.web + 1, ..first };
         let crashing = Version { web: first.web + 2, job: first.job + 1, crash: Some(LATE), ..first };
-        for (version, wanted) in [(first, first), (update, update), (crashing, update)] {
+        for (version, wanted) in [(before, before), (first, first), (update, update), (crashing, update)] {
             let ended = self.deploy(version, host, END_WITHIN).await;
             let mut settled = self.settled(wanted);
             if let ProjectEvent::Settled { running, .. } = &mut settled {
@@ -195,7 +198,7 @@ impl Deployer {
             }
             self.tell_jobs();
             self.tell(settled);
-            *self.requested.lock() = Some(first.project);
+            *self.requested.lock() = (version.other == first.other).then_some(first.project);
         }
     }
 

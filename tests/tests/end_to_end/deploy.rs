@@ -127,7 +127,10 @@ fn project_with_data_fails_over_from_a_recovery_point() {
     }
     let (_machine, hosts) = (machine::lock_shared(), Hosts::start("from-a-point"));
     let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
-    let db = server("db", "echo start >> /data/starts; cat /data/starts", "    volumes: ['data:/data']\n");
+    // It names the mounts that have seen an earlier start.
+    let says =
+        "for it in data anon folder; do echo $$it >> /$$it/starts; busybox sed -n 2p /$$it/starts; done";
+    let db = server("db", says, "    volumes: ['data:/data', /anon, './folder:/folder']\n");
     let more = "    ports: ['8080:80']\n    depends_on: {db: {condition: service_healthy}}\n";
     let web = server("web", "busybox wget -qO- http://db/", more);
     let file = hosts.write("shop/compose.yaml", &format!("services:\n{db}{web}volumes: {{data: {{}}}}\n"));
@@ -140,7 +143,7 @@ fn project_with_data_fails_over_from_a_recovery_point() {
 
     hosts.set_link(2, false);
     eventually("both services to serve the old data", WAIT, || {
-        hosts.get(0, 8080, "/").is_ok_and(|starts| starts.starts_with("start\nstart"))
+        hosts.get(0, 8080, "/") == Ok("data\nanon\nfolder".into())
     });
     assert_ne!(hosts.project(0, "shop").data["volume shop_data"], "p3");
 }

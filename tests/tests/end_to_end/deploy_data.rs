@@ -23,7 +23,7 @@ fn project(hosts: &Hosts, name: &str, script: &str, more: &str) -> PathBuf {
     restart: always
     environment: [VERSION, CRASH]
     command: [sh, -c, \"[ $$CRASH ] && exit 7; {script}; sleep 9999 & wait\"]
-    deploy: {{update_config: {{monitor: 1s}}}}
+    deploy: {{update_config: {{monitor: '${{MONITOR:-1s}}'}}}}
 {more}"
     );
     hosts.write(&format!("{name}/compose.yaml"), &text)
@@ -118,7 +118,7 @@ fn copied_folder(hosts: &Hosts) {
     let all = || shell(hosts, "copy-app", "echo $(busybox grep . /site/* /state.json)");
     hosts.deploy(0, &file).arg("--on=p2").run().ok();
     write("site/a", "2");
-    hosts.deploy(0, &file).env("CRASH", "yes").run().fails(1, &["rolled back"], &[]);
+    hosts.deploy(0, &file).env("CRASH", "yes").env("MONITOR", "10s").run().fails(1, &["rolled back"], &[]);
     assert_eq!(all(), "/site/a:1 /site/b:1 /site/gone:1 /state.json:1");
     assert!(hosts.project(0, "copy").data.is_empty());
 
@@ -211,7 +211,11 @@ volumes: {named: {}}
         &["Compose runs shop on p2"],
         &[],
     );
-    hosts.deploy(1, &file).arg("--take-over").env("CRASH", "yes").run().fails(1, &["rolled back"], &[]);
+    hosts.deploy(1, &file).arg("--take-over").env("CRASH", "yes").env("MONITOR", "10s").run().fails(
+        1,
+        &["rolled back"],
+        &[],
+    );
     assert_eq!(containers(&hosts), before);
     assert_eq!(docker(&hosts, "inspect -f {{.HostConfig.RestartPolicy.Name}} the-app"), "always");
 

@@ -95,6 +95,7 @@ on_both_engines!(
     docker_conforms_and_gets_requests_in_the_negotiated_api_version,
     docker_conforms_with_containers,
     docker_conforms_with_builds,
+    a_pull_survives_a_short_loss_of_the_registry,
 );
 
 async fn docker_conforms_and_gets_requests_in_the_negotiated_api_version(kind: Engine) {
@@ -251,19 +252,23 @@ async fn a_pull_fails_if_the_registry_stops_sending() {
     assert!(registry.downloaded_bytes() < LARGE_BYTES / 2, "Docker finished the pull");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pull_survives_a_short_loss_of_the_registry() {
-    if !have(Tool::Docker) {
-        return;
-    }
-    let hosts = start(1);
+async fn a_pull_survives_a_short_loss_of_the_registry(kind: Engine) {
+    let hosts = DockerHosts::start_on(kind, 1).expect("engines start");
     let registry = RegistryProxy::start(hosts.registry(), SLOW_BYTES_PER_SECOND).await.expect("a free port");
     let engine = engine(hosts.socket(0));
     let pull = spawn_pull(&engine, &registry.image(hosts.large_image()));
     wait_downloading(&registry);
     registry.cut().await;
     registry.set_rate(UNLIMITED);
-    pull.await.expect("the pull was not aborted").expect("Docker retries the layers by itself");
+    // The classic store retries the layers by itself. containerd resumes a truncated reply, but gives
+    // up after a reset or a lost request, so the error must make the node try again.
+    if let Err(error) = pull.await.expect("the pull was not aborted") {
+        assert!(matches!(kind, Engine::Modern) && error.is_transient(), "{error:?}");
+        engine
+            .pull(&registry.image(hosts.large_image()), ignore_progress())
+            .await
+            .expect("the registry is back");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

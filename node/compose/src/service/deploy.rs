@@ -17,7 +17,7 @@ pub(super) fn add(context: &Context, node: &Node, service: &mut Service) -> Resu
     options::add(&mut service.options, "pids-limit", pids.map(|pids| pids.to_string()));
     let reserved = either(node, "mem_reservation", "deploy.resources.reservations.memory", bytes)?;
     options::add(&mut service.options, "memory-reservation", reserved.map(|bytes| bytes.to_string()));
-    service.restart = restart(context, node)?;
+    (service.restart, service.restarts_max) = restart(context, node)?;
     service.copies = copies(node)?;
     if let Some(config) = node.find("deploy.update_config") {
         service.update = update(context, config)?;
@@ -43,19 +43,31 @@ fn either<T: PartialEq>(
     }
 }
 
-fn restart(context: &Context, service: &Node) -> Result<Restart> {
-    let Some(node) = service.given("deploy.restart_policy.condition").or(service.given("restart")) else {
+/// The policy, and its limit. As in Docker, a limit of 0 is none.
+fn restart(context: &Context, service: &Node) -> Result<(Restart, Option<u32>)> {
+    let (policy, limit) = match service.given("deploy.restart_policy.condition").or(service.given("restart"))
+    {
+        Some(node) => policy(node)?,
         // The default condition of a policy is `any`.
-        return Ok(service.find("deploy.restart_policy").map_or(Restart::No, |_| Restart::Always));
+        None => (service.find("deploy.restart_policy").map_or(Restart::No, |_| Restart::Always), 0),
     };
-    match node.text() {
-        "no" | "none" | "false" => Ok(Restart::No),
-        "always" | "unless-stopped" | "any" => Ok(Restart::Always),
-        "on-failure" => Ok(Restart::OnFailure),
-        text if text.strip_prefix("on-failure:").is_some_and(|attempts| count(attempts).is_ok()) => {
-            node.note(context, "the number has no effect: the fleet restarts a container without limit");
-            Ok(Restart::OnFailure)
+    let limit = match service.given("deploy.restart_policy.max_attempts") {
+        Some(attempts) if policy == Restart::OnFailure => attempts.parse(count)?,
+        Some(attempts) => {
+            attempts.note(context, "this has no effect without `condition: on-failure`");
+            0
         }
+        None => limit,
+    };
+    Ok((policy, (limit > 0).then_some(limit)))
+}
+
+fn policy(node: &Node) -> Result<(Restart, u32)> {
+    match (node.text(), node.text().strip_prefix("on-failure:").map(count)) {
+        ("no" | "none" | "false", _) => Ok((Restart::No, 0)),
+        ("always" | "unless-stopped" | "any", _) => Ok((Restart::Always, 0)),
+        ("on-failure", _) => Ok((Restart::OnFailure, 0)),
+        (_, Some(Ok(limit))) => Ok((Restart::OnFailure, limit)),
         _ => Err(node.invalid("is not a restart policy; write no, always, on-failure or unless-stopped")),
     }
 }

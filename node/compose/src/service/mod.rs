@@ -29,9 +29,9 @@ pub(crate) fn add_all(
     project: &mut Project,
 ) -> Result<()> {
     let (mut services, mut errors, mut port_count) = (BTreeMap::new(), BTreeMap::new(), 0);
-    // The others are read too, since their `links` give names to the chosen ones.
+    // The others are read too, since the chosen ones may need their images.
     for (name, node) in &scope.services {
-        match read(scope, node) {
+        match read(scope, name, node) {
             Ok(service) => {
                 port_count += service.ports.len();
                 services.insert((*name).to_owned(), service);
@@ -43,7 +43,6 @@ pub(crate) fn add_all(
             return Err(ports::too_many(node.get("ports").unwrap_or(node)));
         }
     }
-    relations::add_link_aliases(scope, &mut services)?;
     let mut wanted = if chosen.is_empty() { services.keys().cloned().collect() } else { chosen.to_vec() };
     while let Some(name) = wanted.pop() {
         errors.remove(name.as_str()).map_or(Ok(()), Err)?;
@@ -95,7 +94,7 @@ fn with_image(scope: &Scope<'_>, node: &Node) -> Result<Service> {
     })
 }
 
-fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
+fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
     let context = scope.context;
     node.check_remarks(context)?;
     let grace_ms = node.parsed("stop_grace_period", milliseconds)?;
@@ -125,7 +124,7 @@ fn read(scope: &Scope<'_>, node: &Node) -> Result<Service> {
     mounts::add(scope, node, &mut service)?;
     devices::add(node, &mut service)?;
     deploy::add(context, node, &mut service)?;
-    relations::add(scope, node, &mut service)?;
+    relations::add(scope, name, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
     Ok(service)
 }

@@ -1,18 +1,17 @@
 //! Reads what ties a service to others: networks, shared namespaces, links and dependencies.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::options;
 use crate::error::Result;
-use crate::limits::ENTRY_BYTES;
 use crate::project::{Attachment, Condition, Networking, Service, Share};
 use crate::scalars::{boolean, integer, ip};
 use crate::scope::Scope;
 use crate::tree::{Node, last_of_each};
 
-pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Result<()> {
-    service.networking = networking(scope, node, &mut service.options)?;
+pub(super) fn add(scope: &Scope<'_>, name: &str, node: &Node, service: &mut Service) -> Result<()> {
+    service.networking = networking(scope, name, node, &mut service.options)?;
     match (node.string("mac_address"), &mut service.networking) {
         (Some(mac), Networking::Networks(networks)) => drop(networks[0].1.mac.get_or_insert(mac)),
         (mac, _) => options::add(&mut service.options, "mac-address", mac),
@@ -23,14 +22,7 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
         implied.push(name.clone());
     }
     for link in node.list("links") {
-        let (target, alias) = (scope.service(split_link(link).0, link)?, split_link(link).1);
-        // Docker's default bridge resolves no names, so the engine must link the containers.
-        if is_on_default_bridge(node) && is_on_default_bridge(scope.services[target.as_str()]) {
-            let names = BTreeSet::from([target.as_str(), alias]).into_iter().filter(|name| !name.is_empty());
-            options::add(&mut service.options, "link", names.map(|name| format!("{target}:{name}")));
-            service.shares.push(Share { option: "link", service: target.clone(), read_only: false });
-        }
-        implied.push(target);
+        implied.push(add_link(scope, node, link, service)?);
     }
     service.depends_on.extend(implied.into_iter().map(|name| (name, Condition::Started)));
     for (name, dependency) in node.map("depends_on") {
@@ -47,7 +39,12 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
     Ok(())
 }
 
-fn networking(scope: &Scope<'_>, service: &Node, options: &mut options::Options) -> Result<Networking> {
+fn networking(
+    scope: &Scope<'_>,
+    name: &str,
+    service: &Node,
+    options: &mut options::Options,
+) -> Result<Networking> {
     let mut networks = Vec::new();
     for (key, node) in service.map("networks") {
         networks.push((
@@ -69,11 +66,12 @@ fn networking(scope: &Scope<'_>, service: &Node, options: &mut options::Options)
         return Err(addresses.refuse("only the network with the highest `priority` can have them"));
     }
     options::add(options, "link-local-ip", networks[0].2.strings("link_local_ips"));
-    let attachments = networks.into_iter().map(|(_, key, node)| Ok((key, attachment(node)?)));
+    let attachments = networks.into_iter().map(|(_, key, node)| Ok((key, attachment(name, node)?)));
     attachments.collect::<Result<_>>().map(Networking::Networks)
 }
 
-fn attachment(node: &Node) -> Result<Attachment> {
+fn attachment(service: &str, node: &Node) -> Result<Attachment> {
+    let aliases = node.strings("aliases").into_iter().filter(|alias| alias != service);
     let address = |key, is_ipv4| {
         let parser = |text: &str| match ip(text)? {
             address if address.is_ipv4() == is_ipv4 => Ok(address),
@@ -82,7 +80,7 @@ fn attachment(node: &Node) -> Result<Attachment> {
         node.given(key).map(|address| address.parse(parser)).transpose()
     };
     Ok(Attachment {
-        aliases: node.strings("aliases"),
+        aliases: last_of_each(aliases.map(|alias| (alias.clone(), alias))),
         ipv4: address("ipv4_address", true)?,
         ipv6: address("ipv6_address", false)?,
         mac: node.string("mac_address"),
@@ -147,43 +145,27 @@ fn split_link(link: &Node) -> (&str, &str) {
     link.text().split_once(':').unwrap_or((link.text(), link.text()))
 }
 
-/// Gives each linked service its alias in the networks that it shares with the service that links.
-pub(super) fn add_link_aliases(scope: &Scope<'_>, services: &mut BTreeMap<String, Service>) -> Result<()> {
-    for (name, node) in &scope.services {
-        let own: BTreeSet<String> = attachments(services, name).iter().map(|(key, _)| key.clone()).collect();
-        for link in node.list("links") {
-            let (target, alias) = split_link(link);
-            let mut is_reachable = is_on_default_bridge(node)
-                && scope.services.get(target).is_some_and(|it| is_on_default_bridge(it));
-            let networks = attachments(services, target);
-            scope.context.spend(networks.len() * (ENTRY_BYTES + alias.len()), &link.place)?;
-            for (_, attachment) in networks.iter_mut().filter(|(key, _)| own.contains(key)) {
-                is_reachable = true;
-                attachment.aliases.extend((!alias.is_empty()).then(|| alias.to_owned()));
-            }
-            if !is_reachable {
-                link.note(
-                    scope.context,
-                    format!("{} only orders the start: no network is shared", link.shown()),
-                );
-            }
-        }
-    }
-    for name in scope.services.keys() {
-        for (_, attachment) in attachments(services, name) {
-            let aliases = attachment.aliases.drain(..).filter(|alias| alias != name);
-            attachment.aliases = last_of_each(aliases.map(|alias| (alias.clone(), alias)));
-        }
-    }
-    Ok(())
+/// The keys of its networks. With `network_mode` it has none.
+fn network_keys(service: &Node) -> BTreeSet<&str> {
+    let given: BTreeSet<&str> = service.map("networks").map(|(key, _)| key.as_str()).collect();
+    let is_default = given.is_empty() && service.given("network_mode").is_none();
+    if is_default { ["default"].into() } else { given }
 }
 
-fn attachments<'a>(
-    services: &'a mut BTreeMap<String, Service>,
-    name: &str,
-) -> &'a mut [(String, Attachment)] {
-    match services.get_mut(name).map(|service| &mut service.networking) {
-        Some(Networking::Networks(networks)) => networks,
-        _ => &mut [],
+/// The alias of a link resolves only for the service that has it. Returns the linked service.
+fn add_link(scope: &Scope<'_>, node: &Node, link: &Node, service: &mut Service) -> Result<String> {
+    let (target, alias) = (scope.service(split_link(link).0, link)?, split_link(link).1);
+    let (other, mut names) = (scope.services[target.as_str()], BTreeSet::from([target.as_str(), alias]));
+    // Docker's default bridge resolves no names, so the engine must link the containers.
+    if is_on_default_bridge(node) && is_on_default_bridge(other) {
+        service.shares.push(Share { option: "link", service: target.clone(), read_only: false });
+    } else if network_keys(node).is_disjoint(&network_keys(other)) {
+        link.note(scope.context, format!("{} only orders the start: no network is shared", link.shown()));
+        names.clear();
+    } else {
+        names.remove(target.as_str());
     }
+    names.remove("");
+    options::add(&mut service.options, "link", names.iter().map(|name| format!("{target}:{name}")));
+    Ok(target)
 }

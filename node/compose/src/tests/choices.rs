@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Folder, map, web};
-use crate::{Copies, NamedContext, Networking};
+use crate::{Copies, NamedContext};
 
 const SHOP: &str = "\
 services:
@@ -43,7 +43,6 @@ fn named_service_is_the_same_as_in_the_whole_project() {
     let text = "services:\n  db: {image: a}\n  web: {image: a, links: ['db:base']}\n";
     let mut folder = Folder::new(&[("compose.yaml", text)]);
     let whole = folder.load().unwrap().services.remove("db").unwrap();
-    assert!(matches!(&whole.networking, Networking::Networks(it) if it[0].1.aliases == ["base"]));
     folder.input.services = vec!["db".to_owned()];
     assert_eq!(folder.load().unwrap().services["db"], whole);
 }

@@ -155,12 +155,11 @@ fn links_and_shared_namespaces_are_dependencies() {
     let project = Folder::with_web(keys, others).load().unwrap();
     let expected = [("db".to_owned(), Condition::Healthy), ("vpn".to_owned(), Condition::Started)];
     assert_eq!(project.services["web"].depends_on, expected.into());
-    let attached = |key: &str, alias: &str| {
-        (key.into(), Attachment { aliases: vec![alias.into()], ..Attachment::default() })
-    };
+    assert_eq!(project.services["web"].options["link"], ["db:sql"]);
+    let aliased = Attachment { aliases: vec!["d".into()], ..Attachment::default() };
     assert_eq!(
         project.services["db"].networking,
-        Networking::Networks(vec![attached("y", "d"), attached("x", "sql")])
+        Networking::Networks(vec![("y".into(), aliased), ("x".into(), Attachment::default())])
     );
     let app = &project.services["app"];
     assert_eq!((&app.networking, app.depends_on.len()), (&Networking::Service("vpn".into()), 2));
@@ -199,11 +198,24 @@ fn builds_secrets_and_volumes_are_read() {
 }
 
 #[test]
+fn restarts_after_failures_have_the_limit_of_the_file() {
+    for (keys, limit) in [
+        ("restart: 'on-failure:3'", Some(3)),
+        ("restart: 'on-failure:0'", None),
+        ("restart: on-failure", None),
+        ("restart: always, deploy: {restart_policy: {condition: on-failure, max_attempts: 2}}", Some(2)),
+    ] {
+        let web = Folder::with_web(keys, "").load().unwrap().services.remove("web").unwrap();
+        assert_eq!((web.restart, web.restarts_max), (crate::Restart::OnFailure, limit), "{keys}");
+    }
+}
+
+#[test]
 fn what_could_mislead_gets_a_note() {
     for (keys, note) in [
         ("user: $UNSET$UNSET", "compose.yaml:2: the variable UNSET is not set"),
         ("command: a && b", "ends at `&`"),
-        ("restart: 'on-failure:3'", "the number has no effect"),
+        ("deploy: {restart_policy: {max_attempts: 3}}", "no effect without `condition: on-failure`"),
         ("deploy: {labels: [a=b]}", "deploy.labels: this has no effect"),
         ("volumes: ['/a:/a:r0']", "a mode that has no effect"),
         ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}]", "means 03361"),

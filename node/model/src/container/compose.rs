@@ -38,6 +38,8 @@ pub struct ComposeSetup {
     pub mounted_images: BTreeMap<String, String>,
     /// A base or mounted image is in no registry, so the project starts on the host that has it.
     pub needs_local_image: bool,
+    /// How often a container with the policy `OnFailure` is started again. `None`: without limit.
+    pub restarts_max: Option<u32>,
 }
 
 /// The images from outside the project on which the builds of a service start.

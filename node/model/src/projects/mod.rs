@@ -24,7 +24,9 @@ mod tests;
 
 pub use command::*;
 pub use neighbours::{Hold, Neighbour, Site};
-pub use plan::{Health, HostState, Hosts, Plan, Preparation, Seen, SeenContainer, handover_key, plan};
+pub use plan::{
+    Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, plan,
+};
 pub use record::*;
 pub use routes::{ProjectRoutes, ServiceRoutes};
 pub use service::*;

@@ -102,6 +102,7 @@ fn compose() -> ComposeSetup {
         bases: BaseImages { seen: pair("base"), node: Some(NODE), generation: "765".into() },
         mounted_images: pair("mounted"),
         needs_local_image: false,
+        restarts_max: Some(766),
     }
 }
 

@@ -43,7 +43,7 @@ pub struct Service {
 pub struct Ties {
     /// It also starts if these fail.
     pub optional: BTreeSet<String>,
-    /// An update of these replaces its containers too.
+    /// An update of these restarts its containers.
     pub restarts_with: BTreeSet<String>,
 }
 
@@ -247,7 +247,7 @@ impl Service {
 }
 
 /// Gives each service the version that follows from its content. A service that shares something
-/// with another one, or restarts with it, changes with that. Those without a setup are left alone.
+/// with another one changes with that. Those without a setup are left alone.
 pub fn set_versions(services: &mut [Service]) {
     for at in 0..services.len() {
         let (earlier, rest) = services.split_at_mut(at);
@@ -260,9 +260,7 @@ pub fn set_versions(services: &mut [Service]) {
         // The tag of the image stands for the build.
         setup.build = None;
         setup.compose = setup.compose.for_version().into();
-        let shared = earlier.iter().filter(|other| {
-            service.shares.contains(&other.name) || service.ties.restarts_with.contains(&other.name)
-        });
+        let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
         let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
         codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);
         let version = blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it));

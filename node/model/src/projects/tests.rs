@@ -58,6 +58,8 @@ struct Fleet {
     neighbours: Vec<Neighbour>,
     /// What the hosts have done with the containers of Compose.
     handed_over: Vec<Handover>,
+    /// The containers that the hosts have restarted for a plan.
+    restarts: Vec<(String, LogTime)>,
     /// After each round: see [`Self::running`], and how many containers got connections.
     history: Vec<(Vec<String>, usize)>,
 }
@@ -71,6 +73,7 @@ impl Fleet {
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
             handed_over: Vec::new(),
+            restarts: Vec::new(),
             history: Vec::new(),
         }
     }
@@ -143,10 +146,11 @@ impl Fleet {
         let mut all: BTreeMap<NodeId, Seen> = self.states.keys().map(|node| (*node, empty.clone())).collect();
         for (run, copy) in info.runs.iter().flat_map(|run| run.copies.iter().map(move |copy| (run, copy))) {
             let CopyState::Up { token, since, .. } = copy.state else { continue };
-            let is_bad = is(&run.spec.container, "bad");
+            let (is_bad, id) = (is(&run.spec.container, "bad"), format!("{:?}", copy.part));
+            let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
             all.entry(copy.node).or_default().containers.push(SeenContainer {
                 origin: Origin { sub: copy.part, token, kept: None },
-                id: String::new(),
+                id,
                 awaits_name: false,
                 running_ms: (!is_bad).then(|| self.at.time.0 - since.0),
                 has_exited: is_bad,
@@ -169,7 +173,8 @@ impl Fleet {
     fn rounds(&mut self, count: usize) {
         for _ in 0..count {
             self.at.time.0 += STEP_MS;
-            let (steps, edits) = (self.plan().steps, self.info().project.edits);
+            let (Plan { steps, restarts, .. }, edits) = (self.plan(), self.info().project.edits);
+            self.restarts.extend(restarts.into_iter().map(|it| (it.container, self.at.time)));
             if !steps.is_empty() {
                 self.change(ProjectChange::Steps { edits, steps }).unwrap();
             }

@@ -90,6 +90,7 @@ impl Base<'_> {
         let projects = self.projects(hosting.clone());
         let asked = projects.clone();
         let lifecycle = Arc::new(Lifecycle {
+            failures: Default::default(),
             core: core.clone(),
             router: self.router(),
             hosting: hosting.clone(),

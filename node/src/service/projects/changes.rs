@@ -140,13 +140,33 @@ fn differences(old: &ContainerSpec, new: &Service) -> Vec<String> {
     ];
     let parts = parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned());
     let all: Vec<String> = image_change(old, new).into_iter().chain(variables).chain(parts).collect();
-    let others = new.ties.restarts_with.iter().map(|name| format!(" or {name}"));
-    if all.is_empty() { vec![format!("settings{}", others.collect::<String>())] } else { all }
+    if all.is_empty() { vec!["settings".to_owned()] } else { all }
+}
+
+/// What a deploy does to each of these services, which are in the order of their needs.
+pub(super) fn changes_of<'a>(
+    services: impl Iterator<Item = &'a Service>,
+    known: Option<&ProjectInfo>,
+) -> Vec<ServiceChangeView> {
+    let mut all: Vec<ServiceChangeView> = Vec::new();
+    for service in services {
+        let mut view = change_of(service, known);
+        let is_job = known.is_some_and(|info| info.project.is_job(&service.name));
+        if matches!(view.change, ServiceChange::Unchanged | ServiceChange::Adjusted) && !is_job {
+            let updated = all.iter().filter(|it| it.change == ServiceChange::Updated);
+            for cause in updated.filter(|it| service.ties.restarts_with.contains(&it.service)) {
+                view.change = ServiceChange::Adjusted;
+                view.details.push(format!("restarts after {}", cause.service));
+            }
+        }
+        all.push(view);
+    }
+    all
 }
 
 /// Compares with the containers that exist, since a restore or a failure may have left others than
 /// the record has.
-pub(super) fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
+fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
     let before = known.and_then(|info| info.project.service(&new.name));
     let mut runs = known.into_iter().flat_map(|info| info.runs_of(&new.name)).map(|run| &run.spec.container);
     let outdated = runs.rfind(|it| it.service.as_ref().is_some_and(|setup| setup.version != new.version()));

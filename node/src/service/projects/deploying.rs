@@ -155,7 +155,7 @@ impl Service {
         deployment.check(name).map_err(|error| project_error(name, error))?;
         check_unique(name, &deployment.services, &all)?;
         let new = deployment.services.iter().filter(|it| !it.setup().compose.is_left_alone);
-        let changes = new.map(|service| changes::change_of(service, info)).chain(left).collect();
+        let changes = changes::changes_of(new, info).into_iter().chain(left).collect();
         Ok((
             deployment,
             policy,

@@ -79,6 +79,9 @@ pub struct ServiceRequest {
     #[serde(skip_serializing_if = "is_default")]
     pub recreate: bool,
     pub restart: ServiceRestart,
+    /// With `on-failure`: how often a container is started again. Default: without limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarts_max: Option<u32>,
     /// Default: 1.
     pub replicas: Option<u32>,
     /// One container on each host.
@@ -87,7 +90,7 @@ pub struct ServiceRequest {
     /// Services of `depends_on`: it also starts if these fail.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub optional: Vec<String>,
-    /// Services of `depends_on`: an update of these replaces its containers too.
+    /// Services of `depends_on`: an update of these restarts its containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restarts_with: Vec<String>,
     /// Commands that run in a container after each start. If one fails, so does the start.
@@ -336,7 +339,7 @@ pub enum ServiceChange {
     Added,
     /// Its containers are replaced.
     Updated,
-    /// Its containers stay; their number or their published ports change.
+    /// Its containers stay; they restart, or their number or published ports change.
     Adjusted,
     Unchanged,
     Removed,

@@ -147,7 +147,11 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         (ProjectState::Incomplete, _) => {
             let exit = if some_run { Exit::Partial } else { Exit::Failed };
             let error = CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}"));
-            let logs = format!("see `longshore deploy logs {name}`, and deploy again");
+            let logs = match why.contains(" cannot start: ") {
+                // It has left no container, and so no log.
+                true => "remove the cause, and deploy again".to_owned(),
+                false => format!("see `longshore deploy logs {name}`, and deploy again"),
+            };
             Err(error.hint(if is_unhealthy { format!("{logs}; {HEALTH_HINT}") } else { logs }))
         }
         (ProjectState::Deploying | ProjectState::RollingBack, _) => {

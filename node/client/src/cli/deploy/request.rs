@@ -106,6 +106,7 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
             compose::Restart::OnFailure => ServiceRestart::OnFailure,
             compose::Restart::Always => ServiceRestart::Always,
         },
+        restarts_max: service.restarts_max,
         replicas: if let compose::Copies::Replicas(count) = service.copies { Some(count) } else { None },
         global: service.copies == compose::Copies::Global,
         depends_on: service.depends_on.iter().map(condition).collect(),

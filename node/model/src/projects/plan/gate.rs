@@ -31,6 +31,8 @@ pub(super) struct Entrant<'a> {
     pub(super) project: &'a Project,
     pub(super) service: &'a Service,
     pub(super) is_spread: bool,
+    /// The deploy may stop it and start it again, right after its last step.
+    pub(super) may_restart: bool,
     pub(super) kind: TrialKind,
     pub(super) copy: &'a KeptCopy,
     /// `None`: its engine has not shown it.
@@ -53,7 +55,7 @@ impl Entrant<'_> {
                 Gate::Failed(format!("cannot start: {why}"))
             }
             (CopyState::Up { since, .. }, Some(seen)) => {
-                let tried_ms = now.0.saturating_sub(since.0.max(self.project.began.0));
+                let tried_ms = now.0.saturating_sub(since.0.max(self.trial_start_ms()));
                 let may_wait = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
                 match is_job {
                     // Its host is about to report that.
@@ -64,6 +66,11 @@ impl Entrant<'_> {
             }
             _ => Gate::Pending("is starting".to_owned()),
         }
+    }
+
+    fn trial_start_ms(&self) -> u64 {
+        let stop_ms = u64::from(self.service.container.stop_grace_s.unwrap_or_default()) * 1_000;
+        if self.may_restart { self.project.changed.0.saturating_add(stop_ms) } else { self.project.began.0 }
     }
 
     fn starts_max(&self) -> u32 {
@@ -89,11 +96,13 @@ impl Entrant<'_> {
         self.service.setup().restart == Restart::Always && seen.exit_code == Some(0) && !is_server
     }
 
-    /// A job may take any time. Only its restart policy can start it again.
+    /// A job may take any time. Only its restart policy can start it again, and one with a limit has
+    /// all its attempts.
     fn judge_job(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
         let last_start_ms = tried_ms.saturating_sub(seen.running_ms.unwrap_or_default());
+        let is_endless = seen.has_exited && self.service.setup().compose.restarts_max.is_none();
         match seen.running_ms {
-            _ if seen.has_exited && last_start_ms > self.patience_ms() => Gate::Failed(exit_of(seen)),
+            _ if is_endless && last_start_ms > self.patience_ms() => Gate::Failed(exit_of(seen)),
             None => Gate::Pending(format!("{}, and is started again", exit_of(seen))),
             Some(_) => Gate::Pending("must complete".to_owned()),
         }

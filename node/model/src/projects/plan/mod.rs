@@ -5,6 +5,7 @@
 mod gate;
 mod handover;
 mod home;
+mod renewal;
 mod rollout;
 mod upkeep;
 mod world;
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use longshore_core::NodeId;
 
 pub use self::handover::handover_key;
+pub use self::renewal::Renewal;
 pub use self::world::{Health, HostState, Hosts, Preparation, Seen, SeenContainer};
 use super::command::{ProjectInfo, STEPS_MAX, Step, current_run};
 use super::record::{Failure, Phase, Project, Trial};
@@ -34,6 +36,8 @@ pub struct Plan {
     pub prepare: BTreeMap<NodeId, BTreeSet<String>>,
     /// The host that should stop the containers of Compose, or start them again.
     pub hand_over: Option<NodeId>,
+    /// The containers that should restart, since a service that they need was updated.
+    pub restarts: Vec<Renewal>,
     /// The node and id of the container that a [`Step::Fail`] is about.
     pub failed: Option<(NodeId, String)>,
     /// What each service waits for, as the rest of a sentence that begins with its name.

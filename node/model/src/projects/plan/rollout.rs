@@ -101,8 +101,10 @@ impl<'a> Planner<'a> {
             _ if is_away || placed.run.stopped && project.is_completed(placed.run, copy) => Gate::Passed,
             _ if placed.run.stopped => Gate::Failed("was stopped".to_owned()),
             _ if self.is_lost_job(lineup, placed) => Gate::Failed("was lost with its host".to_owned()),
-            _ => Entrant { project, service, is_spread: lineup.is_spread, kind, copy, seen }
-                .judge(self.info.now),
+            _ => {
+                let (is_spread, may_restart) = (lineup.is_spread, self.may_renew(service, placed));
+                Entrant { project, service, is_spread, may_restart, kind, copy, seen }.judge(self.info.now)
+            }
         })
     }
 
@@ -124,7 +126,8 @@ impl<'a> Planner<'a> {
             let has_failed =
                 matches!(copy.state, CopyState::Exited { .. }) && project.phase == Phase::Deploying;
             let seen = (placed.trial.is_some() || has_failed).then(|| self.container_of(&placed)).flatten();
-            let Some(gate) = self.judge(lineup, &placed, seen) else { continue };
+            let held = self.renew(lineup, at, seen).map(Gate::Pending);
+            let Some(gate) = held.or_else(|| self.judge(lineup, &placed, seen)) else { continue };
             let known = project.exposed.get(&service.name).map_or(&[][..], Vec::as_slice);
             if let Some(ports) =
                 seen.map(|it| &it.exposed[..it.exposed.len().min(EXPOSED_MAX)]).filter(|it| *it != known)

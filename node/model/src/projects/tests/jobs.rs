@@ -180,14 +180,27 @@ fn optional_service_may_fail_in_every_deploy() {
 #[test]
 fn service_restarts_with_an_update_of_another_only_if_it_asks_for_that() {
     let (mut fleet, services) = (Fleet::new(1), |db| {
-        let mut web = after_db(service("web", "web:1", 1));
+        let mut web = after_db(service("web", "web:1", 2));
         web.ties.restarts_with.insert("db".into());
         vec![database(db), web, after_db(service("other", "other:1", 1))]
     });
     fleet.deploy(services("db:1"));
     let before = [fleet.up("web"), fleet.up("other")];
-    assert_eq!(fleet.deploy(services("db:2")), Phase::Deployed);
-    assert_eq!([fleet.up("web") == before[0], fleet.up("other") == before[1]], [false, true]);
+    let replicas = Vec::from_iter(before[0].iter().map(|(origin, _)| format!("{:?}", origin.sub)));
+    for (db, phase, restarted) in [
+        ("db:1", Phase::Deployed, &[][..]),
+        ("db:2", Phase::Deployed, &replicas),
+        ("missing:1", Phase::RolledBack, &[]),
+        // The rollback starts another database too.
+        ("bad:1", Phase::RolledBack, &replicas),
+    ] {
+        let began = fleet.at.time;
+        assert_eq!(fleet.deploy(services(db)), phase);
+        assert_eq!([fleet.up("web"), fleet.up("other")], before, "{db}: the containers stay");
+        let (ids, times): (Vec<_>, Vec<_>) = fleet.restarts.iter().filter(|it| it.1 > began).cloned().unzip();
+        assert_eq!(ids, restarted, "{db}");
+        assert!(times.windows(2).all(|it| it[1].0 - it[0].0 >= Update::default().monitor_ms), "{times:?}");
+    }
 }
 
 #[test]
@@ -221,6 +234,21 @@ fn gate_says_what_follows_an_exit() {
         fleet.begin(services);
         fleet.rounds(3);
         assert_eq!(fleet.gate("job", exited(code)), said, "{restart:?} {code} {is_job}");
+    }
+}
+
+#[test]
+fn job_with_a_limit_of_restarts_has_all_its_attempts() {
+    for (limit, said) in [(None, "exited with code 1"), (Some(9), "exited with code 1, and is started again")]
+    {
+        let (mut fleet, mut services) = (Fleet::new(1), migrated("job:1", "web:1"));
+        services[0] = restarted(Restart::OnFailure, services[0].clone());
+        services[0].container.service.as_mut().unwrap().compose.restarts_max = limit;
+        fleet.begin(services);
+        fleet.rounds(90);
+        let exited =
+            |it: &mut SeenContainer| (it.running_ms, it.has_exited, it.exit_code) = (None, true, Some(1));
+        assert_eq!(fleet.gate("job", exited), said);
     }
 }
 
