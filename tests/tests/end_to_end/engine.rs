@@ -260,8 +260,8 @@ async fn a_pull_survives_a_short_loss_of_the_registry(kind: Engine) {
     wait_downloading(&registry);
     registry.cut().await;
     registry.set_rate(UNLIMITED);
-    // The classic store retries the layers by itself. containerd resumes a truncated reply, but gives
-    // up after a reset or a lost request, so the error must make the node try again.
+    // The classic store retries the layers by itself. containerd resumes a truncated reply, but
+    // gives up after a reset or a lost request, so the error must make the node try again.
     if let Err(error) = pull.await.expect("the pull was not aborted") {
         assert!(matches!(kind, Engine::Modern) && error.is_transient(), "{error:?}");
         engine
