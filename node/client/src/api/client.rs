@@ -17,6 +17,7 @@ mod policy;
 mod projects;
 mod raw;
 mod recovery;
+mod reply_first;
 mod ring;
 mod scaling;
 mod sessions;
@@ -41,6 +42,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
+use self::reply_first::ReplyFirst;
 pub use super::connector::{Target, TargetError};
 use super::limits::REPLY_MAX_BYTES;
 use super::middleware::TRACE_PARENT;
@@ -338,8 +340,9 @@ impl Client {
             Some(connected) => connected.map_err(|error| self.connect_error(&error))?,
             None => return Err(self.unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
         };
-        let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| self.unreachable(error))?;
+        let (sender, connection) = http1::handshake(TokioIo::new(ReplyFirst::new(stream)))
+            .await
+            .map_err(|error| self.unreachable(error))?;
         // The task ends when the reply is read or dropped. The caller gets its errors from the
         // reply.
         drop(Runtime::spawn(async move {
