@@ -413,7 +413,6 @@ impl ContainerReconciler {
         }
         tracing::info!(container = %container.name, "starting a stopped copy, since it should run");
         self.hosting.note_exit(container);
-        self.lifecycle.count_failure(container);
         self.start_if_wanted(container, origin).await
     }
 

@@ -95,7 +95,11 @@ impl Lifecycle {
 
     /// Starts a container that has run before.
     pub(super) async fn start(&self, container: &Container) -> Result<(), EngineError> {
+        let has_failed = is_of_a_project(container) && self.has_failed(container).await;
         self.engine()?.start(&container.id).await?;
+        if has_failed {
+            *self.failures.lock().entry(container.id.clone()).or_default() += 1;
+        }
         self.expected.is_up(&container.id);
         self.unmark(container).await;
         match self.run_hooks(&container.id, "post_start", &hooks_of(container).post_start).await {
@@ -186,10 +190,16 @@ impl Lifecycle {
             || Runtime::blocking(move || disk.open(&path, false).is_ok()).await.unwrap_or(false)
     }
 
-    /// Call it before a container starts again.
-    pub(super) fn count_failure(&self, container: &Container) {
-        if matches!(container.state, ContainerState::Exited { code } if code != 0) {
-            *self.failures.lock().entry(container.id.clone()).or_default() += 1;
+    /// Whether a container has failed by itself, and not through a stop or the end of its engine.
+    async fn has_failed(&self, container: &Container) -> bool {
+        match container.state {
+            ContainerState::Exited { code: KILLED | LOST }
+                if !self.expected.exited_by_itself(&container.id) =>
+            {
+                false
+            }
+            ContainerState::Exited { code } => code != 0 && !self.was_stopped(container, code).await,
+            _ => false,
         }
     }
 

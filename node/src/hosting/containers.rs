@@ -1,5 +1,5 @@
-//! The containers of projects on this engine. After an event, only its container is read again: with
-//! the containerd store, a listing looks up the image of each.
+//! The containers of projects on this engine. After an event, only its container is read again:
+//! with the containerd store, a listing looks up the image of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -38,8 +38,8 @@ pub(super) struct Hosted {
     pub(super) origin: Origin,
     pub(super) details: ContainerDetails,
     read: Instant,
-    /// Its age when this node first saw it run. An engine counts from before it creates the process,
-    /// which takes seconds on a busy host, so that time proves nothing.
+    /// Its age when this node first saw it run. An engine counts from before it creates the
+    /// process, which takes seconds on a busy host, so that time proves nothing.
     start_ms: u64,
 }
 

@@ -51,7 +51,7 @@ pub(super) fn describe(
             _ => known.and_then(|it| it.service(&request.name)).map_or(0, |it| it.setup().compose.recreated),
         },
         copied: request.secrets.iter().filter(|it| it.copied).map(|it| it.target.clone()).collect(),
-        restarts_max: request.restarts_max,
+        restarts_max: request.restarts_max.filter(|_| request.restart == ServiceRestart::OnFailure),
         pull_after_ms: match request.container.options.get("pull") {
             Some(policy) if *policy == ["missing"] => u64::MAX,
             _ => request.pull_after_ms.unwrap_or(0),

@@ -96,8 +96,8 @@ impl Entrant<'_> {
         self.service.setup().restart == Restart::Always && seen.exit_code == Some(0) && !is_server
     }
 
-    /// A job may take any time. Only its restart policy can start it again, and one with a limit has
-    /// all its attempts.
+    /// A job may take any time. Only its restart policy can start it again, and one with a limit
+    /// has all its attempts.
     fn judge_job(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
         let last_start_ms = tried_ms.saturating_sub(seen.running_ms.unwrap_or_default());
         let is_endless = seen.has_exited && self.service.setup().compose.restarts_max.is_none();
