@@ -236,9 +236,10 @@ impl<'a> Planner<'a> {
                 Condition::Started => placed.has_ended() || placed.is_up() && is_in_place,
                 Condition::Healthy => {
                     let seen = (placed.is_up() && is_in_place).then(|| self.container_of(placed)).flatten();
-                    seen.is_some_and(|it| {
-                        it.running_ms.is_some() && matches!(it.health, Health::Healthy | Health::Unchecked)
-                    })
+                    // Without a check, a new container that is about to exit looks well too.
+                    let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
+                    let health = seen.filter(|it| it.running_ms.is_some()).map(|it| it.health);
+                    health == Some(Health::Healthy) || health == Some(Health::Unchecked) && is_proven
                 }
             }
         };

@@ -253,6 +253,16 @@ fn job_with_a_limit_of_restarts_has_all_its_attempts() {
 }
 
 #[test]
+fn service_without_a_check_is_healthy_for_others_once_it_has_passed_its_gate() {
+    let mut fleet = Fleet::new(1);
+    fleet.begin(vec![database("db:1"), after_db(service("web", "web:1", 1))]);
+    fleet.rounds(9);
+    assert_eq!(fleet.running(), ["db:1 h1"]);
+    fleet.rounds(9);
+    assert_eq!(fleet.running(), ["db:1 h1", "web:1 h1"]);
+}
+
+#[test]
 fn unhealthy_container_has_a_minute_to_start() {
     let mut fleet = Fleet::new(1);
     fleet.begin(vec![service("web", "web:1", 1)]);
