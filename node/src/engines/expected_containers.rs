@@ -48,7 +48,7 @@ pub(crate) struct ExpectedContainers {
     event_session: AtomicU64,
     /// Containers that some task is changing, each with whether another task was turned away.
     reserved: Mutex<BTreeMap<String, bool>>,
-    /// Containers that should restart, each with when that was asked and its least age then.
+    /// Requested restarts by container: the time of the request, and its minimum age.
     restarts: Mutex<BTreeMap<String, (Instant, Duration)>>,
     changed: Notify,
     /// The earliest call of [`Self::look_after`] that still waits.

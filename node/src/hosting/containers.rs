@@ -27,7 +27,7 @@ const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most changed containers that are remembered one by one.
 const CHANGED_MAX: usize = 1_024;
-/// A container that is older when this node first sees it run was not started a moment ago.
+/// The longest that a start may take. An older container has run without this node seeing it.
 const START_MS_MAX: u64 = 10_000;
 const OUTPUT_LINES: u32 = 20;
 

@@ -62,7 +62,7 @@ fn read(label: &str) -> impl Iterator<Item = (Name, Ipv4Addr)> {
     })
 }
 
-/// The names for which a container has aliases of its own, with those.
+/// The links of a container that have an alias, as pairs of name and alias.
 fn links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
     let all = spec.more.options.get("link").into_iter().flatten();
     all.filter_map(|link| link.split_once(':')).filter(|(name, alias)| name != alias)

@@ -99,7 +99,7 @@ impl Project<'_> {
 /// The name of a project, and what is tried with it.
 type Case = (&'static str, fn(&Project<'_>));
 
-/// Those that no case of the judge resembles. `scripts/bench compose` adds the others.
+/// The cases that the judge does not cover. `scripts/bench compose` also runs the further ones.
 const CASES: [Case; 2] = [("chain", builds_in_order), ("based", new_base_image)];
 const FURTHER_CASES: [Case; 6] = [
     ("some", named_services),

@@ -12,7 +12,8 @@ use longshore_core::Runtime;
 use longshore_core::runtime::Sleep;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Nobody waits for this long: the reading side has the reply, or the end of the connection.
+/// How long a write error is held back. It only limits the life of the connection: a request ends
+/// as soon as its reply, or the end of the stream, has been read.
 const ERROR_DELAY: Duration = Duration::from_secs(5);
 
 /// A connection that reports a failed write late.
@@ -107,7 +108,7 @@ mod tests {
         });
         let client = Client::new(Target::Unix(path));
         let sent = Runtime::timeout(ERROR_DELAY, client.send_context(3, pieces)).await;
-        sent.expect("nobody waits for the delay").unwrap_err()
+        sent.expect("the request ends before the delay").unwrap_err()
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use crate::projects::service::Service;
 pub struct Renewal {
     pub node: NodeId,
     pub container: String,
-    /// It has restarted already unless it has run for longer.
+    /// The host restarts it only if it has run for longer than this.
     pub older_than_ms: u64,
 }
 
@@ -26,7 +26,8 @@ impl<'a> Planner<'a> {
         is_kept && !service.ties.restarts_with.is_empty() && !self.project.is_job(&service.name)
     }
 
-    /// What keeps a container from its health gate. The replicas restart one after the other.
+    /// Asks for the restart of a container if it is due, one replica at a time. Returns what the
+    /// container waits for before its health gate.
     pub(super) fn renew(
         &mut self,
         lineup: &Lineup<'a>,

@@ -236,7 +236,7 @@ impl<'a> Planner<'a> {
                 Condition::Started => placed.has_ended() || placed.is_up() && is_in_place,
                 Condition::Healthy => {
                     let seen = (placed.is_up() && is_in_place).then(|| self.container_of(placed)).flatten();
-                    // Without a check, a new container that is about to exit looks well too.
+                    // A new container without a check may be about to exit.
                     let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
                     let health = seen.filter(|it| it.running_ms.is_some()).map(|it| it.health);
                     health == Some(Health::Healthy) || health == Some(Health::Unchecked) && is_proven
