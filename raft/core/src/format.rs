@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 15] = [
+const RELEASES: [&str; 16] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0", "0.13.0", "0.14.0", "0.15.0",
+    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0",
 ];
 
 impl FormatLevel {
@@ -49,6 +49,8 @@ impl FormatLevel {
     pub const V0_14: Self = Self(14);
     /// Adds the data of projects outside named volumes, jobs and hooks.
     pub const V0_15: Self = Self(15);
+    /// Adds requests through a third node, and what keeps applications up without a quorum.
+    pub const V0_16: Self = Self(16);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -155,7 +157,8 @@ mod tests {
             ("0.12.0", FormatLevel::V0_12),
             ("0.13.0", FormatLevel::V0_13),
             ("0.14.1", FormatLevel::V0_14),
-            ("0.15.0", FormatLevel::LATEST),
+            ("0.15.0", FormatLevel::V0_15),
+            ("0.16.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),
