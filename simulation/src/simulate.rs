@@ -92,6 +92,9 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     if let Err(error) = world.tamper() {
         return Some(error.to_string());
     }
+    if let Some(load) = &plan.load.applications {
+        return Box::pin(workload::applications::run(world, load)).await.err();
+    }
     drop(runtime::spawn_in(&runtime::current(), Arc::clone(world).watch_disks()));
     let logins = match workload::introduce_users(world).await {
         Ok(logins) => logins,

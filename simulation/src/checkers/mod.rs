@@ -28,6 +28,7 @@
 //! | [`points`] | applications start on what they wrote; points survive the loss of a holder |
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
+//! | [`applications`] | the six promises of `docs/guarantees.md` |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
@@ -35,6 +36,7 @@
 pub mod access;
 #[cfg(test)]
 mod access_tests;
+pub mod applications;
 pub mod audit;
 pub mod cache;
 mod calls;
@@ -71,6 +73,10 @@ use crate::plan::{Fault, HostId, Plan};
 
 /// Creates one checker of each kind.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
+    if plan.load.applications.is_some() {
+        // The others need clients of their own, and fleets that lose no group.
+        return applications::all(plan).into_iter().chain([Box::new(tasks::Tasks::default()) as _]).collect();
+    }
     let mut all: Vec<Box<dyn Checker>> = vec![
         Box::new(raft::Elections::new(plan)),
         Box::new(raft::Logs::new(plan)),

@@ -9,6 +9,7 @@
 //! Invariant: starts and ends are reported in pairs. Each pair has a number that is unique among
 //! all engines of the run.
 
+mod applications;
 mod connection;
 mod guard;
 mod project_data;

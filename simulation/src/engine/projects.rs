@@ -48,7 +48,7 @@ impl HostEngine {
 
     /// Makes a running container exit with an error.
     pub fn crash_container(&self, id: &str) {
-        self.shared.context.enter(|| self.shared.fake.exit(id, 3)).expect("the container runs");
+        self.end_container(id, 3);
     }
 
     /// The host that it belongs to.
@@ -107,7 +107,8 @@ impl ProjectHost for SimulatedHost {
     }
 
     fn volume_settings<'a>(&'a self, name: &'a str) -> HostResult<'a, Option<VolumeSpec>> {
-        let found = self.ensure(Made::Volume(name.to_owned()), true).ok();
+        let is_stored = self.0.as_ref().is_some_and(|engine| engine.has(name));
+        let found = self.ensure(Made::Volume(name.to_owned()), !is_stored).ok();
         self.with(|_| Ok(found.map(|()| VolumeSpec { name: name.to_owned(), ..VolumeSpec::default() })))
     }
 

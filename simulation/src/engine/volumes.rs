@@ -34,6 +34,16 @@ struct State {
     writes: u64,
 }
 
+/// A container that is about to write.
+pub(super) struct Writer<'a> {
+    pub(super) user: VolumeUser,
+    /// Of the volume.
+    name: &'a str,
+    pub(super) volume: MemoryVolume,
+    /// It is the first write of this start of the container.
+    pub(super) is_first: bool,
+}
+
 struct Frozen {
     engine: HostEngine,
     containers: Vec<String>,
@@ -62,6 +72,10 @@ fn read(volume: &MemoryVolume) -> AppState {
 impl HostEngine {
     /// From now on, every running container with a named volume writes to it.
     pub fn run_applications(&self) {
+        self.run_writers(Self::write);
+    }
+
+    pub(super) fn run_writers(&self, write: fn(&Self, &Writer<'_>)) {
         let engine = self.clone();
         drop(runtime::spawn_in(&self.shared.context, async move {
             loop {
@@ -69,7 +83,9 @@ impl HostEngine {
                 engine.enforce_lease();
                 let all = engine.shared.fake.volume_users().into_iter();
                 for (user, volumes) in all.filter(|(user, _)| user.state == ContainerState::Running) {
-                    engine.write(&user, &volumes[0]);
+                    if let Some((volume, is_first)) = engine.open_to_write(&user, &volumes[0]) {
+                        write(&engine, &Writer { user, name: &volumes[0], volume, is_first });
+                    }
                 }
             }
         }));
@@ -85,21 +101,34 @@ impl HostEngine {
         has_data
     }
 
-    fn write(&self, user: &VolumeUser, name: &str) {
-        let (host, mut state) = (self.shared.host, self.shared.volumes.0.lock());
+    /// The volume, and whether the container's process is new. `None`: the container is paused.
+    fn open_to_write(&self, user: &VolumeUser, name: &str) -> Option<(MemoryVolume, bool)> {
+        let mut state = self.shared.volumes.0.lock();
         if state.frozen.get(&user.id).is_some_and(|until_ns| global_ns() < *until_ns) {
-            return;
+            return None;
         }
-        let (volume, container) = (state.volume(name), user.name.clone());
-        let is_new = state.started.insert(user.id.clone(), user.pid) != Some(user.pid);
-        let found = is_new.then(|| read(&volume));
         state.writes += 1;
+        Some((state.volume(name), state.started.insert(user.id.clone(), user.pid) != Some(user.pid)))
+    }
+
+    /// Unique among the writes of all hosts.
+    pub(super) fn serial(&self) -> u64 {
+        self.shared.volumes.0.lock().writes * 100 + u64::from(self.shared.host)
+    }
+
+    /// Removes the volumes that no container has.
+    pub(super) fn prune_volumes(&self) {
+        self.shared.volumes.0.lock().by_name.retain(|name, _| self.is_named(name));
+    }
+
+    fn write(&self, Writer { user, name, volume, is_first }: &Writer<'_>) {
+        let (host, container, serial) = (self.shared.host, user.name.clone(), self.serial());
+        let found = is_first.then(|| read(volume));
         // The last file is written once, so that points share packs.
-        let file = if volume.get("f3").is_none() { FILES - 1 } else { state.writes as usize % (FILES - 1) };
-        let serial = state.writes * 100 + u64::from(host);
-        drop(state);
+        let file = if volume.get("f3").is_none() { FILES - 1 } else { (serial / 100) as usize % (FILES - 1) };
+
         volume.put(&format!("f{file}"), content_of(file, serial));
-        let volume = name.to_owned();
+        let volume = (*name).to_owned();
         (self.shared.on_seen)(Seen::Points(PointEvent::Wrote {
             host,
             container,

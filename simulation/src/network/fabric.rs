@@ -249,6 +249,16 @@ impl Fabric {
         hosts.clone().filter(is_deaf).collect()
     }
 
+    /// The pairs of hosts between which a rule stops all traffic in one direction or both, the
+    /// lower number first. `None`: a rule loses or delays a part of the traffic.
+    pub fn broken_links(&self) -> Option<BTreeSet<(HostId, HostId)>> {
+        let state = self.state.lock();
+        let (last, rules) = (state.zones.len() as HostId, &state.rules);
+        let pairs = (1..=last).flat_map(|one| (one + 1..=last).map(move |other| (one, other)));
+        let broken = pairs.filter(|(one, other)| is_cut(rules, *one, *other) || is_cut(rules, *other, *one));
+        rules.iter().all(|active| active.rule.cuts_off()).then(|| broken.collect())
+    }
+
     pub fn stats(&self) -> NetworkStats {
         self.state.lock().stats
     }

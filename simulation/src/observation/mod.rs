@@ -5,6 +5,7 @@
 //! a node's belief about what *other* nodes hold. Acknowledgements are the replies that clients
 //! received.
 
+pub mod applications;
 pub mod cache;
 pub mod points;
 pub mod projects;
@@ -384,6 +385,7 @@ pub enum Seen {
     Scaling(scaling::ScaleEvent),
     Validation(validation::ValidationEvent),
     Project(projects::ProjectEvent),
+    App(applications::AppEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

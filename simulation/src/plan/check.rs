@@ -124,6 +124,9 @@ impl Plan {
         {
             return Err("load: demands must be sorted by time, and at most 1048576".to_owned());
         }
+        for project in load.applications.iter().flat_map(|it| &it.projects) {
+            self.check_host(project.on).map_err(|what| format!("load: {}: {what}", project.name))?;
+        }
         if let Some(points) = &load.points {
             check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
         }
@@ -148,6 +151,9 @@ impl Plan {
         }
         match fault {
             Fault::CloneDisk { to, .. } => self.check_host(*to),
+            Fault::Order { project, .. } | Fault::Mishap { project, .. } => {
+                ensure(self.load.project(project).is_some(), || format!("the load has no project {project}"))
+            }
             Fault::AddRule { rule } => {
                 check_chance(rule.chance_ppm)?;
                 for host in listed_hosts(&rule.from).iter().chain(listed_hosts(&rule.to)) {
@@ -214,6 +220,7 @@ impl Fault {
             | Self::EngineCalls { host, .. }
             | Self::EngineForgets { host }
             | Self::GuardForgets { host }
+            | Self::Die { host }
             | Self::ContainersAil { host } => Some(*host),
             Self::PowerLossAll
             | Self::AddRule { .. }
@@ -222,6 +229,8 @@ impl Fault {
             | Self::PauseRing
             | Self::ResumeRing
             | Self::RebalanceRing
+            | Self::Order { .. }
+            | Self::Mishap { .. }
             | Self::Recover { .. } => None,
         }
     }
@@ -277,6 +286,9 @@ impl Fault {
             Self::EngineForgets { .. } => "engine_forgets",
             Self::GuardForgets { .. } => "guard_forgets",
             Self::ContainersAil { .. } => "containers_ail",
+            Self::Die { .. } => "die",
+            Self::Order { .. } => "order",
+            Self::Mishap { .. } => "mishap",
         }
     }
 }

@@ -68,7 +68,7 @@ pub(super) struct EpisodeContext<'a> {
 }
 
 impl EpisodeContext<'_> {
-    fn hosts(&self) -> Vec<HostId> {
+    pub(super) fn hosts(&self) -> Vec<HostId> {
         (1..=self.fleet.hosts.len() as HostId).collect()
     }
 
@@ -136,6 +136,11 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// Whether a node is lost with all that it had.
+    pub(super) fn destroys(self) -> bool {
+        matches!(self, Self::FailSync | Self::FailRead | Self::Rot | Self::Leave | Self::Remove | Self::Wipe)
+    }
+
     /// The kinds that the swarm profile draws from.
     pub(super) const ALL: [Self; 33] = [
         Self::Kill,

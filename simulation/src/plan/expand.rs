@@ -44,6 +44,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         .fault_ms
         .unwrap_or(match profile {
             Profile::Cache => cache::FAULT_MS,
+            Profile::Applications => super::applications::FAULT_MS,
             Profile::Points => points::FAULT_MS,
             Profile::Scaling => scaling::FAULT_MS,
             _ => FAULT_MS,
@@ -99,6 +100,10 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
             try_to_add(&mut plan, episode, None);
         }
         points::draw(&mut plan);
+    } else if profile == Profile::Applications {
+        for episode in super::applications::draw(&mut plan) {
+            try_to_add(&mut plan, episode, None);
+        }
     } else if profile == Profile::Scaling {
         scaling::draw(&mut plan);
     } else if matches!(profile, Profile::Validation | Profile::Projects) {

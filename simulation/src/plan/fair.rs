@@ -168,6 +168,7 @@ impl Fleet {
             Fault::RemoveRule { name } => drop(self.rules.remove(name)),
             Fault::HealNetwork => self.rules.clear(),
             Fault::PauseRing | Fault::ResumeRing | Fault::RebalanceRing => return Ok(()),
+            Fault::Order { .. } | Fault::Mishap { .. } => return Ok(()),
             Fault::Recover { lost } => return self.recover(lost),
             _ => {
                 let id = fault.host().expect("the others happen to one host");
@@ -196,7 +197,7 @@ impl Fleet {
         let at_ms = self.now_ms;
         let host = &mut self.hosts[id as usize - 1];
         match fault {
-            Fault::Kill { .. } | Fault::PowerLoss { .. } | Fault::Move { .. } => {
+            Fault::Die { .. } | Fault::Kill { .. } | Fault::PowerLoss { .. } | Fault::Move { .. } => {
                 take_down(host, Down::Killed, at_ms)
             }
             // A paused process handles the stop only after it resumes, and may be killed before

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::applications::{ApplicationLoad, ProjectShape};
 use super::is_zero;
 use crate::random::Latency;
 
@@ -49,6 +50,9 @@ pub struct Load {
     /// Whether a client deploys projects, again and again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deploys: bool,
+    /// Projects whose operator follows the plan. There are no other clients then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applications: Option<ApplicationLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -56,6 +60,11 @@ pub struct Load {
 }
 
 impl Load {
+    /// The project with this name among the applications.
+    pub fn project(&self, name: &str) -> Option<&ProjectShape> {
+        self.applications.as_ref()?.projects.iter().find(|project| project.name == name)
+    }
+
     /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
         self.points.is_some() || !self.demands.is_empty() || self.validates || self.deploys

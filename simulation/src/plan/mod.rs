@@ -4,6 +4,7 @@
 //! so the plan in a capsule replays the run, even after single faults were removed from it.
 //! Durations in a plan are true virtual time in milliseconds.
 
+pub mod applications;
 mod cache;
 mod check;
 mod dice;
@@ -506,6 +507,19 @@ pub enum Fault {
     /// The health checks of all containers fail. Each recovers when its container is restarted.
     ContainersAil {
         host: HostId,
+    },
+    /// The host loses power, and never returns.
+    Die {
+        host: HostId,
+    },
+    /// A command of the operator in the profile `applications`.
+    Order {
+        project: String,
+        order: applications::Order,
+    },
+    Mishap {
+        project: String,
+        mishap: applications::Mishap,
     },
 }
 

@@ -50,10 +50,12 @@ pub enum Profile {
     Validation,
     /// Projects are deployed, updated and rolled back, while hosts and engines fail
     Projects,
+    /// What users are promised: data, one writer, truth, uptime, hints and jobs, on 1 to 7 hosts
+    Applications,
 }
 
 impl Profile {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -73,6 +75,7 @@ impl Profile {
         Self::Scaling,
         Self::Validation,
         Self::Projects,
+        Self::Applications,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -96,6 +99,7 @@ impl Profile {
             Self::Scaling => "scaling",
             Self::Validation => "validation",
             Self::Projects => "projects",
+            Self::Applications => "applications",
         }
     }
 
@@ -122,7 +126,13 @@ impl Profile {
         match self {
             // All of these but `Calm` and `Swarm` draw their faults as a whole, in a module of
             // their own.
-            Self::Calm | Self::Swarm | Self::Storm | Self::Hosts | Self::Upgrade | Self::Recovery => &[],
+            Self::Calm
+            | Self::Swarm
+            | Self::Storm
+            | Self::Hosts
+            | Self::Upgrade
+            | Self::Recovery
+            | Self::Applications => &[],
             Self::Ring => &[
                 (Kind::Weigh, 1_500),
                 (Kind::RingHands, 1_000),

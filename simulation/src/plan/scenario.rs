@@ -244,6 +244,7 @@ impl Scenario {
                 demands: Vec::new(),
                 validates: false,
                 deploys: false,
+                applications: None,
                 calms: Vec::new(),
             },
             faults: Vec::new(),

@@ -89,6 +89,7 @@ fn ring_load(seed: u64) -> (RingLoad, Vec<Calm>) {
 /// Returns the number of hosts, and how many of them start late.
 fn sizes(dice: &mut Dice, profile: Profile, nodes: Option<u32>) -> (u64, u64) {
     let usual = match profile {
+        Profile::Applications => return super::applications::sizes(dice, nodes),
         Profile::Calm => 3,
         // Large enough that hosts do not watch all others.
         Profile::Membership if dice.percent(10) => dice.within(9..=12),
@@ -210,7 +211,8 @@ fn runs(seed: u64, profile: Profile) -> u64 {
         | Profile::Points
         | Profile::Scaling
         | Profile::Validation
-        | Profile::Projects => 0,
+        | Profile::Projects
+        | Profile::Applications => 0,
         Profile::Containers => dice.within(4..=12),
         Profile::Runs => dice.within(20..=60),
         Profile::Swarm => dice.within(0..=4),
@@ -255,6 +257,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
             demands: Vec::new(),
             validates: false,
             deploys: false,
+            applications: None,
             calms: Vec::new(),
         };
     }
@@ -267,6 +270,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
         // These profiles need quiesced groups, and operations would wake them.
         Profile::Storm | Profile::Hosts | Profile::Upgrade | Profile::Recovery => 0,
         Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation | Profile::Projects => 0,
+        Profile::Applications => 0,
         Profile::Ring => Dice::new(seed, "ring pulls").within(0..=2),
         _ => dice.within(0..=3),
     };
@@ -293,6 +297,7 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
         demands: Vec::new(),
         validates: false,
         deploys: false,
+        applications: None,
         calms,
     }
 }

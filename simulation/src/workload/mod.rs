@@ -4,6 +4,7 @@
 //! Clients use the production HTTP client, as the command line does. They check nothing themselves:
 //! the recorder gets all their calls and the replies.
 
+pub(crate) mod applications;
 mod audit;
 mod cache;
 mod calls;

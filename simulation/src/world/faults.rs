@@ -35,6 +35,7 @@ impl World {
             runtime::sleep_global(Duration::from_nanos(wait)).await;
             let name = fault.name();
             let done = self.apply_fault(fault);
+            self.note_fault(Some(fault));
             event!("fault {name} {} {fault:?}", if done { "done" } else { "does not fit" });
             if done {
                 self.recorder.count("faults", fault.reported_as());
@@ -46,6 +47,16 @@ impl World {
     fn apply_fault(self: &Arc<Self>, fault: &Fault) -> bool {
         match fault {
             Fault::Kill { host } => self.kill(*host, false),
+            Fault::Die { host } => {
+                self.host_mut(*host, |host| host.is_dead = true);
+                self.kill(*host, true);
+                true
+            }
+            Fault::Order { project, order } => {
+                self.orders.lock().push((project.clone(), *order));
+                true
+            }
+            Fault::Mishap { project, mishap } => self.befall(project, *mishap),
             Fault::PowerLoss { host, at_call: 0 } => self.kill(*host, true),
             Fault::PowerLoss { host, at_call } => self.lose_power_at_call(*host, *at_call),
             Fault::PowerLossAll => {

@@ -33,6 +33,8 @@ pub(super) struct Host {
     pub(super) is_member: bool,
     /// The node is lost (left, removed or damaged). The next start joins as a new node.
     pub(super) is_gone: bool,
+    /// It never starts again.
+    pub(super) is_dead: bool,
     /// The fleet has accepted the current process.
     pub(super) is_accepted: bool,
     /// The last saved image of its disk.

@@ -7,6 +7,7 @@
 
 #[cfg(test)]
 mod access_tests;
+mod applications;
 mod cache;
 mod faults;
 mod host;
@@ -34,6 +35,7 @@ use crate::event;
 use crate::mutants::{self, MutantError};
 use crate::network::Fabric;
 use crate::observation::Seen;
+use crate::plan::applications::Order;
 use crate::plan::{Fault, HostId, Plan, WEIGHT};
 use crate::random;
 use crate::recorder::Recorder;
@@ -69,6 +71,9 @@ pub struct World {
     formed_ns: Mutex<Option<u64>>,
     /// Random stream for faults: what survives a power loss, which bits rot.
     random: Mutex<SmallRng>,
+    conditions: Mutex<applications::Conditions>,
+    /// The commands of the plan that the operator has not begun yet.
+    pub(crate) orders: Mutex<Vec<(String, Order)>>,
 }
 
 impl std::fmt::Debug for World {
@@ -108,6 +113,7 @@ impl World {
                 restarts: false,
                 is_member: false,
                 is_gone: false,
+                is_dead: false,
                 is_accepted: false,
                 image: None,
                 disk_source: None,
@@ -128,6 +134,8 @@ impl World {
             traffic: Arc::default(),
             invitation: Mutex::default(),
             formed_ns: Mutex::default(),
+            conditions: Mutex::default(),
+            orders: Mutex::default(),
             random: Mutex::new(random::stream(plan.seed, "faults")),
         })
     }
@@ -273,6 +281,7 @@ impl World {
             let world = Arc::clone(self);
             drop(runtime::spawn_in(&self.context, async move { world.undrain_all().await }));
         }
+        self.note_fault(None);
         self.recorder.see(Seen::Healed);
     }
 

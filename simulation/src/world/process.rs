@@ -91,7 +91,7 @@ impl World {
     fn prepare(self: &Arc<Self>, id: HostId) -> Option<(Process, Ports, NodeOptions, Start)> {
         let mut hosts = self.hosts.lock();
         let host = hosts.get_mut(&id).expect("the plan only names existing hosts");
-        if host.is_running() {
+        if host.is_running() || host.is_dead {
             return None;
         }
         host.wanted = true;
@@ -193,7 +193,10 @@ impl World {
             small_fleet: if self.plan.fleet.gossips { 1 } else { SMALL_FLEET },
             segment_bytes: self.plan.fleet.segment_bytes,
             given: Default::default(),
-            point_timings: POINT_TIMINGS,
+            point_timings: match &self.plan.load.applications {
+                Some(load) if load.has_real_timings => PointTimings::default(),
+                _ => POINT_TIMINGS,
+            },
         };
         event!("start host {id} as {} ({})", options.profile.name, kind(&how));
         Some((process, ports, options, how))

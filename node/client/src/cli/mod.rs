@@ -86,6 +86,7 @@ use session::Session;
 pub use snapshot::{RestoreSource, RestoredFleet, open_file, unusable};
 pub use terminal::Terminal;
 
+use crate::api::client::Client;
 use crate::config::SystemHost;
 
 /// The entry point of the `longshore` process: parses the command line, runs the command and
@@ -103,14 +104,25 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
 
 /// Runs one command and reports its error, if it fails, on the terminal's standard error.
 pub fn run(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Exit {
-    match dispatch(cli, terminal, server) {
-        Ok(()) => Exit::Done,
-        Err(error) => {
-            let colour = terminal.stderr_colour;
-            terminal.report(&error.render(colour));
-            error.exit
-        }
-    }
+    let ended = dispatch(cli, terminal, server);
+    conclude(ended, terminal)
+}
+
+/// Like [`run`], with this client and on the caller's runtime. Ctrl-C is the caller's to handle.
+/// Commands that do not talk to exactly one node are refused.
+pub async fn run_with(client: Client, cli: Cli, terminal: &mut Terminal) -> Exit {
+    terminal.set_colour(cli.global.color);
+    let interrupt = Box::pin(std::future::pending());
+    let mut session = Session { client, others: Vec::new(), terminal, interrupt };
+    let ended = Box::pin(with_node(&mut session, cli.command)).await;
+    conclude(ended, terminal)
+}
+
+fn conclude(ended: Result<(), CliError>, terminal: &mut Terminal) -> Exit {
+    let Err(error) = ended else { return Exit::Done };
+    let colour = terminal.stderr_colour;
+    terminal.report(&error.render(colour));
+    error.exit
 }
 
 fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Result<(), CliError> {
@@ -125,60 +137,56 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Sim(args) => sim::sim(args, terminal),
         Command::Snapshot(command) => snapshot::snapshot(&global, command, terminal, server),
         Command::Version(args) => version::version(args, server.commit(), terminal),
-        Command::Status(args) => Session::with(&global, terminal, async |s| status::status(s, args).await),
-        Command::Health(args) => Session::with(&global, terminal, async |s| health::health(s, args).await),
-        Command::Doctor(args) => Session::with(&global, terminal, async |s| doctor::doctor(s, args).await),
         Command::Validate(args) => validate::validate(&global, args, terminal),
-        Command::Events(args) => Session::with(&global, terminal, async |s| events::events(s, args).await),
-        Command::Ui(args) => Session::with(&global, terminal, async |s| ui::ui(s, args).await),
-        Command::Node(command) => Session::with(&global, terminal, async |s| node::node(s, command).await),
-        Command::Token(command) => Session::with(&global, terminal, async |s| token::token(s, command).await),
-        Command::Op(command) => Session::with(&global, terminal, async |s| op::op(s, command).await),
-        Command::Recover(command) => {
-            Session::with(&global, terminal, async |s| recover::recover(s, command).await)
-        }
-        Command::Ring(command) => Session::with(&global, terminal, async |s| ring::ring(s, command).await),
-        Command::Group(command) => Session::with(&global, terminal, async |s| group::group(s, command).await),
         Command::Cache(command) => {
             let several_hosts = matches!(command, cache::CacheCommand::Bench(_));
             Session::with_hosts(&global, terminal, several_hosts, async |s| cache::cache(s, command).await)
         }
-        Command::Top(args) => Session::with(&global, terminal, async |s| top::top(s, args).await),
-        Command::Api(args) => Session::with(&global, terminal, async |s| api::api(s, args).await),
         Command::Completions(args) => completions::completions(&args, terminal),
         Command::Man(args) => man::man(args, terminal),
-        Command::Login(args) => Session::with(&global, terminal, async |s| registry::login(s, args).await),
-        Command::Logout(args) => Session::with(&global, terminal, async |s| registry::logout(s, args).await),
         Command::Access(command) => {
             Session::with(&global, terminal, async |s| access::access(s, command, server).await)
-        }
-        Command::Audit(command) => Session::with(&global, terminal, async |s| audit::audit(s, command).await),
-        Command::Policy(command) => {
-            Session::with(&global, terminal, async |s| policy::policy(s, command).await)
         }
         Command::Metrics(args) => match metrics::print_files(args, terminal)? {
             Some(args) => Session::with(&global, terminal, async |s| metrics::metrics(s, args).await),
             None => Ok(()),
         },
-        Command::Debug(command) => Session::with(&global, terminal, async |s| debug::debug(s, command).await),
         Command::Gateway(command) => gateway::gateway(&global, command, terminal),
-        Command::Point(command) => {
-            Session::with(&global, terminal, async |s| points::point(s, command).await)
-        }
-        Command::Session(command) => {
-            Session::with(&global, terminal, async |s| points::sessions(s, command).await)
-        }
-        Command::Volume(command) => {
-            Session::with(&global, terminal, async |s| points::volumes(s, command).await)
-        }
         Command::Scale(command) => scale::scale(&global, command, terminal),
-        Command::Deploy(args) => Session::with(&global, terminal, async |s| deploy::deploy(s, *args).await),
-        Command::Secret(command) => {
-            Session::with(&global, terminal, async |s| secret::secret(s, command).await)
-        }
         Command::Proxy => server::proxy(&global, terminal, server),
         Command::Guard(args) => guard::guard(&global, &args, terminal, server),
-        Command::Leave(args) => Session::with(&global, terminal, async |s| leave::leave(s, args).await),
+        command => Session::with(&global, terminal, async |s| Box::pin(with_node(s, command)).await),
+    }
+}
+
+/// Runs the commands that need nothing but a node.
+async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), CliError> {
+    match command {
+        Command::Status(args) => status::status(session, args).await,
+        Command::Health(args) => health::health(session, args).await,
+        Command::Doctor(args) => doctor::doctor(session, args).await,
+        Command::Events(args) => events::events(session, args).await,
+        Command::Ui(args) => ui::ui(session, args).await,
+        Command::Node(command) => node::node(session, command).await,
+        Command::Token(command) => token::token(session, command).await,
+        Command::Op(command) => op::op(session, command).await,
+        Command::Recover(command) => recover::recover(session, command).await,
+        Command::Ring(command) => ring::ring(session, command).await,
+        Command::Group(command) => group::group(session, command).await,
+        Command::Top(args) => top::top(session, args).await,
+        Command::Api(args) => api::api(session, args).await,
+        Command::Login(args) => registry::login(session, args).await,
+        Command::Logout(args) => registry::logout(session, args).await,
+        Command::Audit(command) => audit::audit(session, command).await,
+        Command::Policy(command) => policy::policy(session, command).await,
+        Command::Debug(command) => debug::debug(session, command).await,
+        Command::Point(command) => points::point(session, command).await,
+        Command::Session(command) => points::sessions(session, command).await,
+        Command::Volume(command) => points::volumes(session, command).await,
+        Command::Deploy(args) => deploy::deploy(session, *args).await,
+        Command::Secret(command) => secret::secret(session, command).await,
+        Command::Leave(args) => leave::leave(session, args).await,
+        _ => Err(CliError::new(Exit::Usage, "this command needs more than a client")),
     }
 }
 

@@ -86,6 +86,22 @@ impl Terminal {
         }
     }
 
+    /// No input and no variables. Results and reports go to these writers.
+    pub fn of(stdout: Box<dyn Write + Send>, stderr: Box<dyn Write + Send>) -> Self {
+        Self {
+            stdin: Box::new(io::empty()),
+            stdout,
+            stderr,
+            stdin_is_terminal: false,
+            has_input: || false,
+            stdout_is_terminal: false,
+            stderr_is_terminal: false,
+            variables: Variables::default(),
+            stdout_colour: false,
+            stderr_colour: false,
+        }
+    }
+
     /// `NO_COLOR` (no-color.org) counts if it is set and not empty. `--color always` overrides it.
     pub(super) fn set_colour(&mut self, choice: ColourChoice) {
         let unwanted = self.variables.get("NO_COLOR").is_some_and(|value| !value.is_empty())

@@ -140,6 +140,17 @@ impl Containers {
             .collect()
     }
 
+    /// Removes the containers that do not run, and then the volumes that no container has.
+    pub(super) fn prune(&mut self) {
+        for name in self.names(|container| !container.state.is_up()) {
+            self.remove(&name, false).expect("it does not run");
+        }
+        let used: BTreeSet<&str> =
+            self.by_name.values().flat_map(|it| it.request.spec.named_volumes()).collect();
+        let unused = self.named_volumes.extract_if(.., |name| !used.contains(&**name));
+        self.changes.extend(unused.map(Changed::Volume));
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &FakeContainer> {
         self.by_name.values()
     }

@@ -80,6 +80,16 @@ impl FakeEngine {
         Ok(self.up()?.containers.all().map(user).collect())
     }
 
+    /// Like `docker system prune --volumes`, also while the engine is down.
+    pub fn prune(&self) {
+        self.change(|state, _| state.containers.prune());
+    }
+
+    /// The labels of a container, also while the engine is down. Empty: there is no such container.
+    pub fn labels_of(&self, container: &str) -> std::collections::BTreeMap<String, String> {
+        self.state.lock().containers.get(container).map(|it| it.labels()).unwrap_or_default()
+    }
+
     /// When the engine last started.
     ///
     /// # Errors

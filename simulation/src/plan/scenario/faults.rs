@@ -360,6 +360,7 @@ fn with_host(fault: &Fault, host: HostId) -> Fault {
         | Fault::EngineCalls { host: of, .. }
         | Fault::EngineForgets { host: of }
         | Fault::GuardForgets { host: of }
+        | Fault::Die { host: of }
         | Fault::ContainersAil { host: of } => *of = host,
         Fault::PowerLossAll
         | Fault::AddRule { .. }
@@ -368,6 +369,8 @@ fn with_host(fault: &Fault, host: HostId) -> Fault {
         | Fault::PauseRing
         | Fault::ResumeRing
         | Fault::RebalanceRing
+        | Fault::Order { .. }
+        | Fault::Mishap { .. }
         | Fault::Recover { .. } => {}
     }
     fault

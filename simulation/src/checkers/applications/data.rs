@@ -1,0 +1,142 @@
+//! **Data.** Acknowledged data is lost only when a command or a setting said so, and no more than
+//! it said.
+//!
+//! The entries of a ledger form a tree. What a start loses is the line from the last entry back to
+//! the first one that is also an ancestor of what the container has found.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Promise;
+use super::picture::{Picture, is_sound};
+use crate::observation::Property;
+use crate::observation::applications::{AppEvent, ServiceId};
+use crate::plan::HostId;
+
+/// Wall clocks differ, and a point gets its time at the end of its pause, which may take 5 s.
+const POINT_SLACK_MS: u64 = 5_500;
+/// A host's trouble can end its lease, and so its last write, this much later.
+const LEASE_MS: u64 = 12_000;
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    parent: Option<u64>,
+    host: HostId,
+    at: u64,
+}
+
+/// A command's consent to a loss.
+#[derive(Debug)]
+struct Consent {
+    project: String,
+    back_to: Option<u64>,
+    /// The services that have used it, with the entry that they have left. A job that switches back
+    /// returns to that.
+    used: BTreeMap<String, Option<u64>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Data {
+    entries: BTreeMap<u64, Entry>,
+    /// The last entry of the container that has started last.
+    heads: BTreeMap<ServiceId, u64>,
+    consents: Vec<Consent>,
+}
+
+impl Data {
+    fn line(&self, from: Option<u64>) -> impl Iterator<Item = u64> {
+        std::iter::successors(from, |entry| self.entries[entry].parent)
+    }
+
+    /// Finds the consent to a loss of everything from `first` on, and uses it up.
+    fn take_consent(
+        &mut self,
+        (project, service): &ServiceId,
+        head: u64,
+        found: Option<u64>,
+        first: u64,
+    ) -> bool {
+        for consent in self.consents.iter_mut().filter(|it| it.project == *project) {
+            let is_covered = match consent.used.get(service) {
+                Some(left) => left.is_some() && *left == found,
+                None => consent.back_to.is_none_or(|at| first + POINT_SLACK_MS >= at),
+            };
+            if is_covered {
+                consent.used.entry(service.clone()).and_modify(|left| *left = None).or_insert(Some(head));
+                return true;
+            }
+        }
+        false
+    }
+
+    fn judge(
+        &mut self,
+        picture: &Picture,
+        service: &ServiceId,
+        head: u64,
+        found: Option<u64>,
+    ) -> Result<(), String> {
+        let kept: BTreeSet<u64> = self.line(found).collect();
+        let lost: Vec<u64> = self.line(Some(head)).take_while(|entry| !kept.contains(entry)).collect();
+        let Some(first) = lost.last().map(|entry| self.entries[entry].at) else { return Ok(()) };
+        let (last, project) = (self.entries[&head], &picture.projects[&service.0]);
+        let span = last.at - first;
+        let was_in_trouble =
+            !picture.held(last.host, (last.at.saturating_sub(LEASE_MS), picture.now), is_sound);
+        let has_failed_over = was_in_trouble && project.max_loss.is_some_and(|most| span <= most);
+        let begins_anew =
+            found.is_none() && project.was_removed && picture.has_lost_volumes(last.host, last.at);
+        if has_failed_over || begins_anew || self.take_consent(service, head, found, first) {
+            return Ok(());
+        }
+        let why = match project.max_loss {
+            _ if found.is_none() => "it has started on an empty volume".to_owned(),
+            Some(most) if was_in_trouble => format!("--max-loss allows {most} ms"),
+            Some(_) => format!("h{} was healthy, and reached a majority", last.host),
+            None => "no command allows that".to_owned(),
+        };
+        Err(format!(
+            "{}/{} has lost {} acknowledged writes of {span} ms: {why}",
+            service.0,
+            service.1,
+            lost.len()
+        ))
+    }
+}
+
+impl Promise for Data {
+    const NAME: &'static str = "data";
+    const PROPERTY: Property = Property::Safety;
+    const CHECKED: &'static str = "starts have found all writes, or lost only what was allowed";
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        match event {
+            AppEvent::Wrote { host, service, entry, parent, is_first } => {
+                self.entries.insert(*entry, Entry { parent: *parent, host: *host, at: picture.now });
+                let head = self.heads.get(service).copied();
+                // The old copy on a host that was declared off writes to a line of its own.
+                if head == *parent || *is_first && !picture.is_unfenced(*host) {
+                    self.heads.insert(service.clone(), *entry);
+                    head.filter(|_| *is_first)
+                        .map_or(Ok(()), |head| self.judge(picture, service, head, *parent))?;
+                }
+                return Ok(*is_first);
+            }
+            AppEvent::Allowed { project, back_to_ms } => {
+                self.consents.push(Consent {
+                    project: project.clone(),
+                    back_to: *back_to_ms,
+                    used: BTreeMap::new(),
+                });
+            }
+            AppEvent::Withdrawn { project, back_to_ms } => {
+                let is_it =
+                    |it: &Consent| (&it.project, &it.back_to) == (project, back_to_ms) && it.used.is_empty();
+                if let Some(at) = self.consents.iter().rposition(is_it) {
+                    self.consents.remove(at);
+                }
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+}

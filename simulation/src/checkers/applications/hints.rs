@@ -1,0 +1,23 @@
+//! **Hints.** Following the printed hints leads to a running application. The operator in
+//! `workload/applications/hints.rs` types them, and says what was wrong with one.
+
+use super::Promise;
+use super::picture::Picture;
+use crate::observation::Property;
+use crate::observation::applications::AppEvent;
+
+#[derive(Debug, Default)]
+pub(super) struct Hints;
+
+impl Promise for Hints {
+    const NAME: &'static str = "hints";
+    const PROPERTY: Property = Property::Liveness;
+    const CHECKED: &'static str = "hints were followed, and the applications run";
+
+    fn event(&mut self, _: &Picture, event: &AppEvent) -> Result<bool, String> {
+        match event {
+            AppEvent::Followed(step) => step.clone().map(|_| true),
+            _ => Ok(false),
+        }
+    }
+}

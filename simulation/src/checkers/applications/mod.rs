@@ -1,0 +1,95 @@
+//! The six promises of `docs/guarantees.md`. Each holds during the faults, not only after them.
+
+mod data;
+mod hints;
+mod once;
+mod picture;
+#[cfg(test)]
+mod tests;
+mod truth;
+mod uptime;
+mod writers;
+
+use self::picture::{Picture, Start};
+use crate::observation::applications::AppEvent;
+use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
+use crate::plan::Plan;
+
+/// A promise. The picture is as it was just before the event. `Err`: how the promise is broken.
+trait Promise: Default + Send + 'static {
+    const NAME: &'static str;
+    const PROPERTY: Property;
+    /// What the checked events are, for the report.
+    const CHECKED: &'static str;
+
+    /// Each method returns whether it has checked something.
+    fn started(&mut self, _: &Picture, _: &Start) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    fn ended(&mut self, _: &Picture, _: &Start, _code: i64) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    fn event(&mut self, _: &Picture, _: &AppEvent) -> Result<bool, String> {
+        Ok(false)
+    }
+}
+
+struct Kept<P> {
+    picture: Picture,
+    promise: P,
+    checked: u64,
+}
+
+/// One checker for each promise.
+pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
+    fn of<P: Promise>(plan: &Plan) -> Box<dyn Checker> {
+        Box::new(Kept { picture: Picture::new(plan), promise: P::default(), checked: 0 })
+    }
+    let all = [
+        of::<writers::OneWriter>,
+        of::<data::Data>,
+        of::<once::Once>,
+        of::<truth::Truth>,
+        of::<uptime::Uptime>,
+        of::<hints::Hints>,
+    ];
+    all.into_iter().map(|of| of(plan)).collect()
+}
+
+impl<P: Promise> Checker for Kept<P> {
+    fn name(&self) -> &'static str {
+        P::NAME
+    }
+
+    fn see(&mut self, Observation { at_ns, seen }: &Observation) -> Result<(), Violation> {
+        let Self { picture, promise, .. } = self;
+        picture.now = at_ns / 1_000_000;
+        let outcome = match seen {
+            Seen::ContainerStarted { host, start, labels, .. } => {
+                let Some(new) = picture.describe(*host, labels) else { return Ok(()) };
+                let outcome = promise.started(picture, &new);
+                picture.running.insert(*start, new);
+                outcome
+            }
+            Seen::ContainerEnded { start, code, .. } => {
+                let Some(old) = picture.running.remove(start) else { return Ok(()) };
+                let outcome = promise.ended(picture, &old, *code);
+                picture.ended.push((old, picture.now));
+                outcome
+            }
+            Seen::App(event) => promise.event(picture, event).inspect(|_| picture.note(event)),
+            _ => return Ok(()),
+        };
+        let violation =
+            |what| Violation { promise: P::PROPERTY, checker: P::NAME.to_owned(), at_ns: *at_ns, what };
+        self.checked += u64::from(outcome.map_err(violation)?);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<Verified, Violation> {
+        let claim = format!("{} {}", self.checked, P::CHECKED);
+        Ok(Verified { checker: P::NAME.into(), claim, events: self.checked, undecided: 0 })
+    }
+}

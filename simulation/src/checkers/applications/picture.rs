@@ -1,0 +1,190 @@
+//! What all six checkers need to know: what has worked since when, and what the operator has done.
+//! Times are in ms.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::observation::applications::*;
+use crate::plan::applications::{Mishap, ProjectShape};
+use crate::plan::{Fault, HostId, Plan};
+
+/// A host is healthy once its power, engine and node have worked for this long.
+pub(super) const HEALTHY_AFTER: u64 = 10_000;
+
+/// One start of a container.
+#[derive(Debug, Clone)]
+pub(super) struct Start {
+    pub(super) host: HostId,
+    pub(super) service: ServiceId,
+    pub(super) version: u32,
+    pub(super) is_foreign: bool,
+    pub(super) at: u64,
+}
+
+/// What the operator has done with a project.
+#[derive(Debug, Default)]
+pub(super) struct Handling {
+    /// Commands under way; when the last one has begun, and settled.
+    commands: u32,
+    pub(super) commanded: u64,
+    pub(super) settled: u64,
+    pub(super) wanted: Vec<String>,
+    pub(super) was_removed: bool,
+    pub(super) max_loss: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Picture {
+    pub(super) now: u64,
+    shapes: Vec<ProjectShape>,
+    /// The plan itself drains or removes nodes, which may move any project at any time.
+    pub(super) has_departures: bool,
+    /// Each change of the hosts.
+    conditions: Vec<(u64, Vec<HostCondition>)>,
+    pub(super) running: BTreeMap<u64, Start>,
+    /// With the time of the end.
+    pub(super) ended: Vec<(Start, u64)>,
+    pub(super) projects: BTreeMap<String, Handling>,
+    pub(super) mishaps: Vec<(u64, HostId, String, Mishap)>,
+    pub(super) declared_off: BTreeSet<HostId>,
+}
+
+pub(super) fn is_healthy(it: &HostCondition) -> bool {
+    it.has_engine && it.has_node
+}
+
+/// Healthy, and with a majority.
+pub(super) fn is_sound(it: &HostCondition) -> bool {
+    is_healthy(it) && it.has_majority
+}
+
+impl std::fmt::Display for Start {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{} of deploy {} on h{}", self.service.0, self.service.1, self.version, self.host)
+    }
+}
+
+impl Handling {
+    /// Whether the command that began at this time has met no other one.
+    pub(super) fn is_alone_since(&self, begun: u64) -> bool {
+        self.commands == 1 && self.commanded <= begun && self.settled < begun
+    }
+}
+
+impl Picture {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let shapes: Vec<ProjectShape> =
+            plan.load.applications.iter().flat_map(|it| it.projects.clone()).collect();
+        let projects = shapes.iter().map(|it| (it.name.clone(), Handling::default())).collect();
+        let departs = |fault: &Fault| {
+            matches!(
+                fault,
+                Fault::Drain { .. } | Fault::Leave { .. } | Fault::Remove { .. } | Fault::Wipe { .. }
+            )
+        };
+        Self {
+            shapes,
+            projects,
+            has_departures: plan.faults.iter().any(|it| departs(&it.fault)),
+            ..Self::default()
+        }
+    }
+
+    /// `None`: the container belongs to no project of the plan.
+    pub(super) fn describe(&self, host: HostId, labels: &BTreeMap<String, String>) -> Option<Start> {
+        let service = (labels.get(PROJECT_LABEL)?.clone(), labels.get(SERVICE_LABEL)?.clone());
+        let (version, is_foreign) =
+            (labels.get(VERSION_LABEL)?.parse().ok()?, labels.contains_key(FOREIGN_LABEL));
+        Some(Start { host, service, version, is_foreign, at: self.now })
+    }
+
+    pub(super) fn note(&mut self, event: &AppEvent) {
+        let now = self.now;
+        let mut handle = |project: &String, change: &dyn Fn(&mut Handling)| {
+            change(self.projects.entry(project.clone()).or_default());
+        };
+        match event {
+            AppEvent::Commanded { project } => {
+                handle(project, &|it| (it.commands, it.commanded) = (it.commands + 1, now))
+            }
+            AppEvent::Settled { project, wanted } => {
+                handle(project, &|it| {
+                    (it.commands, it.settled, it.wanted) = (it.commands - 1, now, wanted.clone())
+                });
+            }
+            AppEvent::Removed { project } => handle(project, &|it| it.was_removed = true),
+            AppEvent::Leased { project, max_loss_ms } => {
+                handle(project, &|it| it.max_loss = Some(*max_loss_ms))
+            }
+            AppEvent::Hosts(conditions) => self.conditions.push((now, conditions.clone())),
+            AppEvent::Mishap { host, project, mishap } => {
+                self.mishaps.push((now, *host, project.clone(), *mishap))
+            }
+            AppEvent::DeclaredOff { host } => _ = self.declared_off.insert(*host),
+            _ => {}
+        }
+    }
+
+    pub(super) fn shape(&self, project: &str) -> &ProjectShape {
+        self.shapes.iter().find(|it| it.name == project).expect("only the plan's projects are deployed")
+    }
+
+    pub(super) fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+        1..=self.conditions.last().map_or(0, |(_, all)| all.len() as HostId)
+    }
+
+    pub(super) fn condition(&self, host: HostId) -> HostCondition {
+        self.conditions.last().map(|(_, all)| all[host as usize - 1]).unwrap_or_default()
+    }
+
+    /// Since when something has been true of a host without a break. `None`: it is not true now.
+    pub(super) fn since(&self, host: HostId, holds: impl Fn(&HostCondition) -> bool) -> Option<u64> {
+        let unbroken = self.conditions.iter().rev().take_while(|(_, all)| holds(&all[host as usize - 1]));
+        unbroken.last().map(|(at, _)| *at)
+    }
+
+    /// Whether something was true of a host all the time from `from` to `to`.
+    pub(super) fn held(
+        &self,
+        host: HostId,
+        (from, to): (u64, u64),
+        holds: impl Fn(&HostCondition) -> bool,
+    ) -> bool {
+        let first = self.conditions.partition_point(|(at, _)| *at <= from).saturating_sub(1);
+        self.conditions[first..]
+            .iter()
+            .take_while(|(at, _)| *at <= to)
+            .all(|(_, all)| holds(&all[host as usize - 1]))
+    }
+
+    /// The last `ms`.
+    pub(super) fn last(&self, ms: u64) -> (u64, u64) {
+        (self.now.saturating_sub(ms), self.now)
+    }
+
+    /// Whether a command for the project was under way at this time or later.
+    pub(super) fn was_busy(&self, project: &str, from: u64) -> bool {
+        self.projects.get(project).is_some_and(|it| it.commands > 0 || it.settled >= from)
+    }
+
+    /// The containers of the fleet that run for this service.
+    pub(super) fn copies<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a Start> {
+        self.running.values().filter(move |it| it.service == *service && !it.is_foreign)
+    }
+
+    /// The containers of the fleet that have run at this time or later.
+    pub(super) fn ran_since(&self, from: u64) -> impl Iterator<Item = &Start> {
+        let ended = self.ended.iter().rev().take_while(move |(_, at)| *at >= from).map(|(start, _)| start);
+        self.running.values().chain(ended).filter(|it| !it.is_foreign)
+    }
+
+    /// Whether a host was declared off although it runs, or has returned without a way to learn it.
+    pub(super) fn is_unfenced(&self, host: HostId) -> bool {
+        self.declared_off.contains(&host)
+    }
+
+    /// Whether volumes were taken away from this host at this time or later.
+    pub(super) fn has_lost_volumes(&self, host: HostId, from: u64) -> bool {
+        let destroys = |mishap: &Mishap| matches!(mishap, Mishap::Prune | Mishap::NewDisk);
+        self.mishaps.iter().any(|(at, on, _, mishap)| *at >= from && *on == host && destroys(mishap))
+    }
+}

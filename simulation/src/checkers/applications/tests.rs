@@ -1,0 +1,1 @@
+//! Each promise, broken and kept in a few events.

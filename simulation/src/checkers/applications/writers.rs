@@ -1,0 +1,74 @@
+//! **One writer.** Two containers never write to one volume, or to two restored copies of it. A
+//! worker runs twice only while its host seems dead, and not at all if its project forbids that.
+
+use super::Promise;
+use super::picture::{Picture, Start, is_sound};
+use crate::observation::Property;
+use crate::observation::applications::{AppEvent, WORKER, has_data};
+
+/// A surplus worker ends within this time of its node's return.
+const SURPLUS_MS: u64 = 5_000;
+/// The time that its replacement may need besides, to pull its image and start.
+const REPLACEMENT_MS: u64 = 10_000;
+/// A node's process may be away for this long before its host counts as dead.
+const PROCESS_AWAY_MS: u64 = 30_000;
+
+#[derive(Debug, Default)]
+pub(super) struct OneWriter;
+
+impl Promise for OneWriter {
+    const NAME: &'static str = "one-writer";
+    const PROPERTY: Property = Property::Safety;
+    const CHECKED: &'static str = "databases and workers have started without a second one";
+
+    fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
+        let (project, service) = &new.service;
+        if new.is_foreign || !(has_data(service) || service == WORKER) {
+            return Ok(false);
+        }
+        let is_strict = has_data(service) || picture.shape(project).is_exclusive;
+        for old in picture.running.values().filter(|old| old.service == new.service) {
+            let is_given_up =
+                |host| picture.is_unfenced(host) || !has_data(service) && picture.condition(host).is_lost;
+            if old.host != new.host && (is_given_up(old.host) || is_given_up(new.host)) {
+                continue;
+            }
+            if is_strict {
+                return Err(format!("{new} has started while {old} ran"));
+            }
+            let span = picture.last(2 * PROCESS_AWAY_MS);
+            let was_reachable = picture.held(old.host, span, |it| it.is_reachable && it.has_engine);
+            let was_away_for_long = (span.0..=picture.now - PROCESS_AWAY_MS.min(picture.now))
+                .step_by(1_000)
+                .any(|from| picture.held(old.host, (from, from + PROCESS_AWAY_MS), |it| !it.has_node));
+            let is_wanted = picture.was_busy(project, span.0) || picture.has_departures;
+            // A container that starts again on its own host is the one that was replaced.
+            let is_restart =
+                picture.ended.iter().any(|(it, _)| it.service == new.service && it.host == new.host);
+            if was_reachable && !was_away_for_long && !is_wanted && !is_restart {
+                return Err(format!(
+                    "{new} has started beside {old}, of which only the node's process was away"
+                ));
+            }
+        }
+        Ok(true)
+    }
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        if !matches!(event, AppEvent::Tick { .. }) {
+            return Ok(false);
+        }
+        for old in picture.running.values().filter(|it| it.service.1 == WORKER) {
+            let span = picture.last(SURPLUS_MS);
+            let is_sure =
+                |it: &Start| picture.held(it.host, span, is_sound) && it.at + REPLACEMENT_MS < picture.now;
+            let newer = picture.copies(&old.service).find(|new| new.at > old.at && is_sure(new));
+            if let Some(new) = newer.filter(|_| is_sure(old) && !picture.was_busy(&old.service.0, span.0)) {
+                return Err(format!(
+                    "{old} still runs beside {new}, {SURPLUS_MS} ms after its node's return"
+                ));
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,141 @@
+//! What happens to the projects of the profile `applications`, and what their operator is told.
+
+use serde::Serialize;
+
+use super::HostId;
+use crate::plan::applications::Mishap;
+
+/// Labels of the containers: their project, their service, and the number of the deploy.
+pub const PROJECT_LABEL: &str = "app.project";
+pub const SERVICE_LABEL: &str = "app.service";
+pub const VERSION_LABEL: &str = "app.version";
+/// A container that the fleet has not created.
+pub const FOREIGN_LABEL: &str = "app.foreign";
+
+/// The names of services. The first two write to a volume.
+pub const DATABASE: &str = "db";
+pub const SECOND_DATABASE: &str = "more";
+pub const WORKER: &str = "worker";
+pub const WEB: &str = "web";
+pub const SIDECAR: &str = "sidecar";
+pub const JOB: &str = "job";
+
+/// Whether the service with this name writes to a volume.
+pub fn has_data(service: &str) -> bool {
+    [DATABASE, SECOND_DATABASE].contains(&service)
+}
+
+/// A project's name and that of its service.
+pub type ServiceId = (String, String);
+
+/// What really works on a host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct HostCondition {
+    /// It has power, and an engine that works.
+    pub has_engine: bool,
+    /// Its node runs as a member, on a disk that works.
+    pub has_node: bool,
+    /// It is certain that its node reaches a majority of every group.
+    pub has_majority: bool,
+    /// It has power, and no fault of the network concerns any host.
+    pub is_reachable: bool,
+    /// It has died, or the node is gone with which it began.
+    pub is_lost: bool,
+}
+
+/// What a node has said.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum Claim {
+    /// `deploy ls` calls the project running. `version`: of its deploy, if the operator knows it.
+    Running {
+        project: String,
+        services: Vec<String>,
+        version: Option<u32>,
+    },
+    ContainerRuns {
+        service: ServiceId,
+        host: HostId,
+    },
+    /// `health` has no problem.
+    NoProblem,
+    /// With the time of its newest point, and whether another host holds that.
+    Protected {
+        project: String,
+        taken_ms: u64,
+        is_elsewhere: bool,
+    },
+    Drained {
+        host: HostId,
+    },
+}
+
+/// An event of the profile. Times are those of the simulator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum AppEvent {
+    /// After each change; the first is host 1.
+    Hosts(Vec<HostCondition>),
+    /// Twice a second, with the hosts through which a project's port would fail.
+    Tick {
+        unserved: Vec<(String, HostId)>,
+    },
+    /// An acknowledged entry of a ledger. `parent`: the last one that the volume had. `is_first`:
+    /// of this start of the container.
+    Wrote {
+        host: HostId,
+        service: ServiceId,
+        entry: u64,
+        parent: Option<u64>,
+        is_first: bool,
+    },
+    /// It is about to happen.
+    Mishap {
+        host: HostId,
+        project: String,
+        mishap: Mishap,
+    },
+    /// A command that may stop containers is under way, until the same number of `Settled`.
+    Commanded {
+        project: String,
+    },
+    /// With the services that should run, as the fleet says.
+    Settled {
+        project: String,
+        wanted: Vec<String>,
+    },
+    /// The operator has asked for the project's removal.
+    Removed {
+        project: String,
+    },
+    /// The fleet has accepted automatic failover.
+    Leased {
+        project: String,
+        max_loss_ms: u64,
+    },
+    /// A command may discard what was written after this time. `None`: anything.
+    Allowed {
+        project: String,
+        back_to_ms: Option<u64>,
+    },
+    /// That command was refused.
+    Withdrawn {
+        project: String,
+        back_to_ms: Option<u64>,
+    },
+    /// The operator says that the host is off.
+    DeclaredOff {
+        host: HostId,
+    },
+    /// A restore, move or failover that the fleet had accepted at this time.
+    JobFailed {
+        project: String,
+        begun_ms: u64,
+        why: String,
+    },
+    Claimed {
+        by: HostId,
+        asked_ms: u64,
+        claim: Claim,
+    },
+    /// The operator has typed a hint. `Err`: what was wrong with it.
+    Followed(Result<String, String>),
+}

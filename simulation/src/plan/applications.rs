@@ -1,0 +1,261 @@
+//! The `applications` profile: projects with and without recovery points on 1 to 7 hosts, and an
+//! operator whose commands are in the plan, so that shrinking can remove them.
+
+use serde::{Deserialize, Serialize};
+
+use super::dice::Dice;
+use super::episodes::{Episode, EpisodeContext, Kind};
+use super::{Fault, HostId, Hosts, Plan, RingPlan, Rule, ScheduledFault, Verdict};
+
+/// Default duration of the fault phase.
+pub(super) const FAULT_MS: u64 = 90_000;
+/// Between two faults of a plan that has one at a time. Hosts count as healthy again within it.
+const CALM_MS: u64 = 12_000;
+
+/// The projects of a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApplicationLoad {
+    pub projects: Vec<ProjectShape>,
+    /// A client asks a node about them every 2 s. That keeps their groups awake.
+    pub asks: bool,
+    /// Leases and points have the times of a real fleet.
+    pub has_real_timings: bool,
+}
+
+/// What a project consists of.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectShape {
+    /// It chooses the project's group.
+    pub name: String,
+    /// The host of its first deploy.
+    pub on: HostId,
+    pub database: Option<VolumeKind>,
+    pub protection: Protection,
+    /// One container without data, which should not run twice.
+    pub worker: bool,
+    /// Two replicas behind a published port.
+    pub web: bool,
+    /// A container in the network of the database.
+    pub sidecar: bool,
+    /// How long a job takes that the others wait for.
+    pub job_ms: Option<u64>,
+    /// The project asks for never two at once.
+    #[serde(default)]
+    pub is_exclusive: bool,
+}
+
+/// Where a database keeps its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeKind {
+    Named,
+    Anonymous,
+}
+
+/// What the operator has set for a project's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protection {
+    None,
+    Points,
+    /// With automatic failover, if the fleet accepts that.
+    Failover {
+        max_loss_ms: u64,
+    },
+}
+
+/// What the operator does with a project.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    Deploy,
+    DeployCrashing,
+    DeployFailingJob,
+    DeployAnotherVolume,
+    DeployAnotherSecret,
+    Remove,
+    Stop,
+    Start,
+    Point,
+    PointWithAStop,
+    Restore,
+    Undo,
+    Move,
+    /// Only if its host is without power.
+    Failover,
+    /// Of its host.
+    Drain,
+}
+
+/// What happens to a project's database, or else to its worker, wherever that runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mishap {
+    Crash,
+    /// `docker rm -f`.
+    Removal,
+    /// `docker stop`, and at once `docker system prune --volumes`.
+    Prune,
+    /// The host boots with an empty folder for Docker.
+    NewDisk,
+    /// Somebody stops the container, and runs another one on its volume for a while.
+    ForeignWriter,
+}
+
+/// Commands that belong together.
+const ORDERS: [&[Order]; 16] = {
+    use Order::*;
+    [
+        &[Deploy],
+        &[Deploy],
+        &[DeployCrashing],
+        &[DeployFailingJob],
+        &[DeployAnotherVolume],
+        &[DeployAnotherSecret],
+        &[Remove, Deploy],
+        &[Remove, Restore],
+        &[Stop, Start],
+        &[Point],
+        &[PointWithAStop],
+        &[Restore],
+        &[Restore, Undo],
+        &[Deploy, Restore],
+        &[Move],
+        &[Drain],
+    ]
+};
+
+impl Order {
+    /// Whether it may stop containers.
+    pub fn disturbs(self) -> bool {
+        self != Self::Point
+    }
+}
+
+/// Half of the fleets have 1 to 3 hosts. Returns the number of hosts, and of those that join late.
+pub(super) fn sizes(dice: &mut Dice, nodes: Option<u32>) -> (u64, u64) {
+    let usual =
+        if dice.percent(50) { dice.pick(&[1, 2, 2, 3, 3, 3]) } else { dice.pick(&[4, 4, 4, 5, 5, 6, 7]) };
+    let total = nodes.map_or(usual, u64::from);
+    (total, u64::from(total > 1 && dice.percent(15)))
+}
+
+fn project(dice: &mut Dice, number: u64, hosts: &[HostId]) -> ProjectShape {
+    let database =
+        dice.percent(75).then(|| dice.pick(&[VolumeKind::Named, VolumeKind::Named, VolumeKind::Anonymous]));
+    let failover = Protection::Failover { max_loss_ms: dice.within(20_000..=45_000) };
+    let protection = dice.pick(&[Protection::None, Protection::Points, failover, failover]);
+    ProjectShape {
+        name: format!("app{number}-{}", dice.within(0..=999)),
+        on: dice.pick(hosts),
+        database,
+        protection: if database.is_some() { protection } else { Protection::None },
+        worker: database.is_none() || dice.percent(30),
+        web: dice.percent(40),
+        sidecar: database.is_some() && dice.percent(20),
+        job_ms: dice.percent(35).then(|| dice.magnitude(100..=30_000)),
+        is_exclusive: database.is_none() && dice.percent(30),
+    }
+}
+
+/// Adds the projects and the operator's commands. Returns the faults to add, as far as they are
+/// fair.
+pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
+    let dice = &mut Dice::new(plan.seed, "applications");
+    let early: Vec<HostId> =
+        (1..).zip(&plan.fleet.hosts).filter(|(_, it)| !it.late).map(|(id, _)| id).collect();
+    let projects: Vec<_> = (1..=dice.within(2..=4)).map(|number| project(dice, number, &early)).collect();
+    plan.fleet.ring = Some(RingPlan { groups: dice.pick(&[2, 2, 8]), replication: 3 });
+    plan.fleet.hosts.iter_mut().for_each(|host| host.engine.present = true);
+    for _ in 0..dice.within(0..=4) {
+        let (project, mut at_ms) = (dice.pick(&projects).name, dice.within(0..=plan.fault_ms * 3 / 4));
+        for &order in dice.pick(&ORDERS) {
+            let fault = Fault::Order { project: project.clone(), order };
+            plan.faults.extend((at_ms <= plan.fault_ms).then_some(ScheduledFault { at_ms, fault }));
+            at_ms += dice.within(3_000..=20_000);
+        }
+    }
+    let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
+    let episodes = episodes(plan, &projects);
+    plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings });
+    plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
+    episodes
+}
+
+fn episodes(plan: &Plan, projects: &[ProjectShape]) -> Vec<Episode> {
+    let dice = &mut Dice::new(plan.seed, "faults/applications");
+    // A fleet survives the loss of one node's data. Its other faults destroy nothing.
+    let (loss, is_one_at_a_time) = (dice.within(0..=9), dice.percent(50));
+    let mut all = Vec::new();
+    if loss < 3 && plan.fleet.hosts.iter().filter(|it| !it.late).count() > 1 {
+        let (at_ms, it) = (dice.within(plan.fault_ms / 4..=plan.fault_ms), dice.pick(projects));
+        let mut faults = vec![(at_ms, Fault::Die { host: it.on })];
+        let failover = Fault::Order { project: it.name, order: Order::Failover };
+        faults.extend(dice.percent(30).then_some((at_ms + dice.within(500..=15_000), failover)));
+        all.push(Episode { is_permanent: true, ..episode(faults) });
+    }
+    let kinds: Vec<Kind> = Kind::ALL.into_iter().filter(|kind| !kind.destroys() || loss == 9).collect();
+    // A lease allows for clocks that differ by an eighth, and this kind makes it a fifth.
+    let kinds: Vec<Kind> = kinds.into_iter().filter(|kind| *kind != Kind::Drift).collect();
+    for number in 1..=dice.within(2..=8) {
+        let context = EpisodeContext { fleet: &plan.fleet, fault_ms: plan.fault_ms, number };
+        let new = match dice.within(0..=9) {
+            0..4 => dice.pick(&kinds).draw(dice, &context),
+            _ => aimed(dice, &context, projects),
+        };
+        let is_apart = |old: &Episode| {
+            new.end_ms() + CALM_MS < old.begin_ms()
+                || !old.is_permanent && old.end_ms() + CALM_MS < new.begin_ms()
+        };
+        if !is_one_at_a_time || all.iter().all(is_apart) {
+            all.push(new);
+        }
+    }
+    all
+}
+
+fn episode(faults: Vec<(u64, Fault)>) -> Episode {
+    let faults = faults.into_iter().map(|(at_ms, fault)| ScheduledFault { at_ms, fault }).collect();
+    Episode { faults, is_permanent: false, disrupts: true }
+}
+
+/// A fault of a project, or of the host on which it begins.
+fn aimed(dice: &mut Dice, context: &EpisodeContext<'_>, projects: &[ProjectShape]) -> Episode {
+    let (ProjectShape { name: project, on: host, .. }, hosts) = (dice.pick(projects), context.hosts());
+    let others: Vec<HostId> = hosts.into_iter().filter(|other| *other != host).collect();
+    let (at_ms, length_ms) = (dice.within(0..=context.fault_ms * 3 / 4), dice.within(3_000..=60_000));
+    let name = format!("link-{}", context.number);
+    let drop = |from: HostId, to: HostId| {
+        let (name, from, to) = (name.clone(), Hosts::Only(vec![from]), Hosts::Only(vec![to]));
+        (
+            at_ms,
+            Fault::AddRule { rule: Rule { name, from, to, chance_ppm: 1_000_000, verdict: Verdict::Drop } },
+        )
+    };
+    let off = |host| Fault::PowerLoss { host, at_call: 0 };
+    match dice.within(0..=9) {
+        0..3 if !others.is_empty() => {
+            let other = dice.pick(&others);
+            let ways = [drop(host, other), drop(other, host)];
+            let count = dice.within(1..=2) as usize;
+            let mut faults = dice.some_of(&ways, count);
+            faults.push((at_ms + length_ms, Fault::RemoveRule { name }));
+            episode(faults)
+        }
+        3..5 => Episode::outage(dice, host, at_ms, length_ms / 2),
+        5 => episode(vec![(at_ms, off(host)), (at_ms + length_ms, Fault::Start { host })]),
+        // It reboots while the others are off.
+        6 => {
+            let all = others.iter().chain([&host]).map(|host| (at_ms, off(*host)));
+            let back = others.iter().map(|host| (at_ms + 1_000 + length_ms, Fault::Start { host: *host }));
+            episode(all.chain([(at_ms + 1_000, Fault::Start { host })]).chain(back).collect())
+        }
+        _ => {
+            use Mishap::*;
+            let mishap = dice.pick(&[Crash, Crash, Crash, Removal, Prune, NewDisk, ForeignWriter]);
+            episode(vec![(at_ms, Fault::Mishap { project, mishap })])
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! After the faults, the operator types only what was printed, until the applications run.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use longshore_client::api::client::Client;
+
+use super::{Operator, orders, shell, watch};
+use crate::observation::applications::*;
+use crate::plan::HostId;
+use crate::plan::applications::ProjectShape;
+use crate::runtime::sleep_global;
+
+/// What an operator types without a hint.
+const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore deploy ls"];
+/// Words of commands that change nothing.
+const READING: [&str; 7] = ["status", "health", "ls", "inspect", "plan", "runs", "show"];
+/// Hints about protection. They bring nothing back.
+const PRECAUTIONS: [&str; 2] = ["longshore session set ", "longshore point pin "];
+/// Options that an error may ask for, as a question on a terminal would.
+const CONFIRMATIONS: [&str; 2] = ["--yes", "--confirmed-off"];
+/// Commands that may be needed for one project.
+const STEPS_MAX: usize = 6;
+/// How long the operator waits before each command: for the longest pause of a restart, and a job.
+const PATIENCE_S: u32 = 100;
+
+fn is_reading(line: &str) -> bool {
+    line.split(' ').take(3).any(|word| READING.contains(&word))
+}
+
+impl Operator<'_> {
+    /// Returns whether any command was needed.
+    pub(super) async fn follow_hints(&self) -> bool {
+        let mut typed = BTreeSet::new();
+        loop {
+            let down = self.await_services().await;
+            let Some((_, client)) = self.any_node().filter(|_| !down.is_empty()) else {
+                return !typed.is_empty();
+            };
+            let step = match self.next_hint(&client, &down, &typed).await {
+                _ if typed.len() >= STEPS_MAX * self.load.projects.len() => {
+                    Err(format!("{down:?} do not run after {} commands", typed.len()))
+                }
+                Ok(line) => self.type_hint(&client, line.clone()).await.map(|()| line),
+                Err(why) => Err(why),
+            };
+            self.tell(AppEvent::Followed(step.clone()));
+            let Ok(line) = step else { return false };
+            typed.insert((line, down));
+        }
+    }
+
+    /// The services that are still down after a while.
+    async fn await_services(&self) -> Vec<ServiceId> {
+        let mut down = Vec::new();
+        for _ in 0..PATIENCE_S / 5 {
+            down.clear();
+            let conditions = self.world.report_conditions();
+            let mut running = watch::running(&self.world.engines());
+            running.retain(|(_, host)| conditions[*host as usize - 1].has_node);
+            for shape in &self.load.projects {
+                let wanted =
+                    self.expected(shape).await.into_iter().map(|service| (shape.name.clone(), service));
+                down.extend(wanted.filter(|service| running.iter().all(|(other, _)| other != service)));
+            }
+            if down.is_empty() {
+                break;
+            }
+            sleep_global(Duration::from_secs(5)).await;
+        }
+        down
+    }
+
+    /// The time of the last listed point that a surviving disk has.
+    fn surviving_point(&self, project: &str) -> Option<u64> {
+        let conditions = self.world.report_conditions();
+        let survives = |host: &HostId| !conditions[*host as usize - 1].is_lost;
+        self.notes(project, |notes| {
+            notes.points.iter().filter(|(_, holders)| holders.iter().any(survives)).map(|(at, _)| *at).max()
+        })
+    }
+
+    /// The services that a user may expect to run.
+    async fn expected(&self, shape: &ProjectShape) -> Vec<String> {
+        let (name, client) = (&shape.name, self.any_node());
+        let view = async { client?.1.inspect_project(name).await.ok() }.await;
+        let (may_be_down, home) = self.notes(name, |notes| (notes.may_be_down, notes.home));
+        let home = view.as_ref().and_then(|it| self.world.host_named(it.host.as_ref()?)).or(home);
+        let conditions = self.world.report_conditions();
+        let is_data_lost =
+            self.world.has_destroyed_volumes() || home.is_none_or(|it| conditions[it as usize - 1].is_lost);
+        if shape.database.is_some() && is_data_lost && self.surviving_point(name).is_none() {
+            return Vec::new();
+        }
+        if may_be_down {
+            return view.iter().flat_map(orders::wanted).collect();
+        }
+        let all = [(DATABASE, shape.database.is_some()), (WORKER, shape.worker), (WEB, shape.web)];
+        all.into_iter().filter(|(_, has)| *has).map(|(service, _)| service.to_owned()).collect()
+    }
+
+    /// The first printed command that changes something, and was not tried in this state.
+    async fn next_hint(
+        &self,
+        client: &Client,
+        down: &[ServiceId],
+        typed: &BTreeSet<(String, Vec<ServiceId>)>,
+    ) -> Result<String, String> {
+        let (mut lines, mut seen) = (VecDeque::from(LOOKS.map(str::to_owned)), BTreeSet::new());
+        let is_about_another = |line: &str| {
+            let mut named =
+                self.load.projects.iter().filter(|it| line.split(' ').any(|word| word == it.name));
+            named.any(|it| down.iter().all(|(project, _)| *project != it.name))
+        };
+        while let Some(line) = lines.pop_front() {
+            shell::parse(&line)?;
+            let is_precaution = PRECAUTIONS.iter().any(|start| line.starts_with(start));
+            if is_precaution || is_about_another(&line) || !seen.insert(line.clone()) {
+                continue;
+            }
+            if is_reading(&line) {
+                lines.extend(shell::commands_in(&shell::run(client.clone(), &line).await?.text));
+            } else if !typed.contains(&(line.clone(), down.to_vec())) {
+                return Ok(line);
+            }
+        }
+        Err(format!("{down:?} do not run, and nothing is printed that was not tried: {seen:?}"))
+    }
+
+    /// Fails if the command is refused, unless that only asks for a confirmation.
+    async fn type_hint(&self, client: &Client, mut line: String) -> Result<(), String> {
+        for (host, _) in (1..).zip(self.world.report_conditions()).filter(|(_, it)| it.is_lost) {
+            self.tell(AppEvent::DeclaredOff { host });
+        }
+        let is_named = |shape: &&ProjectShape| line.split(' ').any(|word| word == shape.name);
+        let is_for_all = !self.load.projects.iter().any(|shape| is_named(&shape));
+        let projects: Vec<_> = self.load.projects.iter().filter(|it| is_for_all || is_named(it)).collect();
+        for project in projects.iter().map(|shape| shape.name.clone()) {
+            self.tell(AppEvent::Commanded { project: project.clone() });
+            self.tell(AppEvent::Allowed { back_to_ms: self.surviving_point(&project), project });
+        }
+        loop {
+            let output = shell::run(client.clone(), &line).await?;
+            let hint = output.text.lines().rfind(|it| it.starts_with("hint: ")).unwrap_or_default();
+            match CONFIRMATIONS.iter().find(|option| hint.contains(**option) && !line.contains(**option)) {
+                _ if output.is_done => return Ok(()),
+                Some(option) => line = format!("{line} {option}"),
+                None => {
+                    return Err(format!("`{line}` was printed as a hint, and fails: {}", output.text.trim()));
+                }
+            }
+        }
+    }
+}

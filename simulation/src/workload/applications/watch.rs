@@ -1,0 +1,75 @@
+//! Looks at the engines and proxies: ends jobs, and tells the checkers what works.
+
+use std::time::Duration;
+
+use super::Operator;
+use super::request::ENDS_LABEL;
+use crate::engine::HostEngine;
+use crate::observation::applications::*;
+use crate::plan::HostId;
+use crate::runtime::sleep_global;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const LOOKS_PER_TICK: u32 = 5;
+
+/// The services that run on these engines.
+pub(super) fn running(engines: &[HostEngine]) -> Vec<(ServiceId, HostId)> {
+    let of = |engine: &HostEngine| {
+        let own =
+            engine.running_requests().into_iter().filter(|(_, it, _)| !it.labels.contains_key(FOREIGN_LABEL));
+        let services = own.filter_map(|(_, mut it, _)| {
+            Some((it.spec.labels.remove(PROJECT_LABEL)?, it.spec.labels.remove(SERVICE_LABEL)?))
+        });
+        services.map(|service| (service, engine.host())).collect::<Vec<_>>()
+    };
+    engines.iter().flat_map(of).collect()
+}
+
+fn end_jobs(engine: &HostEngine) {
+    for (id, container, running_ms) in engine.running_requests() {
+        let ends = container.spec.labels.get(ENDS_LABEL).and_then(|text| {
+            let (code, after_ms) = text.split_once(' ')?;
+            (running_ms >= after_ms.parse().ok()?).then(|| code.parse().ok())?
+        });
+        ends.into_iter().for_each(|code| engine.end_container(&id, code));
+    }
+}
+
+/// The hosts whose proxy has no way to a container of the project's port.
+fn unserved(operator: &Operator<'_>, engines: &[HostEngine], project: &str) -> Vec<HostId> {
+    let routes_of = |engine: &HostEngine| {
+        let routes = engine.routes()?;
+        let web = routes.services.iter().find(|it| it.project == project && it.name == WEB)?;
+        let running = engine.running_containers();
+        let is_local = web.backends.iter().any(|backend| running.iter().any(|(_, id)| *id == backend.id));
+        let peers: Vec<_> = web.nodes.iter().filter_map(|node| Some(routes.peers.get(node)?.ip())).collect();
+        Some((is_local, peers))
+    };
+    let all: Vec<_> = engines.iter().map(|engine| (engine.host(), routes_of(engine))).collect();
+    let serving = all.iter().filter(|(_, routes)| matches!(routes, Some((true, _))));
+    let serving: Vec<_> = serving.map(|(host, _)| operator.world.fabric.address_of(*host).ip()).collect();
+    let has_way =
+        |(is_local, peers): &(bool, Vec<_>)| *is_local || peers.iter().any(|ip| serving.contains(ip));
+    all.iter().filter(|(_, routes)| !routes.as_ref().is_some_and(has_way)).map(|(host, _)| *host).collect()
+}
+
+impl Operator<'_> {
+    pub(super) async fn watch<Never>(&self) -> Never {
+        let engines = self.world.engines();
+        loop {
+            for _ in 0..LOOKS_PER_TICK {
+                self.world.report_conditions();
+                engines.iter().for_each(end_jobs);
+                sleep_global(LOOK_INTERVAL).await;
+            }
+            let sites = self.load.projects.iter().filter(|shape| shape.web).map(|shape| &shape.name);
+            let hosts = |name: &String| {
+                unserved(self, &engines, name)
+                    .into_iter()
+                    .map(|host| (name.clone(), host))
+                    .collect::<Vec<_>>()
+            };
+            self.tell(AppEvent::Tick { unserved: sites.flat_map(hosts).collect() });
+        }
+    }
+}
