@@ -172,12 +172,16 @@ impl Monitor {
         ahead.get(ahead.len() / 2).copied()
     }
 
-    /// The living nodes that this one watches, to which it passes news of all others. `None` in a
-    /// small fleet, in which everybody tells everybody.
-    pub fn listeners(&self) -> Option<Vec<NodeId>> {
+    /// The living nodes that this one watches.
+    pub fn heard(&self) -> Vec<NodeId> {
         let detector = self.detector.lock();
-        let is_alive = |peer: &NodeId| detector.state(*peer) == PeerState::Alive;
-        self.gossip.is_on().then(|| detector.watched().filter(is_alive).collect())
+        detector.watched().filter(|peer| detector.state(*peer) == PeerState::Alive).collect()
+    }
+
+    /// Those to which it passes news of all others. `None` in a small fleet, in which everybody
+    /// tells everybody.
+    pub fn listeners(&self) -> Option<Vec<NodeId>> {
+        self.gossip.is_on().then(|| self.heard())
     }
 
     /// All peers, ordered by id.

@@ -19,6 +19,7 @@
 //! - `gatekeeper` and `claim` detect a node that runs on a copy of its data folder;
 //! - `join` serves nodes that have no certificate yet;
 //! - `tunnel` carries TCP connections between proxies, on a port of its own;
+//! - `relay` wraps any transport, and goes around a broken link;
 //! - `traffic` counts bytes.
 
 mod admission;
@@ -47,6 +48,7 @@ mod pki_error;
 pub mod quic;
 #[cfg(test)]
 mod recorded_tests;
+pub mod relay;
 #[cfg(test)]
 mod test_net;
 mod tls;
