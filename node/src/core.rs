@@ -13,6 +13,7 @@ use longshore_model::policy::recheck;
 use longshore_raft::consensus::formats::Formats;
 use longshore_raft::consensus::group::Group;
 use longshore_raft::consensus::monitor::Monitor;
+use longshore_raft::transport::relay::Relay;
 use longshore_raft::transport::validity::ValidFrom;
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +40,8 @@ pub(crate) struct Core {
     pub(crate) lineage: Arc<Lineage>,
     pub(crate) group: Arc<Group<ControlState>>,
     pub(crate) monitor: Arc<Monitor>,
+    /// Knows the peers to which the direct link is broken.
+    pub(crate) relay: Arc<Relay>,
     /// The format level that the fleet has agreed on. Check it before writing any format that
     /// release 0.1.0 did not have.
     pub(crate) formats: Arc<Formats>,
@@ -127,6 +130,12 @@ impl Core {
     /// Whether the failure detector does not consider the node failed.
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         self.peer_state(node) != PeerState::Failed
+    }
+
+    /// The name of a node, also of one that has left; else its id.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let name = self.group.with_state(|state| Some(state.membership.get(node)?.profile.name.clone()));
+        name.unwrap_or_else(|| node.to_string())
     }
 
     pub(crate) fn is_leader(&self) -> bool {

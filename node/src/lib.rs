@@ -7,6 +7,7 @@ pub mod docker;
 pub mod logging;
 pub mod node;
 pub mod ports;
+mod stored;
 pub mod system;
 mod traces;
 mod usage;

@@ -1,8 +1,10 @@
-//! Small files in the data folder, each written whole or not at all. All calls block.
+//! Small files in the data folder, each written whole or not at all.
 
 use std::io;
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use longshore_core::Runtime;
 use longshore_model::codec;
 use longshore_storage::Disk;
 
@@ -11,21 +13,27 @@ const PARTIAL: &str = ".partial-";
 
 /// A kind of file. Each has `magic`, the BLAKE3 hash of the rest, and a value.
 #[derive(Clone, Copy)]
-pub(super) struct Stored {
-    pub(super) dir: &'static str,
-    pub(super) magic: &'static [u8],
-    pub(super) bytes_max: u64,
+pub(crate) struct Stored {
+    pub(crate) dir: &'static str,
+    pub(crate) magic: &'static [u8],
+    pub(crate) bytes_max: u64,
+}
+
+/// The name of the file for a text that may be long, or have any characters.
+pub(crate) fn file_of(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..32].to_owned()
 }
 
 impl Stored {
-    pub(super) fn names(self, disk: &dyn Disk) -> Vec<String> {
+    /// Blocks, like all that take no `Arc`.
+    pub(crate) fn names(self, disk: &dyn Disk) -> Vec<String> {
         let mut names = disk.list(self.dir).unwrap_or_default();
         names.retain(|name| !name.starts_with(PARTIAL));
         names
     }
 
     /// `None`: it is missing or damaged.
-    pub(super) fn load<T: Decode<()>>(self, disk: &dyn Disk, name: &str) -> Option<T> {
+    pub(crate) fn load<T: Decode<()>>(self, disk: &dyn Disk, name: &str) -> Option<T> {
         let file = disk.open(&format!("{}/{name}", self.dir), false).ok()?;
         let mut bytes = vec![0; file.len().ok()?.min(self.bytes_max) as usize];
         file.read_at(&mut bytes, 0).ok()?;
@@ -33,7 +41,37 @@ impl Stored {
         (blake3::hash(body) == *hash).then(|| codec::decode(body).ok())?
     }
 
-    pub(super) fn save(self, disk: &dyn Disk, name: &str, value: &impl Encode) -> io::Result<()> {
+    /// All intact files, with their names.
+    pub(crate) async fn read_all<T: Decode<()> + Send + 'static>(
+        self,
+        disk: &Arc<dyn Disk>,
+    ) -> Vec<(String, T)> {
+        let disk = Arc::clone(disk);
+        let load = |disk: &dyn Disk, kind: Self, name: String| kind.load(disk, &name).map(|it| (name, it));
+        let all =
+            move || self.names(&*disk).into_iter().filter_map(|name| load(&*disk, self, name)).collect();
+        Runtime::blocking(all).await.unwrap_or_default()
+    }
+
+    /// Durably replaces a file by a value, or removes it.
+    pub(crate) async fn write<T: Encode + Send + 'static>(
+        self,
+        disk: &Arc<dyn Disk>,
+        name: String,
+        value: Option<T>,
+    ) -> io::Result<()> {
+        let disk = Arc::clone(disk);
+        let write = move || match value {
+            Some(value) => self.save(&*disk, &name, &value),
+            None => match disk.remove(&format!("{}/{name}", self.dir)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed.and_then(|()| disk.sync_dir(self.dir)),
+            },
+        };
+        Runtime::blocking(write).await.flatten()
+    }
+
+    pub(crate) fn save(self, disk: &dyn Disk, name: &str, value: &impl Encode) -> io::Result<()> {
         let (mut body, partial) = (Vec::new(), format!("{}/{PARTIAL}{name}", self.dir));
         codec::encode_into(value, &mut body);
         disk.create_dir(self.dir)?;

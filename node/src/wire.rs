@@ -12,7 +12,8 @@ use longshore_model::codec;
 /// and its lists take several times as much once decoded.
 const READ_BYTES_MAX: usize = 64 << 20;
 
-/// The first byte of a message: its kind and its version. Consensus uses 0xC0 to 0xCF.
+/// The first byte of a message: its kind and its version. The relay uses 0xB0, and
+/// consensus 0xC0 to 0xCF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {

@@ -267,7 +267,8 @@ impl DockerHosts {
         Ok(format!("{}/library", self.registry()))
     }
 
-    fn docker(&self, engine: usize) -> Command {
+    /// The command `docker` for an engine.
+    pub fn docker(&self, engine: usize) -> Command {
         let mut docker = Command::new("docker");
         docker.arg("--host").arg(format!("unix://{}", self.socket(engine).display())).stdin(Stdio::null());
         docker

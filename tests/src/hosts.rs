@@ -53,8 +53,13 @@ pub fn get(ip: Ipv4Addr, port: u16, path: &str) -> Result<String, String> {
 impl Hosts {
     /// Panics if they do not start.
     pub fn start(label: &str) -> Self {
-        let engines = DockerHosts::with_bridges(3).expect("engines start");
-        let fleet = Fleet::in_sandbox(Sandbox::new(label), 3, |mut spec| {
+        Self::of(3, label)
+    }
+
+    /// The same with another number of hosts.
+    pub fn of(count: u8, label: &str) -> Self {
+        let engines = DockerHosts::with_bridges(count.into()).expect("engines start");
+        let fleet = Fleet::in_sandbox(Sandbox::new(label), count, |mut spec| {
             let host = spec.name[1..].parse::<usize>().expect("peers are named p1, p2, ...") - 1;
             spec.listen = SocketAddrV4::new(engines.address(host), spec.listen.port());
             spec.wrapper =

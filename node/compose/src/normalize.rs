@@ -131,7 +131,8 @@ fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
     let is_service = value.get("image").or(value.get("build")).is_some();
     let hint = match key {
         "x-longshore" => {
-            " (it belongs at a service, a port, a mount, a volume or a service's secret)".to_owned()
+            " (it belongs at the top level, a service, a port, a mount, a volume or a service's secret)"
+                .to_owned()
         }
         _ if is_service => " (a service belongs directly under `services`)".to_owned(),
         _ if SERVICE.iter().any(|(known, _)| *known == key) => {

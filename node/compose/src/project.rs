@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The services of one or more compose files. Paths are absolute.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -24,6 +25,8 @@ pub struct Project {
     pub removes_orphans: bool,
     /// `COMPOSE_COMPATIBILITY`: `_` joins the parts of names, as in Compose 1.
     pub has_old_names: bool,
+    /// `x-longshore: {failover: ...}` at the top level.
+    pub failover: Failover,
     /// Those that a service uses, by their keys in the file. `default` is among them if it is used.
     pub networks: BTreeMap<String, Network>,
     /// Those that a service uses, by their keys in the file.
@@ -34,6 +37,16 @@ pub struct Project {
     pub configs: BTreeMap<String, Content>,
     /// What the user should know, such as a variable that is not set. One sentence each.
     pub notes: Vec<String>,
+}
+
+/// When the containers without data leave a host that does not respond.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Failover {
+    #[default]
+    Auto,
+    After(Duration),
+    /// Never by themselves.
+    Manual,
 }
 
 /// A service. It has an `image`, a `build`, or both.

@@ -61,6 +61,7 @@ pub(crate) const FILE: Shape = Keys(&[
     ("services", Named(&Keys(SERVICE))),
     ("version", Unused),
     ("volumes", Named(&Keys(VOLUME))),
+    ("x-longshore", Keys(&[("failover", Text)])),
 ]);
 
 const INCLUDE: Table =

@@ -11,12 +11,15 @@
 //!
 //! A listing is older than the verdict, so a container is inspected again before it is started.
 //!
+//! While a group does not answer, [`alone`] restarts its containers.
+//!
 //! Another member may share this engine. If it cannot be reached, its unwanted containers are
 //! removed as well: usually it is this same host, before its disk was emptied.
 //!
 //! Must never: touch a container without the fleet's labels, one whose labels belong to another
 //! container name, or one that the replicated state does not know.
 
+mod alone;
 mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use longshore_core::GroupId;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyNews, CopyState, OperationCommand, OperationReply, Origin, Verdict};
 use longshore_model::partition::PartitionId;
@@ -56,6 +60,8 @@ const CONCURRENT_REQUESTS: usize = 16;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Pause while the log is about to learn of a start. No event of the engine tells when it has.
 const RECORDING_PAUSE: Duration = Duration::from_millis(300);
+/// The same for a container that runs. It gets its note once the log has the start.
+const NOTING_PAUSE: Duration = Duration::from_secs(1);
 /// How soon a container that waits for its restart notices a deploy.
 const DEPLOY_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -76,6 +82,10 @@ pub(crate) struct ContainerReconciler {
     restarts: Mutex<Restarts>,
     /// Healthy containers whose health is reported, or need not be.
     healthy: Mutex<BTreeSet<String>>,
+    /// By container: [`Leases::releases`] when it has last got its note, or needed none.
+    considered: Mutex<BTreeMap<String, u64>>,
+    /// The groups that do not answer: when they were first asked in vain, and when that last ended.
+    silent: Mutex<BTreeMap<GroupId, (Instant, Instant)>>,
     /// The first listing has not been made yet.
     is_new: AtomicBool,
 }
@@ -120,6 +130,8 @@ impl ContainerReconciler {
             restarts,
             healthy,
             lifecycle,
+            considered: Mutex::default(),
+            silent: Mutex::default(),
             is_new: AtomicBool::new(true),
         }))
     }
@@ -168,6 +180,7 @@ impl ContainerReconciler {
             self.lifecycle.keep_marks_of(ids.iter().map(|id| (*id).to_owned()).collect()).await;
         }
         self.expected.retain(|id| ids.contains(id));
+        self.keep_notes_of(&ids).await;
         self.lifecycle.failures.lock().retain(|id, _| ids.contains(id.as_str()));
         for managed in managed.iter().filter(|managed| managed.container.state.is_up()) {
             self.expected.is_up(&managed.container.id);
@@ -189,15 +202,16 @@ impl ContainerReconciler {
         if *owner != self.core.me && found.verdict != Verdict::Remove {
             return;
         }
-        // Each container has a task of its own: a slow stop must not delay the others.
-        let Some(reserved) = self.expected.reserve(&container.id) else { return };
+        let (this, id) = (Arc::clone(self), container.id.clone());
+        self.spawn_step(&id, async move { this.execute(found).await });
+    }
+
+    /// Each container has a task of its own: a slow stop must not delay the others.
+    fn spawn_step(self: &Arc<Self>, id: &str, step: impl Future<Output = Option<Duration>> + Send + 'static) {
+        let Some(reserved) = self.expected.reserve(id) else { return };
         let this = Arc::clone(self);
         Runtime::run_task("reconcile a container", async move {
-            let again = tokio::select! {
-                biased;
-                () = this.stop.cancelled() => None,
-                again = this.execute(found) => again,
-            };
+            let again = this.stop.run_until_cancelled(step).await.flatten();
             drop(reserved);
             if let Some(again) = again {
                 this.expected.look_after(again).await;
@@ -221,9 +235,10 @@ impl ContainerReconciler {
         for managed in all {
             by_record.entry((partition_of(&managed.origin), managed.owner)).or_default().push(managed);
         }
+        let began = Instant::now();
         let requests = by_record
             .into_iter()
-            .map(|((partition, owner), managed)| self.apply_verdicts_of(partition, owner, managed));
+            .map(|((partition, owner), managed)| self.apply_verdicts_of((partition, owner), managed, began));
         let mut replies = futures_util::stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
         let mut all_replied = true;
         while let Some(has_replied) = replies.next().await {
@@ -235,20 +250,33 @@ impl ContainerReconciler {
     /// Does this for the containers of one owner whose records are in one partition.
     async fn apply_verdicts_of(
         self: &Arc<Self>,
-        partition: PartitionId,
-        owner: NodeId,
+        (partition, owner): (PartitionId, NodeId),
         managed: Vec<ManagedContainer>,
+        began: Instant,
     ) -> bool {
         let origins: Vec<Origin> = managed.iter().map(|managed| managed.origin).collect();
-        let request = self.front.verdicts(partition, owner, origins);
-        let verdicts = match Runtime::timeout(VERDICT_TIMEOUT, request).await {
-            Ok(Ok(verdicts)) => verdicts,
-            Ok(Err(error)) => {
-                tracing::debug!(%partition, %error, "cannot get verdicts on containers; retrying");
-                return false;
+        let Ok(group) = self.front.groups().map(|groups| groups.group_of(partition)) else { return false };
+        let has_just_failed = self.silent.lock().get(&group).is_some_and(|(_, last)| *last > began);
+        let verdicts = match has_just_failed {
+            true => None,
+            false => {
+                Runtime::timeout(VERDICT_TIMEOUT, self.front.verdicts(partition, owner, origins)).await.ok()
             }
-            Err(_) => return false,
         };
+        let Some(Ok(verdicts)) = verdicts else {
+            tracing::debug!(%partition, "cannot get verdicts on containers; retrying");
+            let since = self.silent.lock().get(&group).map_or(began, |(since, _)| *since);
+            self.silent.lock().insert(group, (since, Instant::now()));
+            longshore_core::mutant!("stop-without-a-verdict" => {
+                managed.into_iter().for_each(|managed| self.start_step(JudgedContainer { managed, verdict: Verdict::Stop }));
+                return false;
+            });
+            if since.elapsed() >= alone::ALONE_AFTER {
+                managed.into_iter().for_each(|managed| self.start_alone(managed));
+            }
+            return false;
+        };
+        self.silent.lock().remove(&group);
         for (managed, verdict) in managed.into_iter().zip(verdicts) {
             self.start_step(JudgedContainer { managed, verdict });
         }
@@ -268,6 +296,17 @@ impl ContainerReconciler {
     }
 
     async fn take_step(&self, listed: &Container, origin: Origin, verdict: Verdict) -> Step {
+        // A full disk must not keep a container from being started or stopped.
+        let noted = match verdict {
+            Verdict::Keep => self.note(listed, origin).await,
+            _ => self.forget_note(listed).await,
+        };
+        let again = self.follow(listed, origin, verdict).await?;
+        let failed = noted.inspect_err(|error| tracing::debug!(container = %listed.name, %error, "retrying"));
+        Ok(again.or(failed.err().map(|_| RETRY_PAUSE)))
+    }
+
+    async fn follow(&self, listed: &Container, origin: Origin, verdict: Verdict) -> Step {
         let fenced = self.expected.fenced(&listed.id);
         let must_inspect = match verdict {
             Verdict::Keep => !listed.state.is_up() || is_unhealthy(listed) || fenced.is_some(),
@@ -293,6 +332,7 @@ impl ContainerReconciler {
             (Verdict::Wait, ContainerState::Exited { .. }) if is_of_a_project(container) => {
                 Ok(Some(RECORDING_PAUSE))
             }
+            (Verdict::Wait, state) if state.is_up() && origin.kept.is_some() => Ok(Some(NOTING_PAUSE)),
             // It awaits its replacement on another host.
             (Verdict::Leave, state) if state.is_up() && is_of_a_project(container) => Ok(Some(RETRY_PAUSE)),
             (Verdict::Wait | Verdict::Leave, _)
@@ -391,6 +431,9 @@ impl ContainerReconciler {
         self.hosting.withdraw(container).await;
         if container.state.is_up() {
             self.lifecycle.stop(container).await?;
+        }
+        if self.expected.exited_by_itself(&container.id) {
+            self.hosting.note_rest(container).await;
         }
         self.hosting.remove_container(container).await?;
         self.expected.unfence(&container.id);

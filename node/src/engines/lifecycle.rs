@@ -95,6 +95,10 @@ impl Lifecycle {
 
     /// Starts a container that has run before.
     pub(super) async fn start(&self, container: &Container) -> Result<(), EngineError> {
+        if self.expected.exited_by_itself(&container.id) {
+            self.hosting.note_rest(container).await;
+        }
+        self.hosting.check_start(container).await?;
         let has_failed = is_of_a_project(container) && self.has_failed(container).await;
         self.engine()?.start(&container.id).await?;
         if has_failed {
@@ -122,7 +126,11 @@ impl Lifecycle {
         if let Err(error) = self.run_hooks(&container.id, "pre_stop", &hooks_of(container).pre_stop).await {
             tracing::warn!(container = %container.name, %error, "stopping a container despite a failed hook");
         }
-        self.engine()?.stop(&container.id, None).await
+        self.engine()?.stop(&container.id, None).await?;
+        if container.state.is_up() {
+            self.hosting.note_rest(container).await;
+        }
+        Ok(())
     }
 
     /// Stops a container for a while. Refuses a job, which would run twice.
@@ -204,9 +212,7 @@ impl Lifecycle {
     }
 
     /// The policy of a container, which ends once it has used up the restarts of `on-failure:N`.
-    fn policy_of(&self, container: &Container, info: Option<&ProjectInfo>) -> Restart {
-        let service = info.zip(container.labels.get(SERVICE_LABEL));
-        let limit = service.and_then(|(info, name)| info.project.service(name)?.setup().compose.restarts_max);
+    fn policy_of(&self, container: &Container, limit: Option<u32>) -> Restart {
         let failures = self.failures.lock().get(&container.id).copied().unwrap_or_default();
         match restart_of(container) {
             Restart::OnFailure if limit.is_some_and(|limit| failures >= limit) => Restart::No,
@@ -220,14 +226,26 @@ impl Lifecycle {
         container: &Container,
         info: Option<&ProjectInfo>,
     ) -> Result<Option<CopyNews>, EngineError> {
+        let service = info.zip(container.labels.get(SERVICE_LABEL));
+        let limit = service.and_then(|(info, name)| info.project.service(name)?.setup().compose.restarts_max);
+        self.end_of(container, is_job(container, info), limit).await
+    }
+
+    /// The same without the project's record. `limit`: of its restarts.
+    pub(super) async fn end_of(
+        &self,
+        container: &Container,
+        is_job: bool,
+        limit: Option<u32>,
+    ) -> Result<Option<CopyNews>, EngineError> {
         let ContainerState::Exited { code } = container.state else { return Ok(None) };
-        let restart = self.policy_of(container, info);
+        let restart = self.policy_of(container, limit);
         let was_watched = self.expected.exited_by_itself(&container.id);
         if !is_of_a_project(container) {
             return Ok((was_watched && restart.leaves_down(code)).then(|| news(code)));
         }
         let was_stopped = self.was_stopped(container, code).await;
-        if is_job(container, info) {
+        if is_job {
             let code = if was_stopped && code == 0 { TERMINATED } else { code };
             return Ok((restart == Restart::No || code == 0).then(|| news(code)));
         }

@@ -52,6 +52,11 @@ impl Restarts {
         self.0.insert(id.to_owned(), History { count, last: now, revision });
     }
 
+    /// That of the last start.
+    pub(super) fn revision(&self, id: &str) -> Option<u64> {
+        self.0.get(id)?.revision
+    }
+
     pub(super) fn has(&self, id: &str) -> bool {
         self.0.contains_key(id)
     }

@@ -123,6 +123,11 @@ async fn end_of(mut chunks: mpsc::Receiver<Output>) -> String {
 impl Hosting {
     /// Handles an event of the engine.
     pub(crate) fn hear(&self, event: &EngineEvent) {
+        match event {
+            EngineEvent::Changed(Changed::Everything) => self.doubt_volume(None),
+            EngineEvent::Changed(Changed::Volume(name)) => self.doubt_volume(Some(name)),
+            _ => {}
+        }
         let mut changed = self.local.changed.lock();
         match (event, changed.as_mut()) {
             (EngineEvent::Changed(Changed::Image(_) | Changed::Volume(_)), _) => return,

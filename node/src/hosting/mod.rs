@@ -8,6 +8,7 @@
 //! | [`containers`] | what the engine shows of them |
 //! | [`data`] | anonymous volumes, relative paths, and the take-over from Compose |
 //! | [`health`] | early health checks, and which containers get connections |
+//! | [`failed`] | which services lack a working container here |
 //! | [`namespaces`] | whether the owner of a shared namespace has restarted |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
@@ -19,13 +20,14 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
+mod failed;
 mod health;
 mod namespaces;
 mod options;
 mod preparation;
 mod setup;
 mod stable;
-mod stored;
+
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +41,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 pub(crate) use self::agent::ProxyState;
-pub(crate) use self::data::Survey;
+pub(crate) use self::data::{Survey, VolumeOwner};
 pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::table::GroupRoutes;
 use crate::builds::BuildRunner;
@@ -93,6 +95,7 @@ pub(crate) struct Hosting {
     local: containers::Local,
     data: data::DataState,
     checks: health::Checks,
+    failures: Mutex<failed::Failures>,
     /// Containers that get no connections, because they are about to be stopped.
     withdrawn: Mutex<BTreeSet<String>>,
     /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
@@ -120,6 +123,7 @@ impl Hosting {
             local: Default::default(),
             data: Default::default(),
             checks: Default::default(),
+            failures: Mutex::default(),
             withdrawn: Mutex::default(),
             routing: Default::default(),
             proxy: Mutex::default(),

@@ -102,6 +102,22 @@ impl Hosting {
         Ok(())
     }
 
+    /// Fetches the files that a container of a recovery point mounts. Its folders are in the point.
+    /// `builds`: also its images.
+    pub(crate) async fn provide_for_a_restore(
+        &self,
+        spec: &ContainerSpec,
+        builds: bool,
+    ) -> Result<(), EngineError> {
+        for file in spec.service.iter().flat_map(|setup| &setup.files) {
+            self.archive(&file.archive).await?;
+        }
+        if builds {
+            self.get_image(spec, &(Arc::new(|_| {}) as _)).await?;
+        }
+        Ok(())
+    }
+
     /// Pulls or builds the images of a service, unless the engine has them.
     pub(crate) async fn get_image(
         &self,

@@ -16,6 +16,7 @@ use super::containers::Hosted;
 use super::options::{add, bind};
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
 use crate::credentials::open_project_secret;
+use crate::docker::Container;
 use crate::docker::EngineError;
 use crate::ports::{Place, proxy};
 
@@ -158,19 +159,40 @@ impl Hosting {
         }
     }
 
+    fn open_secret(
+        &self,
+        secret: &SecretMount,
+    ) -> Result<impl std::ops::Deref<Target = Vec<u8>>, EngineError> {
+        let value = self
+            .parts
+            .core
+            .group
+            .with_state(|state| open_project_secret(state, &secret.name, &secret.sealed));
+        value.ok_or_else(|| refused(format!("another fleet has encrypted the secret {}", secret.name)))
+    }
+
+    /// Writes the secrets of an existing container again, which a reboot has removed.
+    pub(crate) async fn renew_secrets(
+        &self,
+        container: &Container,
+        secrets: &[SecretMount],
+    ) -> Result<(), EngineError> {
+        let label = |name| container.labels.get(name).cloned().unwrap_or_default();
+        let version = u64::from_str_radix(&label(VERSION_LABEL), 16).unwrap_or_default();
+        for (number, secret) in secrets.iter().enumerate() {
+            let place = Place::Files { project: label(PROJECT_LABEL), version, number };
+            self.parts.host.write_secret(&place, secret, &self.open_secret(secret)?).await?;
+        }
+        Ok(())
+    }
+
     async fn mount_secret(
         &self,
         spec: &mut ContainerSpec,
         place: &Place,
         secret: &SecretMount,
     ) -> Result<(), EngineError> {
-        let value = self
-            .parts
-            .core
-            .group
-            .with_state(|state| open_project_secret(state, &secret.name, &secret.sealed));
-        let value = value
-            .ok_or_else(|| refused(format!("another fleet has encrypted the secret {}", secret.name)))?;
+        let value = self.open_secret(secret)?;
         bind(spec, &self.parts.host.write_secret(place, secret, &value).await?, &secret.target, true);
         if let Some(name) = secret.variable.clone() {
             let text = std::str::from_utf8(&value).ok().filter(|text| !text.contains('\0'));

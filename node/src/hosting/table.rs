@@ -14,7 +14,7 @@ use longshore_model::projects::{Neighbour, ProjectRoutes};
 use parking_lot::Mutex;
 
 use super::Hosting;
-use super::stored::Stored;
+use crate::stored::Stored;
 
 /// The limit is more than a message can have.
 const ROUTES: Stored = Stored { dir: "routes", magic: b"LSR1", bytes_max: 8 << 20 };
@@ -68,6 +68,13 @@ impl Hosting {
         all
     }
 
+    /// The names of the deployed projects of these groups.
+    pub(crate) fn routed_projects(&self, groups: &[GroupId]) -> Vec<String> {
+        let all = self.table.groups();
+        let projects = all.iter().filter(|it| groups.contains(&it.group)).flat_map(|it| &it.projects);
+        projects.filter(|it| !it.services.is_empty()).map(|it| it.name.clone()).collect()
+    }
+
     /// Changes with [`Self::neighbours`].
     pub(crate) fn routes_version(&self) -> u64 {
         self.table.version.load(Ordering::SeqCst)
@@ -75,12 +82,7 @@ impl Hosting {
 
     /// A damaged file counts as missing: leaders send their routes again to a node that returns.
     pub(super) async fn load_routes(&self) {
-        let disk = Arc::clone(&self.parts.disk);
-        let loaded = Runtime::blocking(move || {
-            let names = ROUTES.names(&*disk);
-            names.iter().filter_map(|name| ROUTES.load(&*disk, name)).collect::<Vec<_>>()
-        });
-        for routes in loaded.await.unwrap_or_default() {
+        for (_, routes) in ROUTES.read_all(&self.parts.disk).await {
             self.table.insert(routes);
         }
     }
@@ -92,6 +94,8 @@ impl Hosting {
             return false;
         }
         self.wake.notify_one();
+        // A container may have been replaced while this node was away.
+        (self.parts.reconcile)();
         let _saving = self.table.saving.lock().await;
         let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
         let saved =
@@ -99,5 +103,12 @@ impl Hosting {
         saved
             .inspect_err(|error| tracing::debug!(%group, %error, "cannot store the routes of projects"))
             .is_ok()
+    }
+}
+
+impl Hosting {
+    /// Whether the proxy of another node answers this host's. No proxy can be asked that yet.
+    pub(crate) async fn proxy_answers(&self, _: longshore_core::NodeId) -> bool {
+        false
     }
 }

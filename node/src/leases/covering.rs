@@ -3,6 +3,8 @@
 //! The guard learns of a container before the log says that it is guarded. And it allows a
 //! container of an earlier epoch again only after the log has accepted the new one.
 
+use std::sync::atomic::Ordering;
+
 use longshore_core::{FormatLevel, Instant};
 use longshore_model::operations::{OperationId, SessionId};
 use longshore_model::sessions::{AutoFailover, SessionChange, SessionInfo, SessionRead};
@@ -39,12 +41,17 @@ impl Leases {
     /// Returns whether the session has runs on this node. `must_be_sure`: without a guard, also an
     /// earlier request to arm it must fail that may still be on its way.
     pub(super) async fn cover_as(&self, name: &SessionId, must_be_sure: bool) -> Result<bool, LeaseError> {
-        let _turn = self.turns[usize::from(name.partition().0) % self.turns.len()].lock().await;
+        let _turn = self.turn(name).await;
         let read = SessionRead::One { name: name.clone(), with_values: false };
         let info = self.router.sessions(name.partition(), read).await?.pop();
         let is_here = info.as_ref().is_some_and(|info| self.has_runs_of(info));
         let auto = info.as_ref().and_then(|info| Some((info, info.session.failover.as_ref()?)));
+        self.unleased.releases.fetch_add(auto.is_none().into(), Ordering::SeqCst);
         match (auto.filter(|_| is_here), self.order(LeaseOrder::Look).await) {
+            (Some((_, auto)), Ok(guard)) if !self.can_fail_over() => {
+                self.suspend(name, auto, "the fleet is too small").await?;
+                self.release(name, false, &guard).await?;
+            }
             (Some((info, auto)), Ok(guard)) => self.bind(info, auto, &guard).await?,
             (Some((_, auto)), Err(_)) if must_be_sure || auto.lease.is_some() => {
                 self.suspend(name, auto, "the guard does not answer").await?;
@@ -67,6 +74,8 @@ impl Leases {
     ) -> Result<(), LeaseError> {
         tracing::warn!(session = %name, "automatic failover is suspended: {why}");
         self.router.change_session(name, SessionChange::Arm { seen: auto.changed, lease: None }).await??;
+        self.unleased.suspended.lock().insert(name.clone());
+        self.unleased.releases.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
 
@@ -85,6 +94,8 @@ impl Leases {
         let users = self.host()?.users(&info.volumes()).await?;
         let ids: Vec<String> =
             users.into_iter().filter(|user| info.has_container(&user.name)).map(|user| user.id).collect();
+        self.unleased.suspended.lock().remove(name);
+        self.forget_wanted(|id| ids.contains(id)).await?;
         let bind = |epoch| LeaseOrder::Bind { session: name.to_string(), epoch, containers: ids.clone() };
         let epoch = self.renew_or_open().await?;
         if auto.lease != Some((me, epoch)) && info.home() == Ok(Some(me)) {

@@ -80,7 +80,7 @@ impl Leases {
         .await
     }
 
-    fn lease_ms(&self) -> u64 {
+    pub(super) fn lease_ms(&self) -> u64 {
         self.timings.node_lease.as_millis() as u64
     }
 
@@ -107,7 +107,9 @@ impl Leases {
         });
         self.order(LeaseOrder::Renew { epoch, until_ms: now_ms + self.lease_ms() }).await?;
         if guarded.epoch == epoch && now_ms >= guarded.until_ms {
-            tracing::warn!("the node's lease was not renewed in time, so the guard has killed containers");
+            tracing::warn!(
+                "the node's lease was not renewed in time, so the guard has killed or frozen containers"
+            );
         }
         Ok(epoch)
     }
@@ -172,6 +174,7 @@ impl Leases {
             match self.cover_as(&info.session.name, true).await {
                 Err(error @ (LeaseError::Engine(_) | LeaseError::Closed)) => {
                     longshore_core::mutant!("trust-an-incomplete-guard" => return Err(error));
+                    let _turn = self.turn(&info.session.name).await;
                     self.suspend(&info.session.name, auto, &error.to_string()).await?;
                 }
                 covered => _ = covered?,

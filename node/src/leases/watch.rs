@@ -23,6 +23,11 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const MARGIN_MIN_MS: u64 = 1_000;
 const MARGIN_PART: u64 = 8;
 
+/// How long after a doubt a lease of this length is closed.
+pub(super) fn closing_time(ms: u64) -> Duration {
+    Duration::from_millis(ms + MARGIN_MIN_MS.max(ms / MARGIN_PART))
+}
+
 /// See the module's docs. One per node.
 pub(crate) struct LeaseWatch {
     core: Arc<Core>,
@@ -85,8 +90,7 @@ impl LeaseWatch {
         longshore_core::mutant!("close-before-the-lease-ends" => {
             return (is_leader && since.elapsed() > Duration::from_millis(ms / 4)).then_some(close);
         });
-        let wait = Duration::from_millis(ms + MARGIN_MIN_MS.max(ms / MARGIN_PART));
-        (is_leader && since.elapsed() > wait).then_some(close)
+        (is_leader && since.elapsed() > closing_time(ms)).then_some(close)
     }
 }
 

@@ -90,6 +90,9 @@ impl RunAttempt<'_> {
         // Also if it is nobody: otherwise the container would have the label of its image.
         labels.insert(ACTOR_LABEL.to_owned(), owner);
         labels.insert(SESSION_LABEL.to_owned(), session);
+        if kept.is_some() {
+            self.hosting.check_volumes(&spec.named_volumes()).await?;
+        }
         let mut new = NewContainer { name, spec, labels };
         let id = match new.spec.service.clone() {
             Some(setup) => {
@@ -108,6 +111,17 @@ impl RunAttempt<'_> {
             // If the run has left this node, the attempt's own lease ends.
             while !matches!(self.leases.may_start(copy.run).await, Ok(true)) {
                 Runtime::sleep(RETRY_PAUSE).await;
+            }
+        }
+        if new.spec.service.is_some()
+            && !new.spec.named_volumes().is_empty()
+            && let Some(created) = self.engine.inspect_container(&id).await?
+        {
+            loop {
+                match self.hosting.check_start(&created).await {
+                    Err(EngineError::Undecided { .. }) => Runtime::sleep(RETRY_PAUSE).await,
+                    checked => break checked?,
+                }
             }
         }
         self.confirm().await;

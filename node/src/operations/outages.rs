@@ -64,6 +64,11 @@ impl OutageWatch {
         self.dead.contains(&node)
     }
 
+    /// For how long a node or its engine has not answered, as of the last [`Self::find`].
+    pub(crate) fn away_for(&self, node: NodeId) -> Option<Duration> {
+        self.suspects.get(&node).or(self.engineless.get(&node)).map(Instant::elapsed)
+    }
+
     /// The nodes that cannot do their work.
     pub(crate) fn find(&mut self) -> BTreeMap<NodeId, NodeOutage> {
         let (now, gone_after) = (Instant::now(), self.gone_after);

@@ -8,6 +8,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::sessions::JobId;
 use longshore_volumes::{PACK_BYTES_MAX, PackInfo};
 
+use super::catalog::CatalogNews;
 use super::validate::Restoration;
 use crate::wire::{self, Kind, Message};
 
@@ -31,6 +32,8 @@ pub(crate) enum Duty {
     Keep,
     /// Arming it for automatic failover. Since release 0.11.0.
     Cover,
+    /// Fetching what its newest point needs. Only the node itself asks for that.
+    Supply,
 }
 
 /// A request. The names of the replies follow.
@@ -54,6 +57,11 @@ pub(super) enum Call {
     Check(PackInfo),
     /// `()`: the receiver has covered this session. `None`: it has a guard. Since release 0.11.0.
     Cover(Option<SessionId>),
+    /// `()`, once it is durable. `generation`: the recoveries that the sender knows of. Since
+    /// release 0.16.0, like the next.
+    Catalog { generation: u64, news: Box<CatalogNews> },
+    /// `bool`: the receiver has offered all its copies since this recovery.
+    HasOffered(u64),
 }
 
 impl Message for Call {
@@ -76,6 +84,7 @@ impl Message for Call {
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
             Self::Gaps { groups } => wire::at_most(groups.len(), 256, "groups"),
+            Self::Catalog { .. } | Self::HasOffered(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }
     }

@@ -4,11 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use longshore_core::FormatLevel;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::sessions::*;
 use longshore_volumes::{PackInfo, Round, SETTLED_AFTER, Scanner};
 
+use super::calls::Call;
+use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
 use super::holders::{AHEAD, AHEAD_AT_REST, Uploader};
@@ -52,6 +56,8 @@ impl Attempt {
             Task::Point { reason, label, consistency } => (*reason, label.clone(), *consistency),
             _ => (PointReason::Move, None, Consistency::Stop),
         };
+        let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
+        self.points.lifecycle.hosting.check_gone(&names).await?;
         let mut capture = Capture::new(self).await?;
         match consistency {
             Consistency::Pause => drop(host.pause(&[]).await?),
@@ -64,7 +70,20 @@ impl Attempt {
             Consistency::Pause => capture.while_paused().await?,
             Consistency::Stop => capture.while_stopped().await?,
         };
-        Ok(Report::Captured(Box::new(Point { reason, label, ..capture.finish(&moment).await? })))
+        let point = Point { reason, label, ..capture.finish(&moment).await? };
+        if matches!(self.job.task, Task::Point { .. }) && self.points.router.knows(FormatLevel::V0_16) {
+            self.announce(&point).await?;
+        }
+        Ok(Report::Captured(Box::new(point)))
+    }
+
+    /// Lets the holders note a point. The leader tells them too, but may die before that.
+    async fn announce(&self, point: &Point) -> Result<(), Failure> {
+        let session = Session { points: Vec::new(), job: None, ..self.info.session.clone() };
+        let news = Box::new(CatalogNews::Point { session, point: point.clone() });
+        let call = Call::Catalog { generation: self.points.generation(), news };
+        let noted = join_all(point.complete().map(|node| self.points.ask::<()>(node, call.clone()))).await;
+        noted.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
     /// Gives holders the packs of an imported point, which are on this node.

@@ -48,12 +48,19 @@ impl Points {
         if blocking(move || store.is_empty()).await? {
             return Ok(0);
         }
+        let generation = self.generation();
+        let has_offered = self.has_offered(generation).await;
         let sessions = self.router.all_sessions(Some(self.core.me)).await;
         longshore_core::mutant!("collect-without-asking" => {
             let (store, packs, jobs) = (Arc::clone(&self.store), BTreeSet::new(), BTreeSet::new());
             return blocking(move || store.collect(Needs { as_of, packs, jobs })).await;
         });
         let sessions = sessions?;
+        // A group that has restarted lacks its points until the nodes have offered their copies.
+        self.core.group.read_barrier().await.map_err(Failure::passing)?;
+        if !has_offered || generation != self.generation() {
+            return Ok(0);
+        }
         let jobs: BTreeSet<JobId> =
             sessions.iter().filter_map(|info| Some(info.session.job.as_ref()?.id)).collect();
         let earlier = memory.earlier_jobs.get_or_insert_with(|| jobs.clone());

@@ -3,15 +3,18 @@
 
 use std::time::Duration;
 
+use longshore_core::FormatLevel;
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, RunPlan};
+
 use longshore_model::sessions::*;
 
 use super::Points;
 use super::failure::Failure;
+use super::gaps::in_words;
 use super::runner::Attempt;
 
 /// Pause after a failover has failed, or was cancelled.
@@ -39,6 +42,11 @@ impl Points {
         Some((epoch, self.core.group.with_state(|state| state.leases.state(home, epoch))))
     }
 
+    /// See [`Leases::can_fail_over`](crate::leases::Leases::can_fail_over).
+    pub(crate) fn can_fail_over(&self) -> bool {
+        self.leases.can_fail_over()
+    }
+
     /// What begins an automatic failover, makes way for it, or calls it off.
     pub(super) fn failover_change(
         &self,
@@ -53,7 +61,8 @@ impl Points {
             let is_needed = job.step == Step::Verify || lease.is_some_and(|(armed, _)| armed == *epoch);
             return (!is_needed).then(|| SessionChange::Cancel { job: job.id, why: NOT_NEEDED.to_owned() });
         }
-        let (home, (epoch, state), point) = (home?, lease?, session.failover_point(now).ok()?);
+        let (home, (epoch, state), point) =
+            (home?, lease?, self.failover_point(session, runs, home?, now).ok()?);
         let (task, runs) = (Task::AutoFailover { epoch }, runs.iter().map(|run| RunPlan::of(run)));
         let runs: Vec<RunPlan> = runs.collect();
         let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
@@ -67,7 +76,8 @@ impl Points {
         let target = Some(targets.into_iter().min_by_key(last_try)?);
         let Some(job) = &session.job else {
             let (source, checked) = (Some(point.clone()), Some((Some(home), session.version)));
-            let request = JobRequest { task, source, target, may_retarget: true, checked };
+            let is_bounded = (self.core.formats.agreed() >= FormatLevel::V0_16).into();
+            let request = JobRequest { task, source, target, is_bounded, may_retarget: true, checked };
             return Some(SessionChange::Begin(Box::new(request)));
         };
         let is_dead = state == LeaseState::Closed || self.core.peer_state(home) == PeerState::Failed;
@@ -77,6 +87,17 @@ impl Points {
 }
 
 impl Attempt {
+    /// The home may have confirmed its lease once more, and have written for longer than expected.
+    async fn check_loss(&self, home: NodeId) -> Result<(), Failure> {
+        let SessionInfo { session, now, .. } = self.reread(false).await?;
+        let (Some(auto), true) = (&session.failover, *self.job.is_bounded) else { return Ok(()) };
+        let point = self.source_point()?;
+        match auto.would_lose_too_much(point.taken, self.points.last_write(&session, home, point, now)) {
+            true => Err(Failure::lasting(format!("more than {} would be lost", in_words(auto.max_loss_ms)))),
+            false => Ok(()),
+        }
+    }
+
     /// The job ends meanwhile if the home confirms its lease.
     pub(super) async fn until_fenced(&self) -> Result<Report, Failure> {
         let (Task::AutoFailover { epoch }, Some(home)) = (&self.job.task, self.job.home) else {
@@ -87,6 +108,7 @@ impl Attempt {
         loop {
             let seen = group.version();
             if group.with_state(|state| state.leases.state(home, *epoch)) == LeaseState::Closed {
+                self.check_loss(home).await?;
                 let (session, from) = (&self.info.session.name, self.points.name(home));
                 tracing::warn!(%session, from, "taking over a session, since the lease of its node has ended");
                 return Ok(Report::Done);

@@ -9,6 +9,8 @@ use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
+use longshore_model::sessions::PointReason;
+use longshore_model::sessions::SessionInfo;
 use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Task};
 
 use super::Points;
@@ -75,12 +77,13 @@ impl Points {
         }
         let lease = session.and_then(|session| self.lease_of(session, home));
         let has_given_up = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
-        if newest.is_some() && (has_given_up || !self.responds(home)) && !is_failing_over {
-            let how = if self.responds(home) { "has lost its lease" } else { "does not respond" };
-            let stays = session.and_then(|session| self.why_it_stays(session, home, now));
-            let stays = stays.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
-            let what = format!("{} {how}, and {state}{stays}", self.name(home));
-            return gap(what, format!("longshore session failover {name}"), policy.is_some());
+        let is_lost = (has_given_up || !self.responds(home)) && !is_failing_over;
+        longshore_core::mutant!("advise-a-point-of-a-dead-host" => if is_lost {
+            return gap(state, format!("longshore point create {name}"), true);
+        });
+        if is_lost {
+            let (what, hint) = self.loss_of(home, state, session, (runs, now));
+            return gap(what, hint, policy.is_some());
         }
         let Some((session, policy)) = session.zip(policy) else {
             let hint = format!("longshore session set {name} --points every=15m,keep=24h");
@@ -101,6 +104,21 @@ impl Points {
             let what = format!("{damaged} of {} recovery points are damaged", session.points.len());
             return gap(what, format!("longshore point ls {name}"), newest.is_none());
         }
+        if let Some(volume) = newest.and_then(|point| session.uncovered(point, runs)) {
+            return gap(
+                format!("no recovery point has the volume {volume} yet"),
+                format!("longshore point create {name}"),
+                true,
+            );
+        }
+        if let Some((before, after)) = session.shrinkage() {
+            let (then, since) = (mib(before.bytes), mib(after.bytes));
+            let what = format!(
+                "the recovery point {} has {then}, and the next only {since}, so it is kept; restore it, or else release it",
+                before.id
+            );
+            return gap(what, format!("longshore point pin --off {}", before.id), false);
+        }
         let is_away = |point: &&Point| !point.complete().any(|node| self.responds(node));
         if let Some(old) = session.points.iter().find(is_away).filter(|_| !newest.iter().any(is_away)) {
             let what = format!("no holder of the recovery point {} responds", old.id);
@@ -120,23 +138,63 @@ impl Points {
                 "longshore node ls".to_owned(),
                 true,
             ),
+            [one] if self.core.group.with_state(|state| state.membership.members().count()) < 3 => gap(
+                format!(
+                    "the newest recovery point is only on {}; a second holder needs a third host",
+                    self.name(one)
+                ),
+                "longshore token create".to_owned(),
+                false,
+            ),
             [one] => gap(
                 format!("the newest recovery point is only on {}", self.name(one)),
                 "longshore node ls".to_owned(),
                 false,
             ),
             _ if is_failing_over => None,
-            _ => self.why_it_stays(session, home, now).and_then(|why| {
+            _ => self.why_it_stays(session, runs, home, now).and_then(|why| {
                 let hint = format!("longshore session inspect {name}");
                 gap(format!("it would not fail over by itself: {why}"), hint, false)
             }),
         }
     }
 
+    /// What to say and to do if `home` cannot run a session. `state`: that of its points.
+    fn loss_of(
+        &self,
+        home: NodeId,
+        state: String,
+        session: Option<&Session>,
+        (runs, now): (&[&Kept], LogTime),
+    ) -> (String, String) {
+        let how = match (self.is_member(home), self.responds(home)) {
+            (false, _) => "has left the fleet",
+            (true, false) => "does not respond",
+            (true, true) => "has lost its lease",
+        };
+        let stays = session.and_then(|session| self.why_it_stays(session, runs, home, now));
+        let stays = stays.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
+        let restorable = session.and_then(|session| session.restorable().next());
+        let (state, hint) = match (session.and_then(|session| self.way_back(session)), restorable) {
+            (Some(hint), Some(point)) if point.reason == PointReason::Import => {
+                ("a recovery point was imported".to_owned(), hint)
+            }
+            (Some(hint), _) => (state, hint),
+            (None, Some(_)) => {
+                ("no holder of a recovery point responds".to_owned(), "longshore node ls".to_owned())
+            }
+            (None, None) => (state, "longshore health".to_owned()),
+        };
+        (format!("{} {how}, and {state}{stays}", self.name(home)), hint)
+    }
+
     /// Why a session with `--failover auto` cannot have one at present.
-    fn why_it_stays(&self, session: &Session, home: NodeId, now: LogTime) -> Option<String> {
+    fn why_it_stays(&self, session: &Session, runs: &[&Kept], home: NodeId, now: LogTime) -> Option<String> {
         session.failover.as_ref()?;
-        Some(match (session.epoch_at(home), session.failover_point(now)) {
+        Some(match (session.epoch_at(home), self.failover_point(session, runs, home, now)) {
+            (None, _) if !self.can_fail_over() => {
+                "that needs three hosts, and three replicas of each group".to_owned()
+            }
             (None, _) => format!("the guard of {} does not watch it", self.name(home)),
             (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
             (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
@@ -173,11 +231,17 @@ impl Points {
         gaps
     }
 
-    /// Those in groups with a replica on this node.
+    /// Those in groups with a replica on this node, and in groups of which no replica responds.
     pub(crate) fn gaps_here(&self) -> Vec<Gap> {
-        self.gaps_of(
-            &self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>()).unwrap_or_default(),
-        )
+        let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
+        let mut gaps = self.gaps_of(&groups.unwrap_or_default());
+        for entry in self.catalogued(|group| {
+            self.router.has_lost_quorum(group) && self.router.living_replicas(group).is_empty()
+        }) {
+            let SessionInfo { session, runs, now, .. } = entry.into_session(Runtime::unix_time_ms());
+            gaps.extend(self.gap(&session.name, Some(&session), &Vec::from_iter(&runs), now));
+        }
+        gaps
     }
 
     /// Those in the other groups. Leaves out groups whose leader does not answer at once.

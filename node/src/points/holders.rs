@@ -73,7 +73,10 @@ impl Points {
                 let rank = |node: &NodeRecord| {
                     let place = preferred.iter().position(|other| *other == node.id).unwrap_or(usize::MAX);
                     let drawn = lot(&[session.as_str().as_bytes(), &node.id.0.to_le_bytes()]);
-                    (place, node.is_draining(), zones.contains(&node.zone()), drawn)
+                    // One of the holders is in another zone, also if the earlier ones were not.
+                    let is_last =
+                        chosen.len() + 1 == HOLDERS && zones.iter().all(|zone| *zone == node.zone());
+                    (is_last, place, node.is_draining(), zones.contains(&node.zone()), drawn)
                 };
                 let best = (0..left.len()).min_by_key(|at| rank(left[*at])).expect("one is left");
                 let node = left.swap_remove(best);

@@ -4,6 +4,7 @@
 //! - [`scheduler`] runs on leaders: it begins jobs that are due, and reminds nodes of their work.
 //! - [`runner`] does this node's steps of jobs: [`capture`], [`validate`] and [`restore`].
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
+//! - [`catalog`] keeps copies of the records beside the packs.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
 //! Must never: write into a volume that a container has used, or delete a pack unless all groups
@@ -11,12 +12,14 @@
 
 mod calls;
 mod capture;
+mod catalog;
 mod collector;
 mod failover;
 mod failure;
 mod gaps;
 mod holders;
 mod keeper;
+mod loss;
 mod payload;
 mod peers;
 #[cfg(test)]
@@ -31,9 +34,11 @@ mod targets;
 mod transfer;
 mod uncovered;
 mod validate;
+mod way_back;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use longshore_core::NodeId;
 use longshore_model::operations::SessionId;
@@ -46,6 +51,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::Duty;
+pub(crate) use catalog::CatalogPublisher;
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use payload::copy_name;
@@ -107,6 +113,10 @@ pub(crate) struct Points {
     pieces: Semaphore,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
+    sightings: Mutex<loss::Sightings>,
+    catalog: catalog::Catalog,
+    /// The last recovery after which all nodes are known to have offered their copies.
+    offered: AtomicU64,
 }
 
 impl Points {
@@ -136,12 +146,15 @@ impl Points {
             lifecycle,
             timings,
             stop,
+            catalog: catalog::Catalog::new(Arc::clone(&disk)),
+            offered: AtomicU64::new(0),
             store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),
             working: Mutex::default(),
             scheduled: Semaphore::new(SCHEDULED_AT_ONCE),
             failing_over: Semaphore::new(FAILOVERS_AT_ONCE),
             pieces: Semaphore::new(PIECES_AT_ONCE),
             checking: Default::default(),
+            sightings: Mutex::default(),
         })
     }
 
@@ -154,8 +167,7 @@ impl Points {
     }
 
     fn name(&self, node: NodeId) -> String {
-        let name = self.core.group.with_state(|state| Some(state.membership.get(node)?.profile.name.clone()));
-        name.unwrap_or_else(|| node.to_string())
+        self.core.name_of(node)
     }
 
     /// Whether a node is a member, and alive as far as this node knows.

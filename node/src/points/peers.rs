@@ -63,11 +63,13 @@ impl Points {
     pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let (lane, timeout) = match call {
             Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
-            Call::Cover(_) => (Lane::Control, READ_TIMEOUT),
+            Call::Cover(_) | Call::Catalog { .. } => (Lane::Control, READ_TIMEOUT),
             Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
                 (Lane::Control, LONG_TIMEOUT)
             }
-            Call::Look { .. } | Call::Room | Call::Gaps { .. } => (Lane::Control, SHORT_TIMEOUT),
+            Call::HasOffered(_) | Call::Look { .. } | Call::Room | Call::Gaps { .. } => {
+                (Lane::Control, SHORT_TIMEOUT)
+            }
         };
         let has_died = async {
             while self.core.is_alive(node) && self.is_member(node) {
@@ -122,14 +124,27 @@ impl Points {
                 Call::Validate(restoration) => wire::encode_reply(&self.validate(&restoration, false).await),
                 Call::Cover(session) => {
                     let covered = match session {
-                        Some(session) => self.leases.cover(&session).await,
-                        None => self.leases.check_guard().await,
+                        Some(session) => self.cover(&session).await,
+                        None => self.leases.check_guard().await.map_err(Failure::from),
                     };
-                    wire::encode_reply(&covered.map_err(Failure::from))
+                    wire::encode_reply(&covered)
+                }
+                Call::Catalog { generation, news } => {
+                    wire::encode_reply(&self.take_news(generation, *news).await)
+                }
+                Call::HasOffered(generation) => {
+                    wire::encode_reply(&Ok::<_, Failure>(self.has_offered(generation).await))
                 }
                 Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
             }
         })
+    }
+
+    pub(super) async fn cover(&self, session: &SessionId) -> Result<(), Failure> {
+        self.leases.cover(session).await?;
+        // Containers that have ceased to count on the lease get their notes.
+        self.expected.look();
+        Ok(())
     }
 
     /// Lets a node cover a session now. `None`: only asks whether its guard runs.

@@ -1,12 +1,15 @@
 //! The bytes of requests about recovery points, and of what a root has besides volumes.
 
+use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::container::ContainerSpec;
 use longshore_model::operations::{RunPlan, RunSpec, Upkeep};
-use longshore_model::sessions::Task;
+use longshore_model::partition::CatalogEntry;
+use longshore_model::sessions::{PointId, Session, Task};
 use longshore_volumes::PackInfo;
 
 use super::calls::Call;
+use super::catalog::{CatalogNews, Copy};
 use super::payload::{Payload, SavedRun};
 use super::{Duty, Failure, Gap, Restoration};
 use crate::recorded::{Records, each};
@@ -32,7 +35,16 @@ fn formats_of_points_match_the_records() {
     let (session, job) = (payload().session, "op-5-503-0".parse().unwrap());
     let pack = PackInfo { digest: [5; 32], bytes: 504 };
     let restoration = Restoration { session: session.clone(), task: Task::Undo, point: None };
+    let age = (508, LogTime(509));
+    let entry = CatalogEntry::of_session(Session::named(session.clone()), age);
+    let only = CatalogNews::Only { group: GroupId(8), age, names: [session.clone()].into() };
+    let archives = [(PointId(job), [[6; 32]].into())].into();
+    let copy = Copy { node: NodeId(510), generation: 511, entry: entry.clone(), pending: None, archives };
+    records.check_stored(vec![("catalog.copy", copy)]);
+    records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry))]);
     let calls = each![
+        ("catalog", Call::Catalog { generation: 512, news: Box::new(only) }),
+        ("has-offered", Call::HasOffered(513)),
         ("look", Call::Look { session, duty: Duty::Keep }),
         ("room", Call::Room),
         ("cover", Call::Cover(Some(payload().session))),

@@ -44,7 +44,8 @@ impl Points {
                     match duty {
                         Duty::Job => Box::pin(this.do_steps(&key.0)).await,
                         Duty::Keep => Box::pin(this.keep(&key.0)).await,
-                        Duty::Cover => Ok(Box::pin(this.leases.cover(&key.0)).await?),
+                        Duty::Supply => Box::pin(this.supply(&key.0)).await,
+                        Duty::Cover => Box::pin(this.cover(&key.0)).await,
                     }
                 };
                 if let Some(Err(failure)) = this.stop.run_until_cancelled(work).await {

@@ -64,6 +64,7 @@ impl Scheduler {
     pub(crate) async fn run(mut self) {
         for pass in (0..KEEP_EVERY).cycle() {
             Runtime::sleep(PASS_INTERVAL).await;
+            self.points.note_sightings(&self.replicas);
             let mut led = self.replicas.led();
             led.retain(|(_, replica)| replica.with_state(|state| state.sessions().all().next().is_some()));
             if led.is_empty() {
@@ -144,7 +145,7 @@ impl Scheduler {
         }
         let runs: Vec<&Kept> = operations.stateful(&session.name).collect();
         if let Some(home) = home_of(&runs).filter(|home| !self.silent.contains_key(home))
-            && self.points.lease_of(session, home).map_or(reminds, |(_, state)| state != LeaseState::Open)
+            && self.must_cover(session, home, reminds)
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
@@ -153,6 +154,14 @@ impl Scheduler {
             *room = room.checked_sub(1)?;
         }
         Some(change)
+    }
+
+    fn must_cover(&self, session: &Session, home: NodeId, reminds: bool) -> bool {
+        match (self.points.lease_of(session, home), self.points.leases.can_fail_over()) {
+            (Some((_, state)), true) => state != LeaseState::Open,
+            (None, true) => reminds,
+            (lease, false) => lease.is_some(),
+        }
     }
 
     fn supervise(
@@ -193,15 +202,22 @@ impl Scheduler {
             return Some(SessionChange::Expire);
         }
         let policy = session.policy?;
+        let stateful: Vec<&Kept> = operations.stateful(&session.name).collect();
+        let lacks_a_volume = session.newest().is_some_and(|it| session.uncovered(it, &stateful).is_some());
         let is_due = session.last_attempt.as_ref().is_none_or(|last| {
-            now.0
-                >= last.began.0
-                    + if last.error.is_some() { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms }
+            lacks_a_volume && last.error.is_none()
+                || now.0
+                    >= last.began.0
+                        + if last.error.is_some() {
+                            policy.every_ms.min(POINT_RETRY_MS)
+                        } else {
+                            policy.every_ms
+                        }
         });
         if !is_due && nodes.draining.is_empty() {
             return None;
         }
-        let runs = || operations.stateful(&session.name);
+        let runs = || stateful.iter().copied();
         let home = runs().next()?.copies[0].node;
         let is_ready = runs().all(
             |run| matches!(&run.copies[..], [copy] if copy.node == home && copy.state != CopyState::Starting),
@@ -226,6 +242,7 @@ impl Scheduler {
             task,
             source: None,
             target,
+            is_bounded: false.into(),
             may_retarget: true,
             checked,
         })))

@@ -85,6 +85,10 @@ impl Attempt {
                 }
             }
         }
+        if with_paused {
+            let users = host.users(&volumes).await?;
+            self.points.leases.forget_wanted(|id| users.iter().any(|user| user.id == *id)).await?;
+        }
         let must_stop =
             |user: &VolumeUser| user.state.is_up() && (with_paused || user.state != ContainerState::Paused);
         let users = host.users(&volumes).await?;

@@ -14,9 +14,9 @@ use super::Points;
 use crate::operations::{candidate, unable};
 
 impl Points {
-    /// The nodes that meet the requirements of all runs, the best first: holders of the point, then
-    /// those in another zone than the node to `avoid`, then by free memory. Projects on one network
-    /// rank them alike.
+    /// The nodes that meet the requirements of all runs, the best first: those with enough memory,
+    /// then holders of the point, then those in another zone than the node to `avoid`, then by free
+    /// memory. Projects on one network rank them alike.
     ///
     /// # Errors
     /// Why there is none.
@@ -46,9 +46,12 @@ impl Points {
                 eligible(&candidates, &run.places.requirements).map_err(|error| error.to_string())?.all();
             candidates.retain(|candidate| able.contains(&candidate.node));
         }
+        let needed =
+            runs.iter().fold(0, |sum, run| run.spec.container.needed_memory_bytes().saturating_add(sum));
         candidates.sort_by_key(|candidate| {
             let holds = point.is_some_and(|point| point.complete().any(|node| node == candidate.node));
             (
+                !candidate.has_memory(needed),
                 !holds,
                 zone.is_some() && candidate.zone == zone,
                 Reverse(candidate.load.map(|load| load.memory_free_bytes)),

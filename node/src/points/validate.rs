@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
+use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::sessions::{Point, Session, SessionInfo, Task};
@@ -93,7 +94,7 @@ impl Points {
         source.check_presence().await?;
         let runs = Payload::of(&source.root)?.runs_for(&restoration.task, &restoration.session);
         for run in &runs {
-            self.image_for(run, pulls).await?;
+            self.provide(run, pulls).await?;
         }
         let runs: Vec<RunPlan> = runs.into_iter().map(|run| run.plan).collect();
         self.check_names_and_ports(&runs, present.as_ref()).await
@@ -133,6 +134,13 @@ impl Points {
             }
         }
         Ok(())
+    }
+
+    /// Fails unless this node has, or can get, the image and the files of a run.
+    pub(super) async fn provide(&self, run: &SavedRun, pulls: bool) -> Result<(), Failure> {
+        let spec =
+            ContainerSpec { image: self.image_for(run, pulls).await?, ..run.plan.spec.container.clone() };
+        Ok(self.lifecycle.hosting.provide_for_a_restore(&spec, pulls).await?)
     }
 
     /// A name under which this engine has, or can get, the image that the run's container had.

@@ -56,13 +56,14 @@ impl Projects {
     /// Returns whether the next pass should come soon.
     fn pass(self: &Arc<Self>, publishers: &mut BTreeMap<GroupId, Publisher>, attention: &Attention) -> bool {
         let core = &self.parts.core;
-        let (outages, control) = (self.outages.lock().find(), core.group.version());
+        let (outages, control) = (self.find_outages(), core.group.version());
         let routes = self.parts.hosting.routes_version();
         let members: Vec<NodeId> =
             core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
         let (mut alive, silent): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|it| core.peer_state(*it) == PeerState::Alive);
         alive.sort_unstable();
+        self.ask_proxies(&silent);
         let is_undecided =
             silent.iter().any(|node| outages.get(node) < Some(&crate::operations::NodeOutage::Gone));
         let (unwell, mut hosts, mut names) = (Arc::new((outages, silent)), None, BTreeSet::new());

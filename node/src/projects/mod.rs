@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
 //! | [`data`] | the same | lets hosts report writes before a step |
+//! | [`signs_of_life`] | nodes with a replica | whether the host of a silent node lives |
 //! | [`publisher`] | the same | sends all nodes their routes |
 //! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
 //! | [`peers`] | all nodes | the requests between them |
@@ -18,6 +19,7 @@ mod peers;
 mod publisher;
 #[cfg(test)]
 mod recorded_tests;
+mod signs_of_life;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +65,7 @@ pub(crate) struct Projects {
     parts: ProjectParts,
     router: PartitionRouter,
     outages: Mutex<OutageWatch>,
+    signs: Mutex<signs_of_life::SignsOfLife>,
 }
 
 type Outages = BTreeMap<NodeId, NodeOutage>;
@@ -72,12 +75,17 @@ impl Projects {
         let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
         let outages =
             OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
-        Arc::new(Self { parts, router, outages: Mutex::new(outages) })
+        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs: Mutex::default() })
     }
 
     /// The proxy of this host, as of its last answer.
     pub(crate) fn own_proxy(&self) -> ProxyState {
         self.parts.hosting.last_proxy_state()
+    }
+
+    /// What this node does on its own host.
+    pub(crate) fn hosting(&self) -> &Hosting {
+        &self.parts.hosting
     }
 
     /// The projects of all groups, as of their last routes.
@@ -87,8 +95,7 @@ impl Projects {
 
     /// The hosts as this node knows them.
     pub(crate) fn hosts(&self) -> Hosts {
-        let outages = self.outages.lock().find();
-        self.hosts_with(&outages)
+        self.hosts_with(&self.find_outages())
     }
 
     fn hosts_with(&self, outages: &Outages) -> Hosts {
@@ -105,7 +112,13 @@ impl Projects {
                 hosts.states.insert(node.id, state);
                 hosts.candidates.push(Candidate { unable, ..candidate(core, node, &open, &[]) });
             }
+            let former = control.membership.all().filter(|node| !node.standing.is_member());
+            hosts.former = former.map(|node| (node.id, node.profile.name.clone())).collect();
         });
+        let (lost, watch) =
+            (hosts.states.iter().filter(|(_, it)| **it == HostState::Lost), self.outages.lock());
+        let away_ms = |node: NodeId| watch.away_for(node).unwrap_or_default().as_millis() as u64;
+        hosts.away_ms = lost.map(|(node, _)| (*node, away_ms(*node))).collect();
         hosts
     }
 

@@ -3,6 +3,7 @@
 
 use longshore_core::detector::PeerState;
 use longshore_core::{GroupId, NodeId};
+use longshore_model::operations::SessionId;
 
 use super::{PartitionReplica, PartitionRouter};
 
@@ -45,6 +46,30 @@ impl PartitionRouter {
     /// Whether this node hears a majority of the group's members.
     pub(crate) fn may_have_quorum(&self, group: GroupId) -> bool {
         2 * self.living_replicas(group).len() > self.members(group).len()
+    }
+
+    /// Whether half of these nodes, or more, have failed or left. A suspect one may well answer.
+    fn lack_a_majority(&self, nodes: &[NodeId]) -> bool {
+        let is_member = |node| {
+            self.core
+                .group
+                .with_state(|state| state.membership.get(node).is_some_and(|it| it.standing.is_member()))
+        };
+        let left = nodes.iter().filter(|node| self.core.is_alive(**node) && is_member(**node)).count();
+        !nodes.is_empty() && 2 * left <= nodes.len()
+    }
+
+    pub(crate) fn has_lost_quorum(&self, group: GroupId) -> bool {
+        self.lack_a_majority(&self.members(group))
+    }
+
+    /// The group of a session, if that has lost its quorum.
+    pub(crate) fn lost_group_of(&self, session: &SessionId) -> Option<GroupId> {
+        Some(self.groups().ok()?.group_of(session.partition())).filter(|group| self.has_lost_quorum(*group))
+    }
+
+    pub(crate) fn has_lost_control(&self) -> bool {
+        self.lack_a_majority(&Vec::from_iter(self.core.group.status().voters.iter().map(|voter| voter.node)))
     }
 
     /// This node's replica of a group, unless it is a new one that still gets the group's state.

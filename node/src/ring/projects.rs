@@ -1,6 +1,7 @@
 //! Commands and reads of projects, sent to their groups. Since release 0.14.0.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::GroupId;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::operations::{Requester, SessionId};
 use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
@@ -62,7 +63,18 @@ impl PartitionRouter {
 
     /// All projects, by name.
     pub(crate) async fn projects(&self) -> Result<Vec<ProjectInfo>, PartitionRouterError> {
-        let groups = stream::iter(first_of_each(self.groups()?)).map(|partition| self.projects_at(partition));
+        self.projects_of(&Vec::from_iter(self.groups()?.groups())).await
+    }
+
+    /// Those of some groups.
+    pub(crate) async fn projects_of(
+        &self,
+        groups: &[GroupId],
+    ) -> Result<Vec<ProjectInfo>, PartitionRouterError> {
+        let count = self.groups()?;
+        let mut partitions = first_of_each(count);
+        partitions.retain(|partition| groups.contains(&count.group_of(*partition)));
+        let groups = stream::iter(partitions).map(|partition| self.projects_at(partition));
         let mut all: Vec<ProjectInfo> = groups.buffered(GROUPS_LISTED_AT_ONCE).try_concat().await?;
         all.sort_by(|a, b| a.project.name.cmp(&b.project.name));
         Ok(all)

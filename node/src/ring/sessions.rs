@@ -3,6 +3,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
+use longshore_model::partition::CatalogEntry;
 use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
 use longshore_model::sessions::*;
 
@@ -20,6 +21,13 @@ impl PartitionRouter {
             (_, Reply::Session(replied)) => Ok(replied),
             (group, _) => Err(PartitionRouterError::Nonsense { group }),
         }
+    }
+
+    /// Offers a group what it may have lost. Since release 0.16.0.
+    pub(crate) async fn revive(&self, entry: CatalogEntry) -> Result<(), PartitionRouterError> {
+        self.request(entry.session.name.partition(), PartitionCommand::Revive(Box::new(entry)))
+            .await
+            .map(drop)
     }
 
     /// The caller must know that the fleet has agreed on the format.

@@ -60,6 +60,7 @@ mod snapshot;
 mod status;
 mod tokens;
 mod traces;
+mod troubles;
 mod user_authority;
 mod validation;
 mod views;

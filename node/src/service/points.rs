@@ -21,7 +21,12 @@ const PROBLEMS_MAX: usize = 8;
 #[async_trait]
 impl PointService for Service {
     async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError> {
-        let info = self.known_session(&parse_session(&session)?, false).await?;
+        let name = parse_session(&session)?;
+        let info =
+            match self.work.points.last_known(&name).filter(|_| self.router.lost_group_of(&name).is_some()) {
+                Some(info) => info,
+                None => self.known_session(&name, false).await?,
+            };
         Ok(info.session.points.iter().map(|point| self.point_view(&info, point)).collect())
     }
 
@@ -73,7 +78,14 @@ impl PointService for Service {
         })?;
         self.permit_in(Permission::Admin, &imported.session).await?;
         let (source, target) = (Some(imported.point.clone()), Some(self.core.me));
-        let request = JobRequest { task: Task::Import, source, target, may_retarget: false, checked: None };
+        let request = JobRequest {
+            task: Task::Import,
+            source,
+            target,
+            is_bounded: false.into(),
+            may_retarget: false,
+            checked: None,
+        };
         Ok(JobPlan {
             job: Some(self.begin(&imported.session, request).await?),
             session: imported.session.to_string(),

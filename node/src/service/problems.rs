@@ -37,6 +37,7 @@ codes! {
     GroupsFew "groups-few" Data Warning "The fleet has outgrown its number of groups.";
     NodesAway "nodes-away" Peers Warning "Nodes do not respond.";
     AllPeersAway "all-peers-away" Peers Error "No other node responds.";
+    LinkBroken "link-broken" Peers Warning "Two nodes only reach each other through a third one.";
     UpgradeUnfinished "upgrade-unfinished" Peers Warning "Some nodes have an older version.";
     EngineAway "engine-away" Engine Error "The Docker engine of a node does not respond.";
     DiskFull "disk-full" Disk Error "Writes wait for disk space.";
@@ -46,6 +47,8 @@ codes! {
     ClockWrong "clock-wrong" Clock Error "The clock of a host is before the start of its certificate.";
     VolumeAway "volume-away" Work Warning "A container waits for the host that has its volume.";
     VolumeLost "volume-lost" Work Error "A container's volume was lost with its host.";
+    VolumeGone "volume-gone" Work Error "A volume has vanished from its host, so its containers wait.";
+    ContainersDown "containers-down" Work Warning "Containers of projects have exited, or are unhealthy.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";

@@ -40,15 +40,20 @@ struct FleetSurvey {
 impl RecoveryService for Service {
     async fn recovery(&self) -> Result<RecoveryView, ApiError> {
         let has_quorum = self.linearize_briefly().await;
-        Ok(self.core.group.with_state(|state| {
+        let mut view = self.core.group.with_state(|state| {
             let starting = state.recovery.restarts.values().map(|restart| restart.source.group.to_string());
             RecoveryView {
                 generation: state.recovery.generation,
                 has_quorum,
                 groups_starting: starting.collect(),
+                reviving: false,
                 events: state.recovery.events.iter().map(|event| event_view(state, event)).collect(),
             }
-        }))
+        });
+        if has_quorum && view.groups_starting.is_empty() {
+            view.reviving = !self.work.points.have_all_offered(view.generation).await;
+        }
+        Ok(view)
     }
 
     async fn plan_recovery(&self) -> Result<RecoveryPlanView, ApiError> {

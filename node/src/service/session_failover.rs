@@ -43,7 +43,14 @@ impl Service {
         points.cover_at(home.or_else(any).unwrap_or(self.core.me), None).await.map_err(|failure| {
             ApiError::new(ErrorCode::Conflict, format!("automatic failover needs a guard: {failure}"))
                 .hint("nothing was changed")
-        })
+        })?;
+        if !self.work.points.can_fail_over() {
+            let message = "automatic failover needs three hosts, and three replicas of each group";
+            return Err(ApiError::new(ErrorCode::Conflict, message).hint(
+        "leave out `--failover auto`; `longshore status` names the command that takes over from a lost host",
+    ));
+        }
+        Ok(())
     }
 
     /// If the home misses this, it finds out later by itself.

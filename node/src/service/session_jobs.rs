@@ -8,6 +8,7 @@ use longshore_model::operations::{RunPlan, SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
 
 use super::Service;
+use super::keys::router_error;
 use super::session_views::{consistency_of, job_name, kind_of};
 use super::sessions::session_error;
 use crate::points::{Duty, Failure, Restoration};
@@ -90,6 +91,7 @@ impl Service {
             JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?)?,
             JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
         };
+        self.check_project(&draft).await?;
         if let Some(job) = self.hasten(&draft.info, &asked).await? {
             let name = (!asked.dry_run).then(|| job_name(job.id));
             return Ok(JobPlan { job: name, ..self.plan_of(&draft, job.target)? });
@@ -109,6 +111,7 @@ impl Service {
             self.change_session(draft.name(), "cancel", SessionChange::Cancel { job: job.id, why }).await?;
         }
         let request = JobRequest {
+            is_bounded: false.into(),
             may_retarget: asked.to.is_none() && matches!(asked.kind, JobKind::Move | JobKind::Failover),
             checked: Some((draft.home()?, draft.info.session.version)),
             task: draft.task,
@@ -117,6 +120,24 @@ impl Service {
         };
         plan.job = Some(self.begin(&draft.info.session.name, request).await?);
         Ok(plan)
+    }
+
+    /// Containers of a project only run while the project is deployed.
+    async fn check_project(&self, draft: &Draft) -> Result<(), ApiError> {
+        let is_of_a_project = draft.runs.iter().any(|run| run.spec.container.service.is_some());
+        if !is_of_a_project || !matches!(draft.task, Task::Restore | Task::Undo) {
+            return Ok(());
+        }
+        let (name, project) = (draft.name(), self.router.project(draft.name()).await.map_err(router_error)?);
+        if project.is_some_and(|info| !info.project.services.is_empty()) {
+            return Ok(());
+        }
+        let again = match &draft.source {
+            Some((point, _)) => format!("longshore point restore {} --force", point.id),
+            None => format!("longshore session undo {name}"),
+        };
+        Err(conflict(format!("the project {name} is not deployed, so nothing would use its volumes"))
+            .hint(format!("deploy its compose file, and then run `{again}`")))
     }
 
     /// Returns the job's name.
@@ -198,8 +219,16 @@ impl Service {
 
     fn check_responds(&self, draft: &Draft, home: NodeId) -> Result<NodeId, ApiError> {
         let silent = || {
-            conflict(format!("{} is on {}, which does not respond", draft.name(), self.node_name(home)))
-                .hint(format!("bring it up elsewhere with `longshore session failover {}`", draft.name()))
+            let (name, host) = (draft.name(), self.node_name(home));
+            let named =
+                draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
+            let named =
+                named.map(|(point, _)| format!("longshore session failover {name} --point {}", point.id));
+            let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
+            conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
+                Some(command) => format!("bring it up elsewhere with `{command}`"),
+                None => format!("bring {host} back: no other node that responds has a recovery point"),
+            })
         };
         self.work.points.responds(home).then_some(home).ok_or_else(silent)
     }
@@ -243,7 +272,7 @@ impl Service {
             None => {
                 let info = self.known_session(name, false).await?;
                 let none = || conflict(format!("{name} has no intact recovery point"));
-                let newest = info.session.newest().cloned();
+                let newest = self.work.points.usual_point(&info.session).cloned();
                 (info, newest.ok_or_else(|| none().hint(format!("see `longshore point ls {name}`")))?)
             }
         };
@@ -278,7 +307,7 @@ impl Service {
         }
         let targets = match (draft.home()?, &asked.to) {
             (None, to) => self.targets_for(&draft, to.as_deref(), None)?,
-            (Some(home), Some(to)) if self.resolve(to)? != home => {
+            (Some(home), Some(to)) if self.resolve(to)? != self.check_responds(&draft, home)? => {
                 return Err(conflict(format!(
                     "{} is restored where it runs, on {}",
                     draft.name(),

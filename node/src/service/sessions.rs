@@ -55,9 +55,18 @@ impl SessionService for Service {
         }
         let had_failover = before.as_ref().is_some_and(|info| info.session.failover.is_some());
         let concerns_guard = failover.is_some() || (had_failover && edit.no_points);
-        self.change_session(&name, "change", SessionChange::Update(update_of(edit)?)).await?;
-        if let Some(max_loss_ms) = failover {
-            self.change_session(&name, "change", SessionChange::SetFailover { max_loss_ms }).await?;
+        let update = update_of(edit)?;
+        let changes = match failover {
+            None => vec![SessionChange::Update(update)],
+            Some(max_loss_ms) if self.core.formats.agreed() >= FormatLevel::V0_16 => {
+                vec![SessionChange::UpdateWithFailover { update, max_loss_ms }]
+            }
+            Some(max_loss_ms) => {
+                vec![SessionChange::Update(update), SessionChange::SetFailover { max_loss_ms }]
+            }
+        };
+        for change in changes {
+            self.change_session(&name, "change", change).await?;
         }
         self.tell_guard(before.as_ref().filter(|_| concerns_guard)).await;
         self.inspect_session(name.to_string()).await

@@ -43,7 +43,7 @@ impl StatusService for Service {
     }
 
     async fn health(&self) -> Result<HealthView, ApiError> {
-        let status = self.core.group.status();
+        let status = self.control_status();
         let mut reasons: Vec<String> = no_quorum(&status).map(str::to_owned).into_iter().collect();
         if status.applied < status.committed {
             reasons.push("this node is catching up".to_owned());
@@ -76,9 +76,16 @@ impl HealthSource for Service {
 }
 
 impl Service {
+    /// A replica without a vote holds no election, so it remembers a leader that has died.
+    fn control_status(&self) -> GroupStatus {
+        let mut status = self.core.group.status();
+        status.leader.take_if(|leader| self.core.peer_state(leader.node) == PeerState::Failed);
+        status
+    }
+
     /// The status of this node, with these problems as warnings.
     pub(super) fn status_with(&self, problems: &[Problem]) -> StatusView {
-        let status = self.core.group.status();
+        let status = self.control_status();
         let warnings = problems.iter().filter(|problem| self.is_warning(problem));
         let warnings: Vec<String> = warnings.map(|problem| problem.sentence()).collect();
         let running = |(_, replica): (_, PartitionReplica)| {
@@ -147,8 +154,10 @@ impl Service {
 
     /// The same without those of volumes: asks no other node.
     pub(crate) fn problems_here(&self) -> Vec<Problem> {
-        let status = self.core.group.status();
+        let status = self.control_status();
         let ring = self.ring_problems();
+        let lacks_a_quorum =
+            self.router.has_lost_control() || ring.iter().any(|it| it.code == Code::GroupsWithoutQuorum);
         let audit = self.audit_problems();
         let policy = self
             .core
@@ -160,7 +169,7 @@ impl Service {
         problems.extend(point_problems(&self.work.points.gaps_here()));
         self.core.group.with_state(|state| {
             problems.extend(self.upgrade_problem(state));
-            problems.extend(self.peer_problem(state));
+            problems.extend(self.peer_problem(state, lacks_a_quorum));
             problems.extend(self.engine_problems(state));
             problems.extend(skew.map(|ms| skew_problem(ms).of([self.core.me])));
             problems.extend(self.clock_problem());
@@ -170,6 +179,9 @@ impl Service {
             problems.extend(self.secure_api_problem(state));
         });
         problems.extend(self.project_problems());
+        problems.extend(self.broken_links());
+        let afar = self.troubles_afar(&problems);
+        problems.extend(afar);
         let waiting = self.waiting_work();
         self.with_mutes(problems.into_iter().chain(ring).chain(audit).chain(waiting).collect())
     }
@@ -206,7 +218,7 @@ impl Service {
         Some(Problem::new(Code::ClockWrong, what, remedy).of([self.core.me]))
     }
 
-    fn peer_problem(&self, state: &ControlState) -> Option<Problem> {
+    fn peer_problem(&self, state: &ControlState, lacks_a_quorum: bool) -> Option<Problem> {
         if let Some(lost) = self.nobody_answers(state) {
             return Some(lost);
         }
@@ -214,7 +226,10 @@ impl Service {
         let (ids, names): (Vec<NodeId>, Vec<&str>) = failed.map(|n| (n.id, n.profile.name.as_str())).unzip();
         (!ids.is_empty()).then(|| {
             let what = format!("not responding: {}", names.join(", "));
-            let remedy = "bring them back, or remove them with `longshore node rm`";
+            let remedy = match lacks_a_quorum {
+                true => "bring them back; if that is not possible, see `longshore recover plan`".to_owned(),
+                false => format!("bring them back, or remove them, as with `longshore node rm {}`", names[0]),
+            };
             Problem::new(Code::NodesAway, what, remedy).of(ids)
         })
     }

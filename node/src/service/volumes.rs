@@ -22,6 +22,9 @@ const GROUPS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most problems about volumes. `longshore op runs` shows all.
 const PROBLEMS_MAX: usize = 8;
 
+const REMEDY_OF_A_LOSS: &str = "`longshore status` says how to restore a recovery point; without one, deploy \
+                                with --move-without-data, or remove the run with `op rm`";
+
 /// Why a copy cannot run that has volumes on its node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HeldUp {
@@ -163,7 +166,7 @@ fn problem(((held_up, node), containers): (&(HeldUp, NodeId), &Vec<String>)) -> 
         }
         HeldUp::Lost { why } => {
             let what = format!("{} {are} permanently down: {why}", list_names(&names));
-            Problem::new(Code::VolumeLost, what, "remove the run with `longshore op rm`")
+            Problem::new(Code::VolumeLost, what, REMEDY_OF_A_LOSS)
         }
     };
     problem.of([*node])

@@ -33,6 +33,9 @@ const WATCH_MS: u64 = 100;
 const SEARCH_MS: u64 = 20;
 /// Searching takes at most this part of a processor.
 const SEARCH_PART: u64 = 10;
+/// A longer time between two looks means that the guard has stalled. See [`Reprieve`].
+const STALL_MS: u64 = 1_000;
+const REPRIEVE_MS: u64 = 4_000;
 
 #[derive(Default)]
 struct Shared {
@@ -101,23 +104,56 @@ fn answer(shared: &Shared, mut stream: &UnixStream) -> io::Result<()> {
     stream.write_all(format!("{}\n", serde_json::to_string(&report)?).as_bytes())
 }
 
+/// A guard that has stalled could take no renewal, although the lease may still be open. So it
+/// freezes the containers instead of killing them, and gives the node time to renew.
+#[derive(Default)]
+struct Reprieve {
+    until_ms: u64,
+    frozen: Vec<String>,
+}
+
+impl Reprieve {
+    /// Returns those of the forbidden containers that must be killed.
+    fn spare(&mut self, lease: &GuardedLease, now_ms: u64) -> Vec<String> {
+        let (forbidden, for_good) = (lease.forbidden(now_ms), lease.forbidden(0));
+        let is_spared = |id: &String| now_ms < self.until_ms && !for_good.contains(id);
+        let (spared, doomed): (Vec<_>, Vec<_>) = forbidden.iter().cloned().partition(is_spared);
+        self.frozen.retain(|id| !forbidden.contains(id));
+        set_frozen(&self.frozen, false);
+        self.frozen = spared;
+        if set_frozen(&self.frozen, true) { doomed } else { forbidden }
+    }
+}
+
+/// Returns whether that has worked.
+fn set_frozen(containers: &[String], freezes: bool) -> bool {
+    containers.is_empty()
+        || Freezer::find(containers)
+            .is_ok_and(|all| all.iter().filter(|it| it.set(freezes).is_err()).count() == 0)
+}
+
 fn enforce(shared: &Shared) {
-    let mut lease = shared.lease.lock();
+    let (mut lease, mut reprieve, mut looked) = (shared.lease.lock(), Reprieve::default(), now_ms());
     loop {
         let began = now_ms();
-        let forbidden = lease.forbidden(began);
+        if began - std::mem::replace(&mut looked, began) > STALL_MS && reprieve.frozen.is_empty() {
+            reprieve.until_ms = began + REPRIEVE_MS;
+        }
+        let doomed = reprieve.spare(&lease, began);
         // With the lock, so that a container that the node may start again is not killed
         // afterwards.
-        let pause_ms = match forbidden.is_empty() {
+        let pause_ms = match doomed.is_empty() && reprieve.frozen.is_empty() {
             true => lease.until_ms.saturating_sub(began).clamp(1, WATCH_MS),
             false => {
-                kill(&forbidden);
+                kill(&doomed);
                 SEARCH_MS.max((now_ms() - began) * SEARCH_PART).min(WATCH_MS)
             }
         };
-        match lease.sessions.values().all(|(_, containers)| containers.is_empty()) {
-            true => shared.changed.wait(&mut lease),
-            false => drop(shared.changed.wait_for(&mut lease, Duration::from_millis(pause_ms))),
+        if lease.sessions.values().all(|(_, containers)| containers.is_empty()) {
+            shared.changed.wait(&mut lease);
+            looked = now_ms();
+        } else {
+            shared.changed.wait_for(&mut lease, Duration::from_millis(pause_ms));
         }
     }
 }

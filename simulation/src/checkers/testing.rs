@@ -62,6 +62,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
     };
     let think = Latency::even(1_000, 2_000);
     let load = Load {
+        applications: None,
         clients: 3,
         think,
         keys: 1,

@@ -1,5 +1,6 @@
 //! The list of mutants.
 
+use super::applications;
 use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
@@ -558,6 +559,14 @@ pub const MUTANTS: &[Mutant] = &[
     projects::MOVE_A_PROJECT_WITHOUT_ITS_DATA,
     projects::FORGET_COMPLETED_JOBS,
     projects::FORGET_ANONYMOUS_VOLUMES,
+    applications::IGNORE_MAX_LOSS,
+    applications::START_BESIDE_THE_OLD_WRITER,
+    applications::CALL_A_SILENT_HOST_RUNNING,
+    applications::STOP_WITHOUT_A_VERDICT,
+    applications::ADVISE_A_POINT_OF_A_DEAD_HOST,
+    applications::REPLACE_COMPLETED_JOBS,
+    applications::FAIL_OVER_TO_AN_OLD_DEPLOY,
+    applications::FORGET_THE_CATALOG,
     Mutant {
         name: "switch-without-a-stop",
         description: "a restore or a move starts the new containers while the old ones run",

@@ -8,6 +8,7 @@
 //! with the feature `mutants` contains. This module lists and plants the mutants; `batch::hunt`
 //! decides how many seeds to try.
 
+mod applications;
 mod list;
 mod projects;
 

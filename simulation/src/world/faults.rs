@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use longshore_client::api::client::{Client, ClientError, Target};
 use longshore_client::api::identity::Peer;
+use longshore_client::api::listener::memory_listener;
 use longshore_client::api::types::{ErrorCode, LeaveQuery, NodeAvailability, NodeUpdate, RemoveQuery};
 use rand::RngExt;
 
@@ -495,6 +496,13 @@ impl World {
     /// An API client for the host's node, if one is running.
     pub(crate) fn client(&self, id: HostId) -> Option<Client> {
         self.client_as(id, None)
+    }
+
+    /// Gives `work` a client that also reaches the later processes of the host's node.
+    pub(crate) async fn with_lasting_client<T>(&self, id: HostId, work: impl AsyncFnOnce(Client) -> T) -> T {
+        let (listener, dialer) = memory_listener();
+        let forward = listener.forward(|| Some(self.hosts.lock().get(&id)?.process.clone()?.dialer));
+        futures_util::future::join(work(Client::new(Target::Memory(dialer))), forward).await.0
     }
 
     /// The same for a client that the host's node knows as `peer`. `None`: root.

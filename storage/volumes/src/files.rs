@@ -57,6 +57,10 @@ pub trait VolumeFiles: Send + Sync + Debug {
     fn free_bytes(&self) -> io::Result<u64>;
     /// The volume's own folder and everything in it, sorted by path.
     fn list(&self) -> io::Result<Vec<(Vec<u8>, Stat)>>;
+    /// Whether its own folder has no entry.
+    fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.list()?.len() <= 1)
+    }
     fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details>;
     /// Opens a regular file. `from_disk`: bypass what the kernel has cached.
     fn read(&self, path: &[u8], from_disk: bool) -> io::Result<Box<dyn FileReader>>;

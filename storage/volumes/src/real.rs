@@ -167,6 +167,15 @@ impl VolumeFiles for RealVolume {
         Ok(all)
     }
 
+    fn is_empty(&self) -> io::Result<bool> {
+        for entry in fs::Dir::read_from(&self.folder(b"")?)? {
+            if !matches!(entry.map_err(error_of)?.file_name().to_bytes(), b"." | b"..") {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details> {
         let (folder, name) = self.locate(path)?;
         let (full, mut details) = (through_proc(&folder, name), Details::default());

@@ -16,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(60);
 const CRASH: &str = "if [ $$CRASH ]; then echo no luck; exit 7; fi";
 
 /// A service that answers with the output of `says`, after the lines `more`.
-fn server(name: &str, says: &str, more: &str) -> String {
+pub(super) fn server(name: &str, says: &str, more: &str) -> String {
     format!(
         "  {name}:
     image: ${{IMAGE}}

@@ -34,6 +34,7 @@ mod full_disk;
 mod garbage;
 mod gateway;
 mod gateway_load;
+mod guarantees;
 mod health;
 mod heterogeneous_hosts;
 mod history;

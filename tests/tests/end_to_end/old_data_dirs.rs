@@ -112,7 +112,7 @@ fn assert_points(peer: &Peer, folder: &Path) {
         return assert_eq!(run(&["point", "ls", "--quiet"]), "");
     }
     assert_eq!(run(&["session", "get", "shop", "schema"]), "42\n");
-    // Releases before 0.11.0 have neither a schedule for it nor automatic failover.
+    // Only releases 0.11.0 to 0.15.0 have a schedule for it, and automatic failover.
     let shop: SessionView =
         serde_json::from_str(&run(&["session", "inspect", "shop", "--format", "json"])).expect("JSON");
     assert_eq!(shop.failover.map(|auto| auto.max_loss_ms), shop.schedule.map(|_| 90 * 60_000));

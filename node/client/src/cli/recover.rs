@@ -36,7 +36,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore recover apply
-  longshore recover apply --yes")]
+  longshore recover apply --failover --yes")]
     Apply(ApplyArgs),
 }
 
@@ -45,6 +45,9 @@ pub(super) struct ApplyArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
+    /// Then restore here, or on other nodes, what the lost nodes ran, each from its newest recovery point
+    #[arg(long)]
+    failover: bool,
 }
 
 pub(super) async fn recover(session: &mut Session<'_>, command: RecoverCommand) -> Result<(), CliError> {
@@ -75,7 +78,12 @@ async fn apply(session: &mut Session<'_>, args: ApplyArgs) -> Result<(), CliErro
     }
     let done = until_done(session, started.generation).await?;
     let event = done.events.iter().find(|event| event.generation == started.generation);
-    session.print(&event.map_or("the fleet is recovered\n".to_owned(), summary))
+    session.print(&event.map_or("the fleet is recovered\n".to_owned(), summary))?;
+    let lost: Vec<String> = plan.missing.into_iter().map(|node| node.name).collect();
+    match args.failover {
+        true => super::points::take_over(session, &lost).await,
+        false => session.print(&super::points::unprotected(&session.client.status().await?.unprotected)),
+    }
 }
 
 /// Asks for digits of the fleet's id: to find them, the operator has to look at `longshore status`,
@@ -106,7 +114,7 @@ async fn until_done(session: &mut Session<'_>, generation: u64) -> Result<Recove
             Ok(view) => {
                 heard = Instant::now();
                 let left = view.groups_starting.len();
-                if view.generation >= generation && view.has_quorum && left == 0 {
+                if view.generation >= generation && view.has_quorum && left == 0 && !view.reviving {
                     return Ok(view);
                 }
                 if view.generation >= generation && left != reported {
@@ -139,7 +147,10 @@ fn summary(event: &RecoveryEventView) -> String {
     text.push('\n');
     if event.groups_emptied > 0 {
         let groups = output::count(event.groups_emptied as usize, "group");
-        text.push_str(&format!("no copy was left of {groups}: their keys, runs and operations are lost\n"));
+        text.push_str(&format!(
+            "no copy was left of {groups}: their keys and operations are lost, and the runs \
+             that belong to no project or recovery point\n"
+        ));
     }
     text
 }

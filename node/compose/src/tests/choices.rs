@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Folder, map, web};
-use crate::{Copies, NamedContext};
+use crate::{Copies, Failover, NamedContext};
 
 const SHOP: &str = "\
 services:
@@ -174,5 +174,19 @@ fn secret_that_the_user_cannot_read_gets_a_note() {
         let keys = format!("user: {user}, secrets: [{{source: a, {grant}}}]");
         let notes = Folder::with_web(&keys, "secrets: {a: {environment: TOKEN}}").load().unwrap().notes;
         assert_eq!(notes.iter().filter(|note| note.contains("only root can read")).count(), count);
+    }
+}
+
+#[test]
+fn project_says_how_long_it_waits_for_its_host() {
+    let folder = |value: &str| {
+        Folder::new(&[("compose.yaml", &format!("x-longshore: {{failover: {value}}}\n{SHOP}"))])
+    };
+    let after = Failover::After(std::time::Duration::from_secs(90));
+    for (value, expected) in [("auto", Failover::Auto), ("1m30s", after), ("' Manual'", Failover::Manual)] {
+        assert_eq!(folder(value).load().unwrap().failover, expected);
+    }
+    for value in ["never", "90", "false"] {
+        folder(value).fails_with("is not auto, manual or a duration such as 2m");
     }
 }

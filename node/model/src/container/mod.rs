@@ -197,6 +197,12 @@ pub fn check_name(name: &str) -> Result<(), SpecError> {
 }
 
 impl ContainerSpec {
+    /// Its reservation of memory, or else its limit. 0: it has neither.
+    pub fn needed_memory_bytes(&self) -> u64 {
+        let reserved = self.more.option("memory-reservation").and_then(|bytes| bytes.parse().ok());
+        reserved.or(self.memory_bytes).unwrap_or(0)
+    }
+
     /// A container of this image with default options.
     pub fn of(image: ImageReference) -> Self {
         Self {

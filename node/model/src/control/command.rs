@@ -118,4 +118,9 @@ pub enum Command {
     Lease(LeaseCommand),
     /// Sets or removes a secret.
     Secret(Box<SecretCommand>),
+    /// Replaces the problems that a node has put on record.
+    Troubles {
+        node: NodeId,
+        all: Vec<super::troubles::Trouble>,
+    },
 }

@@ -23,6 +23,7 @@ pub mod ring;
 mod secrets;
 pub mod state;
 pub mod token;
+pub mod troubles;
 
 #[cfg(test)]
 mod recorded_tests;

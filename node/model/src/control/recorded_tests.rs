@@ -108,6 +108,17 @@ fn commands() -> Vec<(&'static str, Command)> {
                 unix_ms: 383
             }))
         ),
+        (
+            "command.troubles",
+            Command::Troubles {
+                node: NodeId(1),
+                all: vec![super::troubles::Trouble {
+                    code: "code".into(),
+                    what: "what".into(),
+                    remedy: "remedy".into()
+                }]
+            }
+        ),
         ("command.lease", Command::Lease(LeaseCommand::Doubt { node: NodeId(1), epoch: 379 })),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
     ]
@@ -259,6 +270,7 @@ fn state() -> ControlState {
         namespaces: Namespaces::default(),
         leases: NodeLeases::default(),
         secrets: Default::default(),
+        troubles: Default::default(),
         cache: CacheState::default(),
     }
 }

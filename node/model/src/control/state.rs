@@ -20,6 +20,7 @@ use super::reply::{Refusal, RefusalKind, Reply};
 use super::ring::{self, RingCommand};
 use super::secrets::Secrets;
 use super::token::Tokens;
+use super::troubles::Troubles;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
 
@@ -58,6 +59,8 @@ pub struct ControlState {
     pub leases: NodeLeases,
     /// Encoded since release 0.14.0. Older releases leave it empty.
     pub secrets: Secrets,
+    /// Encoded since release 0.16.0. Older releases leave it empty.
+    pub troubles: Troubles,
 }
 
 /// The encoded fields of a state of this level.
@@ -167,6 +170,10 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::Secret(command) => self.secrets.apply(*command).map(|()| Reply::Done),
+            Command::Troubles { node, all } => {
+                self.troubles.set(node, all, &self.membership);
+                Ok(Reply::Done)
+            }
             Command::Ring(command) => {
                 let Some(ring) = &mut self.ring else { return Err(RingError::NotFounded.into()) };
                 if let RingCommand::Begin { group, .. } = &command {
@@ -286,6 +293,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_14 {
             codec::encode_into(&self.secrets, &mut bytes);
         }
+        if level >= FormatLevel::V0_16 {
+            codec::encode_into(&self.troubles, &mut bytes);
+        }
         bytes
     }
 
@@ -313,6 +323,7 @@ impl StateMachine for ControlState {
             cache: fields.since(FormatLevel::V0_9)?,
             leases: fields.since(FormatLevel::V0_11)?,
             secrets: fields.since(FormatLevel::V0_14)?,
+            troubles: fields.since(FormatLevel::V0_16)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -334,6 +345,7 @@ impl StateMachine for ControlState {
             Command::Cache(_) => FormatLevel::V0_9,
             Command::Lease(_) => FormatLevel::V0_11,
             Command::Secret(_) => FormatLevel::V0_14,
+            Command::Troubles { .. } => FormatLevel::V0_16,
             _ => FormatLevel::V0_1,
         }
     }

@@ -114,6 +114,33 @@ impl Operations {
         }
     }
 
+    /// Removes the runs of a project that have one of these versions.
+    pub(crate) fn forget_runs(&mut self, project: &SessionId, versions: &[u64], now: LogTime) {
+        let is_named = |run: &&Kept| run.service().is_some_and(|setup| versions.contains(&setup.version));
+        for run in self.of_project(project).filter(is_named).map(|run| run.run).collect::<Vec<_>>() {
+            self.change_upkeep(run, super::UpkeepChange::Release, now, 0).expect("the run is kept");
+        }
+    }
+
+    /// Adds a run that the group has lost, if it is valid and there is room. Its starts that were
+    /// under way are due again.
+    pub(crate) fn revive(&mut self, mut run: Kept, now: LogTime) {
+        for copy in &mut run.copies {
+            match &mut copy.state {
+                CopyState::Up { since, .. } => *since = now,
+                CopyState::Down { not_before, .. } => *not_before = now,
+                CopyState::Starting => copy.go_down("its group has restarted".to_owned(), now),
+                CopyState::Completed | CopyState::Released | CopyState::Exited { .. } => {}
+            }
+            copy.health_failures = None;
+        }
+        let copies: usize = self.kept.values().chain([&run]).map(|kept| kept.copies.len()).sum();
+        if self.kept.len() < KEPT_MAX && copies <= KEPT_COPIES_MAX && !self.keeps(run.run) {
+            // It was valid when its group had it.
+            let _ = self.load_kept(run);
+        }
+    }
+
     /// Lets the node of a copy remove its container. A run without copies ends.
     pub(crate) fn release_copy(&mut self, of: CopyId, Occasion { now, unix_ms, .. }: Occasion) {
         let Some(kept) = self.kept.get_mut(&of.run) else { return };

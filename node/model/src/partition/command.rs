@@ -70,6 +70,8 @@ pub enum PartitionCommand {
     },
     Session(Box<SessionCommand>),
     Project(Box<ProjectCommand>),
+    /// A node offers its copy of an application after the group has restarted.
+    Revive(Box<super::CatalogEntry>),
 }
 
 /// Commands on keys.
@@ -159,4 +161,5 @@ pub enum Reply {
     HistoriesForgotten,
     Session(Result<SessionReply, SessionError>),
     Project(ProjectReply),
+    Revived,
 }

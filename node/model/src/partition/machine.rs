@@ -213,6 +213,10 @@ impl PartitionState {
             PartitionCommand::Session(command) => {
                 Reply::Session(self.change_session(at, request.partition, *command))
             }
+            PartitionCommand::Revive(entry) => {
+                self.revive(request.partition, *entry);
+                Reply::Revived
+            }
             PartitionCommand::Project(command) => {
                 Reply::Project(self.change_project(at, request.partition, *command))
             }
@@ -344,6 +348,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
             PartitionCommand::Session(command) => command.change.level(),
             PartitionCommand::Project(command) => command.change.level(),
+            PartitionCommand::Revive(_) => FormatLevel::V0_16,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)

@@ -5,6 +5,7 @@
 //! know where its replicas are.
 
 pub mod audited;
+mod catalog;
 mod command;
 mod events;
 mod keys;
@@ -23,6 +24,7 @@ mod model_tests;
 #[cfg(test)]
 mod recorded_tests;
 
+pub use self::catalog::CatalogEntry;
 pub use command::{Command, EngineRequest, Envelope, KeyBatch, PartitionCommand, Reply, SessionOpening};
 pub use limits::{SESSION_OPEN_MS, SESSION_RENEWED_MS};
 pub use longshore_core::ring::{PartitionId, PartitionRange, partition_of};

@@ -1,15 +1,19 @@
 //! The commands of projects, and how projects limit the jobs of their sessions.
 
+use longshore_core::FormatLevel;
 use longshore_core::machine::{ApplyContext, LogTime};
 
 use super::machine::PartitionState;
 use super::{PartitionId, events};
 use crate::audit::Subject;
 use crate::image::ImageReference;
+use crate::operations::{CopyState, Kept, SessionId};
 use crate::operations::{Occasion, OperationId};
+use crate::projects::{Phase, Switched};
 use crate::projects::{
     Project, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
 };
+use crate::sessions::{Job, Report, Step};
 use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Sessions, Task};
 
 impl PartitionState {
@@ -45,14 +49,49 @@ impl PartitionState {
         let event = by.client.as_deref().map(|client| events::changed(client, &project, subject()));
         let id = OperationId { index: at.index, position: at.position, partition };
         let occasion = Occasion { id, now: at.time, unix_ms, by: by.node };
+
+        let was_deploying = self.projects.get(&project).is_some_and(|it| it.phase == Phase::Deploying);
         let (operations, sessions) = (&mut self.operations, &self.sessions);
         let around = &mut Surroundings { occasion, level: at.level, operations, sessions };
-        let replied = self.projects.apply(around, project, change);
+        let replied = self.projects.apply(around, project.clone(), change);
+
+        if was_deploying && at.level >= FormatLevel::V0_16 {
+            self.end_with_a_point(&project);
+        }
         self.record_ended(at.time, unix_ms);
         let revision = replied?;
         counted.into_iter().for_each(|operation| self.limits.count(at.time, operation));
         self.record(at.time, unix_ms, event);
         Ok(revision)
+    }
+
+    /// Makes a point due after a deploy that has replaced containers with data, or has run a job.
+    fn end_with_a_point(&mut self, name: &SessionId) {
+        let deployed = self.projects.get(name).filter(|it| it.phase == Phase::Deployed);
+        let Some((project, session)) = deployed.zip(self.sessions.get_mut(name)) else { return };
+        let is_new =
+            |run: &Kept| matches!(run.copies[0].state, CopyState::Up { since, .. } if since >= project.began);
+        let has_run_a_job = project.continuity.completed_at.values().any(|at| *at >= project.began);
+        if has_run_a_job || self.operations.stateful(name).any(is_new) {
+            session.last_attempt = None;
+        }
+    }
+
+    /// Lets the project follow a command that may have switched the runs of its session, or ended
+    /// its job. `job`: from before the command, if that has switched.
+    fn follow_job(&mut self, name: &SessionId, job: Option<Job>, occasion: (OperationId, LogTime, u64)) {
+        let Some((project, session)) = self.projects.get_mut(name).zip(self.sessions.get_mut(name)) else {
+            return;
+        };
+        if let Some(Job { task, step, source, .. }) = job {
+            let switched = match (step, source) {
+                (Step::Switch, Some(point)) if task.is_failover() => Switched::FailedOver(point.taken),
+                _ if task == Task::Move || task.is_failover() => Switched::Moved,
+                _ => Switched::Restored,
+            };
+            project.follow_switch(switched, (&mut self.operations, session), occasion);
+        }
+        project.resume_deploy(&mut self.operations, session, occasion.1);
     }
 
     pub(super) fn change_session(
@@ -65,7 +104,8 @@ impl PartitionState {
             SessionChange::Begin(job) => {
                 matches!(job.task, Task::Move | Task::Failover { .. } | Task::AutoFailover { .. })
             }
-            SessionChange::SetFailover { max_loss_ms } => max_loss_ms.is_some(),
+            SessionChange::SetFailover { max_loss_ms }
+            | SessionChange::UpdateWithFailover { max_loss_ms, .. } => max_loss_ms.is_some(),
             _ => false,
         };
         let name = command.session.clone();
@@ -81,10 +121,19 @@ impl PartitionState {
             (OperationId { index: at.index, position: at.position, partition }, command.unix_ms);
         let switches = |sessions: &Sessions| sessions.get(&name).map(|session| session.switches);
         let before = switches(&self.sessions).unwrap_or(0);
-        self.projects.note_completed(&command.session, &self.operations, at.level);
+        let switching = matches!(
+            command.change,
+            SessionChange::Report { report: Report::Switch(_) | Report::SwitchBack { .. }, .. }
+        );
+        let job = self.sessions.get(&name).filter(|_| switching).and_then(|session| session.job.clone());
+        self.projects.note_completed(&command.session, &self.operations, (at.level, at.time));
         let replied = self.sessions.apply(id, at, &mut self.operations, command);
-        if switches(&self.sessions).is_some_and(|after| after != before) {
+        let has_switched = switches(&self.sessions).is_some_and(|after| after != before);
+        if has_switched {
             self.projects.follow_session(&name, &mut self.operations, &self.sessions);
+        }
+        if at.level >= FormatLevel::V0_16 {
+            self.follow_job(&name, job.filter(|_| has_switched), (id, at.time, unix_ms));
         }
         self.record_ended(at.time, unix_ms);
         replied

@@ -65,6 +65,13 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
         ),
         ("partition-command.session", PartitionCommand::Session(session())),
         (
+            "command.revive",
+            PartitionCommand::Revive(Box::new(CatalogEntry::of_session(
+                crate::sessions::Session::named("shop".parse().expect("a valid name")),
+                (391, LogTime(392))
+            )))
+        ),
+        (
             "partition-command.project",
             PartitionCommand::Project(Box::new(ProjectCommand {
                 project: "shop".parse().expect("valid session name"),
@@ -149,6 +156,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("reply.merged", Reply::Merged { index: 361, refused: 362 }),
         ("reply.session", Reply::Session(Ok(SessionReply::Done))),
         ("reply.project", Reply::Project(Ok(365))),
+        ("reply.revived", Reply::Revived),
         ("reply.histories-forgotten", Reply::HistoriesForgotten),
         ("reply.keys", Reply::Keys { index: 351, replies: vec![Err(KeyError::NotFound)] }),
     ]

@@ -5,6 +5,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 
 use super::record::{Failure, Project, Standby, Trial};
+use super::restoring::Patience;
 use super::service::{Pin, Service};
 use super::stores::SpotReport;
 use crate::added::Added;
@@ -54,6 +55,8 @@ pub struct Deployment {
     pub is_of_0_15: Added<bool, 2>,
     /// The host on which it replaces the containers of Compose.
     pub take_over: Added<Option<NodeId>, 3>,
+    /// `None`: it stays as it is. Since release 0.16.0.
+    pub patience: Added<Option<Patience>, 4>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
     /// Volumes that exist on these hosts.
@@ -106,6 +109,7 @@ impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Deploy(deployment) if deployment.patience.is_some() => FormatLevel::V0_16,
             Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
             Self::Spots { .. } => FormatLevel::V0_15,
             Self::Steps { steps, .. } => steps.iter().map(Step::level).max().unwrap_or(FormatLevel::V0_14),
@@ -163,6 +167,8 @@ pub struct ProjectInfo {
     pub project: Project,
     /// Oldest first.
     pub runs: Vec<Kept>,
+    /// The nodes that have its newest recovery point. Since release 0.16.0.
+    pub holders: Added<Vec<NodeId>, 2>,
     /// A job of the session works on the runs with volumes; and it keeps them stopped.
     pub has_job: bool,
     pub is_held: bool,

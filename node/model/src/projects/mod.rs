@@ -14,6 +14,7 @@ mod plan;
 mod record;
 #[cfg(test)]
 mod recorded_tests;
+mod restoring;
 mod routes;
 mod service;
 mod steps;
@@ -22,6 +23,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::restoring::Switched;
+pub use self::restoring::{Continuity, Patience};
 pub use command::*;
 pub use neighbours::{Hold, Neighbour, Site};
 pub use plan::{

@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
+use super::restoring::Continuity;
 use super::service::{Copies, Pin, Service, set_versions};
 use super::stores::Stores;
 use crate::added::Added;
@@ -123,6 +124,7 @@ pub struct Project {
     pub stores: Added<Stores, 2>,
     /// The versions that have exited with code 0, oldest first. Since release 0.15.0.
     pub completed: Added<Vec<u64>, 4>,
+    pub continuity: Added<Continuity, 5>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -157,6 +159,7 @@ impl Project {
             unready: BTreeSet::new(),
             stores: Added::default(),
             completed: Added::default(),
+            continuity: Added::default(),
             refusal: None,
             home: None,
             standby: None,
@@ -165,6 +168,11 @@ impl Project {
             exposed: BTreeMap::new(),
             secrets_revision: 0,
         }
+    }
+
+    /// Whether none of its services may run twice, not even for a moment.
+    pub fn is_exclusive(&self) -> bool {
+        self.continuity.patience == super::Patience::Endless
     }
 
     /// The service with this name, as it should run.
@@ -186,6 +194,22 @@ impl Project {
     /// The data that keeps the project on a host, with that host.
     pub fn pins(&self) -> BTreeMap<Pin, NodeId> {
         self.services.iter().flat_map(|service| self.data_of(service)).collect()
+    }
+
+    /// The services of which only other versions run, between deploys.
+    pub fn outdated_services(&self, runs: &[&Kept]) -> Vec<&str> {
+        let is_outdated = |service: &&Service| {
+            let mut own = runs
+                .iter()
+                .filter_map(|run| run.service())
+                .filter(|it| it.service == service.name)
+                .peekable();
+            own.peek().is_some()
+                && own.all(|it| it.version != service.version())
+                && !self.is_job(&service.name)
+        };
+        let settled = self.services.iter().filter(|_| self.phase == Phase::Deployed);
+        settled.filter(is_outdated).map(|service| service.name.as_str()).collect()
     }
 
     /// The services that have fewer containers than they should, between deploys. One that was

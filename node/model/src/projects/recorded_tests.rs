@@ -217,6 +217,7 @@ fn projects_are_encoded_as_recorded() {
     let info = ProjectInfo {
         project: project(),
         runs: Vec::new(),
+        holders: Vec::new().into(),
         has_job: true,
         is_held: false,
         now: LogTime(730),
@@ -234,6 +235,13 @@ fn projects_are_encoded_as_recorded() {
     let take_over =
         Deployment { is_of_0_15: true.into(), take_over: Some(NODE).into(), ..Deployment::default() };
     records.check_standard(vec![("deployment.take-over", take_over)]);
+    let (patience, completed_at) = (Patience::For(731), [(732, LogTime(733))].into());
+    let continuity =
+        Continuity { patience, begun: LogTime(734), completed_at, failed_over_to: Some(LogTime(735)) };
+    records
+        .check_stored(vec![("project.continuity", Project { continuity: continuity.into(), ..project() })]);
+    let endless = Deployment { patience: Some(Patience::Endless).into(), ..Deployment::default() };
+    records.check_standard(vec![("deployment.patience", endless)]);
     records.check_standard(each![
         ("error.unknown", ProjectError::Unknown),
         ("error.outdated", ProjectError::Outdated),

@@ -196,6 +196,16 @@ impl Service {
         }
     }
 
+    /// The memory that its containers need on one host: their reservation, or else their limit.
+    pub fn memory_bytes(&self, all: &[Self]) -> u64 {
+        let count = match self.copies {
+            Copies::Replicas(count) if !self.is_spread(all) => count,
+            Copies::Replicas(count) => count.min(1),
+            Copies::Global => 1,
+        };
+        self.container.needed_memory_bytes().saturating_mul(count.into())
+    }
+
     /// Whether it waits for the service with this name.
     pub fn depends_on(&self, name: &str) -> bool {
         self.needs.iter().any(|(needed, _)| needed == name)
@@ -220,6 +230,7 @@ impl Service {
 
     /// Whether an old container must have ended before its replacement starts.
     pub fn stops_first(&self, all: &[Self]) -> bool {
+        longshore_core::mutant!("start-beside-the-old-writer" => return false);
         let (container, setup) = (&self.container, self.setup());
         let has_address = setup.networks.iter().any(|it| it.ipv4.or(it.ipv6).is_some() || it.mac.is_some());
         let on_host =

@@ -130,7 +130,7 @@ impl Project {
             return Err(ProjectError::Busy);
         }
         if let Some(released) = run.and_then(|run| run.copies.get(copy.copy as usize)) {
-            let is_awaited = self.phase.is_rolling() || self.phase == Phase::Removed;
+            let is_awaited = self.phase.is_rolling() || self.phase == Phase::Removed || self.is_exclusive();
             self.vacated.extend(is_awaited.then_some(released.node));
             around.operations.release_copy(copy, around.occasion);
         }

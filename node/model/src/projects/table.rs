@@ -9,6 +9,7 @@ use longshore_core::ring::PartitionRange;
 
 use super::command::*;
 use super::record::*;
+use super::restoring::Continuity;
 use super::service::{Copies, Pin, Service};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::codec;
@@ -105,7 +106,7 @@ impl Projects {
         if !name.is_valid() || name.partition() != around.occasion.id.partition {
             return Err(invalid("the project belongs to another partition"));
         }
-        self.note_completed(&name, around.operations, around.level);
+        self.note_completed(&name, around.operations, (around.level, around.occasion.now));
         let (revision, is_forgotten) = match change {
             ProjectChange::Deploy(deployment) => (self.deploy(around, &name, *deployment)?, false),
             ProjectChange::Remove { forgets_data } => {
@@ -113,6 +114,7 @@ impl Projects {
                 project.begin(Phase::Removed, Vec::new(), around.occasion);
                 (project.previous, project.standby) = (None, None);
                 project.trials.clear();
+                project.begin_anew(around);
                 project.completed.clear();
                 project.data.retain(|_, _| !forgets_data);
                 (project.revision, false)
@@ -136,9 +138,21 @@ impl Projects {
     }
 
     /// Must precede every command that can remove or replace runs of the project.
-    pub(crate) fn note_completed(&mut self, name: &SessionId, operations: &Operations, level: FormatLevel) {
-        if let Some(project) = self.records.get_mut(name).filter(|_| level >= FormatLevel::V0_15) {
-            project.note_completed(operations);
+    pub(crate) fn note_completed(
+        &mut self,
+        name: &SessionId,
+        operations: &Operations,
+        (level, now): (FormatLevel, LogTime),
+    ) {
+        let Some(project) = self.records.get_mut(name).filter(|_| level >= FormatLevel::V0_15) else {
+            return;
+        };
+        let before = project.completed.0.clone();
+        project.note_completed(operations);
+        if level >= FormatLevel::V0_16 {
+            let (completed, times) = (&project.completed, &mut project.continuity.completed_at);
+            times.retain(|version, _| completed.contains(version));
+            times.extend(completed.iter().filter(|it| !before.contains(it)).map(|version| (*version, now)));
         }
     }
 
@@ -158,6 +172,10 @@ impl Projects {
         new.services.iter_mut().for_each(|service| project.stores.give_to(service));
         self.check_room(around.operations, &project, &new)?;
         let addresses = self.addresses_for(&project, &new.services)?;
+        if new.abandons_data || project.revision == 0 {
+            project.begin_anew(around);
+        }
+        project.continuity.patience = new.patience.unwrap_or(project.continuity.patience);
         if new.abandons_data {
             project.abandon_data(around)?;
         }
@@ -249,6 +267,34 @@ impl Projects {
         self.records.get(name)
     }
 
+    pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Project> {
+        self.records.get_mut(name)
+    }
+
+    /// Adds a project that the group has lost. Returns false if it is invalid, or there is no room.
+    pub(crate) fn revive(&mut self, mut project: Project, now: LogTime) -> bool {
+        let is_whole = project.all_services().all(|service| service.container.service.is_some());
+        // A project that was deployed since may have got its addresses.
+        let neighbours = self.all().filter(|other| other.name.partition() == project.name.partition());
+        let used: BTreeSet<u16> = neighbours.flat_map(|other| other.addresses.values().copied()).collect();
+        let mut free = usable_addresses()
+            .filter(|it| !used.contains(it) && !project.addresses.values().any(|own| own == it));
+        let moved: Vec<_> = project
+            .addresses
+            .iter()
+            .filter(|(_, it)| used.contains(it))
+            .map(|(name, _)| (name.clone(), free.next()))
+            .collect();
+        if !is_whole || self.records.len() >= PROJECTS_MAX || moved.iter().any(|(_, number)| number.is_none())
+        {
+            return false;
+        }
+        project.addresses.extend(moved.into_iter().filter_map(|(name, number)| Some((name, number?))));
+        (project.began, project.changed, self.was_used) = (now, now, true);
+        self.records.insert(project.name.clone(), project);
+        true
+    }
+
     /// Follows a job of a project's session, which may have replaced runs.
     pub(crate) fn follow_session(&mut self, name: &SessionId, operations: &mut Operations, all: &Sessions) {
         self.records.get_mut(name).into_iter().for_each(|it| it.share_stores(operations, all.get(name)));
@@ -273,9 +319,13 @@ impl Projects {
             }
         };
         let job = sessions.get(&project.name).and_then(|session| session.job.as_ref());
+        // Only nodes of release 0.16.0 can read the holders.
+        let is_0_16 = *project.continuity != Continuity::default();
+        let newest = sessions.get(&project.name).filter(|_| is_0_16).and_then(|session| session.newest());
         Some(ProjectInfo {
             project: project.clone(),
             runs: operations.of_project(&project.name).cloned().collect(),
+            holders: newest.iter().flat_map(|point| point.complete()).collect::<Vec<_>>().into(),
             has_job: job.is_some(),
             is_held: job.is_some_and(|job| job.holds_runs),
             now,
@@ -322,6 +372,12 @@ impl Project {
         (self.began, self.changed, self.unix_ms) = (now, now, unix_ms);
         (self.failure, self.refusal) = (None, None);
         self.unready.clear();
+    }
+
+    fn begin_anew(&mut self, around: &Surroundings<'_>) {
+        if around.level >= FormatLevel::V0_16 {
+            self.continuity.begun = around.occasion.now;
+        }
     }
 
     /// A deploy has succeeded only if the containers that it leaves alone are healthy too.

@@ -1,5 +1,6 @@
 //! Projects on hosts that do at once what the log says.
 
+mod continuity;
 mod jobs;
 
 use std::collections::BTreeMap;
@@ -56,6 +57,8 @@ struct Fleet {
     at: ApplyContext,
     states: BTreeMap<NodeId, HostState>,
     neighbours: Vec<Neighbour>,
+    /// Changes what the plan knows of the hosts.
+    adjust: fn(&mut Hosts),
     /// What the hosts have done with the containers of Compose.
     handed_over: Vec<Handover>,
     /// The containers that the hosts have restarted for a plan.
@@ -72,6 +75,7 @@ impl Fleet {
             at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
+            adjust: |_| {},
             handed_over: Vec::new(),
             restarts: Vec::new(),
             history: Vec::new(),
@@ -131,7 +135,15 @@ impl Fleet {
             unable: (*state != HostState::Ready).then(|| Ineligible::Away("is away".into())),
         };
         let candidates = self.states.iter().map(candidate).collect();
-        Hosts { candidates, states: self.states.clone(), know_0_15: true, projects: self.neighbours.clone() }
+        let mut hosts = Hosts {
+            candidates,
+            states: self.states.clone(),
+            know_0_15: true,
+            projects: self.neighbours.clone(),
+            ..Hosts::default()
+        };
+        (self.adjust)(&mut hosts);
+        hosts
     }
 
     fn seen(&self, info: &ProjectInfo) -> BTreeMap<NodeId, Seen> {

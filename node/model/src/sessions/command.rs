@@ -9,6 +9,7 @@ use longshore_core::{Blob, FormatLevel, NodeId};
 use super::job::{JobId, JobProgress, Task};
 use super::point::{Point, PointChange, PointId};
 use super::record::{PointPolicy, Session, Values};
+use crate::added::Added;
 use crate::operations::{Kept, OperationId, RunPlan, SessionId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -68,12 +69,19 @@ pub enum SessionChange {
         seen: JobId,
         lease: Option<(NodeId, u64)>,
     },
+    /// [`Self::Update`] and [`Self::SetFailover`], both or neither.
+    UpdateWithFailover {
+        update: SessionUpdate,
+        max_loss_ms: Option<u64>,
+    },
 }
 
 impl SessionChange {
     /// The first level that has it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::UpdateWithFailover { .. } => FormatLevel::V0_16,
+            Self::Begin(request) if *request.is_bounded => FormatLevel::V0_16,
             Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
             Self::SetFailover { .. } | Self::Arm { .. } => FormatLevel::V0_11,
             _ => FormatLevel::V0_10,
@@ -103,6 +111,9 @@ pub struct JobRequest {
     pub source: Option<Point>,
     /// `None`: the home.
     pub target: Option<NodeId>,
+    /// It is a failover that no operator has asked for, so `--max-loss` applies. Since release
+    /// 0.16.0.
+    pub is_bounded: Added<bool, 2>,
     pub may_retarget: bool,
     /// The home and the version that the request was checked against.
     pub checked: Option<(Option<NodeId>, u64)>,

@@ -18,7 +18,7 @@ impl Encode for Session {
         }
         (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
-        (&self.retained, &self.previous, &self.points, &self.last_attempt).encode(encoder)?;
+        (&self.retained, &self.previous, &self.points, &self.covered, &self.last_attempt).encode(encoder)?;
         (&self.job, &self.ended).encode(encoder)
     }
 }
@@ -43,6 +43,7 @@ impl<Context> Decode<Context> for Session {
             retained: Decode::decode(decoder)?,
             previous: Decode::decode(decoder)?,
             points: Decode::decode(decoder)?,
+            covered: Decode::decode(decoder)?,
             last_attempt: Decode::decode(decoder)?,
             job: Decode::decode(decoder)?,
             ended: Decode::decode(decoder)?,

@@ -14,6 +14,7 @@ use super::job::{JobId, Task};
 use super::point::Point;
 use super::record::{AutoFailover, Session};
 use super::table::{Context, Replied, Stored};
+use crate::operations::Kept;
 
 /// A session that has failed over so often in this time stays: the cause probably moves with it.
 pub const FAILOVERS_MAX: usize = 3;
@@ -29,23 +30,32 @@ pub enum Stays {
     TooOften,
 }
 
+impl AutoFailover {
+    /// Whether a return to a point that was `taken` would lose more than is allowed.
+    pub fn would_lose_too_much(&self, taken: LogTime, last_write: LogTime) -> bool {
+        longshore_core::mutant!("ignore-max-loss" => return false);
+        last_write.0.saturating_sub(taken.0) > self.max_loss_ms
+    }
+}
+
 impl Session {
     /// The epoch with which the session is armed, if that is one of `home`.
     pub fn epoch_at(&self, home: NodeId) -> Option<u64> {
         self.failover.as_ref()?.lease.filter(|(node, _)| *node == home).map(|(_, epoch)| epoch)
     }
 
-    /// The point that an automatic failover would restore.
+    /// The point that an automatic failover would restore. `last_write`: the latest time at which
+    /// the containers can have written.
     ///
     /// # Errors
     /// If it must not begin.
-    pub fn failover_point(&self, now: LogTime) -> Result<&Point, Stays> {
+    pub fn failover_point(&self, runs: &[&Kept], now: LogTime, last_write: LogTime) -> Result<&Point, Stays> {
         let (auto, point) = self.failover.as_ref().zip(self.newest()).ok_or(Stays::NoPoint)?;
         let is_recent = |at: &&LogTime| now.0 < at.0 + FAILOVERS_WITHIN_MS;
         match point.taken {
             _ if auto.happened.iter().filter(is_recent).count() >= FAILOVERS_MAX => Err(Stays::TooOften),
-            taken if taken < auto.points_from => Err(Stays::NoPoint),
-            taken if now.0.saturating_sub(taken.0) > auto.max_loss_ms => {
+            taken if taken < auto.points_from || self.uncovered(point, runs).is_some() => Err(Stays::NoPoint),
+            taken if auto.would_lose_too_much(taken, last_write) => {
                 Err(Stays::LosesMoreThan(auto.max_loss_ms))
             }
             _ => Ok(point),

@@ -8,6 +8,7 @@ use longshore_core::machine::LogTime;
 
 use super::point::{Point, PointReason};
 use super::record::Consistency;
+use crate::added::Added;
 use crate::operations::OperationId;
 
 /// The place in the log at which a job began.
@@ -91,6 +92,8 @@ pub struct Job {
     pub home: Option<NodeId>,
     pub version: u64,
     pub target: NodeId,
+    /// See [`JobRequest::is_bounded`](super::JobRequest::is_bounded).
+    pub is_bounded: Added<bool, 2>,
     /// The fleet has chosen the target, and may choose another one.
     pub may_retarget: bool,
     /// The point that is restored. For a new point: the one whose packs it may share.
@@ -142,7 +145,7 @@ impl Task {
         matches!(self, Self::Failover { is_off: true } | Self::AutoFailover { .. })
     }
 
-    pub(super) fn is_failover(&self) -> bool {
+    pub(crate) fn is_failover(&self) -> bool {
         matches!(self, Self::Failover { .. } | Self::AutoFailover { .. })
     }
 

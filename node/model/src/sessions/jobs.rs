@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use longshore_core::FormatLevel;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
@@ -60,6 +61,7 @@ impl Stored {
             home,
             version,
             target,
+            is_bounded: request.is_bounded,
             may_retarget: request.may_retarget,
             source,
             draft: None,
@@ -213,6 +215,11 @@ impl Stored {
         }
         let keep_ms =
             session.policy.filter(|_| point.reason != PointReason::Import).map(|policy| policy.keep_ms);
+        // Otherwise the schedule would replace every good point by one of emptied volumes.
+        let before = session.points.iter_mut().rfind(|old| old.reason != PointReason::Import);
+        if let Some(old) = before.filter(|_| context.level >= FormatLevel::V0_16) {
+            old.is_pinned |= point.reason != PointReason::Import && point.is_far_smaller_than(old);
+        }
         let stays = |old: &Point| {
             old.is_pinned || keep_ms.is_none_or(|keep| point.taken.0 < old.taken.0.saturating_add(keep))
         };
@@ -225,6 +232,9 @@ impl Stored {
                 (job.home, Some(PointAttempt { began: job.began, error: None }));
         }
         job.source = Some(point.clone());
+        if context.level >= FormatLevel::V0_16 && point.reason != PointReason::Import {
+            session.cover_with(&point, context.operations);
+        }
         session.points.push(point);
         self.advance(context);
         Ok(())

@@ -125,6 +125,11 @@ impl Point {
         self.holders.iter().find(|holder| holder.node == node)
     }
 
+    /// Whether it has nothing, or less than a tenth of a point of some size.
+    pub fn is_far_smaller_than(&self, earlier: &Self) -> bool {
+        self.bytes < earlier.bytes / 10 && earlier.bytes >= 1 << 20 || self.bytes == 0 && earlier.bytes > 0
+    }
+
     /// The holders that have all of it.
     pub fn complete(&self) -> impl Iterator<Item = NodeId> {
         self.holders.iter().filter(|holder| holder.state != HolderState::Copying).map(|holder| holder.node)

@@ -8,6 +8,9 @@ use longshore_core::{Blob, NodeId};
 
 use super::job::{EndedJob, Job, JobId};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
+use crate::added::Added;
+use crate::operations::Kept;
+use crate::operations::Operations;
 use crate::operations::{RunPlan, SessionId};
 
 /// Most sessions with a record in one group.
@@ -140,6 +143,8 @@ pub struct Session {
     pub previous: Option<(Generation, LogTime)>,
     /// Oldest first.
     pub points: Vec<Point>,
+    /// For each volume of the newest point: since when all points have it. Since release 0.16.0.
+    pub covered: Added<BTreeMap<String, LogTime>, 2>,
     pub last_attempt: Option<PointAttempt>,
     pub job: Option<Job>,
     /// The last few, oldest first.
@@ -165,6 +170,7 @@ impl Session {
             retained: Vec::new(),
             previous: None,
             points: Vec::new(),
+            covered: Added::default(),
             last_attempt: None,
             job: None,
             ended: Vec::new(),
@@ -184,6 +190,36 @@ impl Session {
     /// The newest point that is not known to be damaged.
     pub fn newest(&self) -> Option<&Point> {
         self.own_points().find(|point| !point.is_damaged)
+    }
+
+    /// The points that are not damaged, newest first, and after them the imports.
+    pub fn restorable(&self) -> impl Iterator<Item = &Point> {
+        let mut imports: Vec<&Point> =
+            self.points.iter().filter(|it| it.reason == PointReason::Import).collect();
+        imports.sort_by_key(|point| std::cmp::Reverse(point.unix_ms));
+        self.own_points().chain(imports).filter(|point| !point.is_damaged)
+    }
+
+    /// Notes that a new point has the volumes of the present runs.
+    pub(super) fn cover_with(&mut self, point: &Point, operations: &Operations) {
+        let used = operations.stateful(&self.name).flat_map(Kept::volumes).map(|name| self.given_name(name));
+        let since = |name: &str| (name.to_owned(), self.covered.get(name).copied().unwrap_or(point.taken));
+        let covered = used.map(since).collect();
+        *self.covered = covered;
+    }
+
+    /// A volume of these runs that a point lacks, as far as is known.
+    pub fn uncovered<'a>(&'a self, point: &Point, runs: &[&'a Kept]) -> Option<&'a str> {
+        let mut used = runs.iter().flat_map(|run| run.volumes()).map(|name| self.given_name(name));
+        used.find(|name| {
+            !self.covered.is_empty() && self.covered.get(*name).is_none_or(|since| *since > point.taken)
+        })
+    }
+
+    /// A pinned point, and the one after it that is far smaller. The volumes may have been emptied.
+    pub fn shrinkage(&self) -> Option<(&Point, &Point)> {
+        let mut pairs = self.own_points().skip(1).zip(self.own_points());
+        pairs.find(|(before, after)| before.is_pinned && after.is_far_smaller_than(before))
     }
 
     /// The name that users know a volume of the engine by.

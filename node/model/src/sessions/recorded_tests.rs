@@ -14,7 +14,7 @@ const NODE: NodeId = NodeId(404);
 const POLICY: PointPolicy =
     PointPolicy { every_ms: 40_500, keep_ms: 406_000, consistency: Consistency::Stop };
 
-pub(super) fn point() -> Point {
+pub(crate) fn point() -> Point {
     Point {
         id: PointId(JOB),
         taken: LogTime(407),
@@ -70,6 +70,7 @@ fn session() -> Session {
     let job = Job {
         id: JOB,
         task: Task::Move,
+        is_bounded: false.into(),
         step: Step::Fill,
         began: LogTime(423),
         runs: vec![JOB],
@@ -105,6 +106,7 @@ fn session() -> Session {
             LogTime(436),
         )),
         points: vec![point()],
+        covered: Default::default(),
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
         ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
@@ -114,12 +116,22 @@ fn session() -> Session {
 
 fn check_commands(records: &mut Records) {
     let (task, checked) = (Task::Restore, Some((Some(NODE), 439)));
-    let request =
-        JobRequest { task, source: Some(point()), target: Some(NODE), may_retarget: false, checked };
+    let request = JobRequest {
+        task,
+        source: Some(point()),
+        is_bounded: false.into(),
+        target: Some(NODE),
+        may_retarget: false,
+        checked,
+    };
     records.check_standard(each![
         ("update", SessionChange::Update(SessionUpdate::default())),
         ("remove", SessionChange::Remove { force: true }),
         ("expire", SessionChange::Expire),
+        (
+            "update-with-failover",
+            SessionChange::UpdateWithFailover { update: SessionUpdate::default(), max_loss_ms: Some(457) }
+        ),
         ("begin", SessionChange::Begin(Box::new(request))),
         ("cancel", SessionChange::Cancel { job: JOB, why: "why".into() }),
         ("retarget", SessionChange::Retarget { job: JOB, node: NODE }),
@@ -164,6 +176,10 @@ fn check_failover(records: &mut Records) {
     let auto = AutoFailover { max_loss_ms: 452, lease, changed: JOB, points_from: LogTime(453), happened };
     records.check_stored(vec![("with-failover", Session { failover: Some(auto), ..session() })]);
     records.check_standard(vec![("auto-failover", (Task::AutoFailover { epoch: 455 }, Step::Fence))]);
+    // Since release 0.16.0.
+    let covered = std::collections::BTreeMap::from([("data".to_owned(), LogTime(456))]).into();
+    let job = session().job.map(|job| Job { is_bounded: true.into(), ..job });
+    records.check_stored(vec![("covered", Session { covered, job, ..session() })]);
 }
 
 #[test]

@@ -89,7 +89,10 @@ impl Sessions {
         if !name.is_valid() || name.partition() != id.partition {
             return Err(invalid("the session belongs to another partition"));
         }
-        let may_create = matches!(change, SessionChange::Update(_) | SessionChange::Begin(_));
+        let may_create = matches!(
+            change,
+            SessionChange::Update(_) | SessionChange::UpdateWithFailover { .. } | SessionChange::Begin(_)
+        );
         let mut stored = match self.0.remove(&name) {
             Some(stored) => stored,
             None if !may_create => return Err(SessionError::Unknown),
@@ -124,6 +127,13 @@ impl Sessions {
             SessionChange::Forget { node, volume } => Ok(stored.forget(node, &volume)),
             SessionChange::SetFailover { max_loss_ms } => stored.set_failover(context, max_loss_ms),
             SessionChange::Arm { seen, lease } => stored.arm(context, seen, lease),
+            SessionChange::UpdateWithFailover { update, max_loss_ms } => {
+                let mut changed = stored.clone();
+                let replied = changed
+                    .update(update, others(), now)
+                    .and_then(|_| changed.set_failover(context, max_loss_ms));
+                replied.inspect(|_| stored = changed)
+            }
         };
         if replied.is_ok() {
             stored.session.version = stored.session.version.max(1);
@@ -147,6 +157,18 @@ impl Sessions {
 
     pub fn get(&self, name: &SessionId) -> Option<&Session> {
         self.0.get(name).map(|stored| &stored.session)
+    }
+
+    pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Session> {
+        self.0.get_mut(name).map(|stored| &mut stored.session)
+    }
+
+    /// Adds a session that the group has lost, if there is room.
+    pub(crate) fn revive(&mut self, session: Session) {
+        if self.0.len() < SESSIONS_MAX {
+            let name = session.name.clone();
+            self.0.entry(name.clone()).or_insert(Stored { session, ..Stored::new(name) });
+        }
     }
 
     /// Sessions that have stateful runs and no record are answered too.

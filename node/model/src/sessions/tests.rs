@@ -88,6 +88,7 @@ impl Log {
             task,
             source: self.info().session.newest().cloned().or(Some(point())),
             target: Some(target),
+            is_bounded: false.into(),
             may_retarget: true,
             checked: None,
         };
@@ -146,7 +147,7 @@ impl Log {
     }
 
     fn stays(&self) -> Option<Stays> {
-        self.info().session.failover_point(self.at.time).err()
+        self.info().session.failover_point(&[], self.at.time, self.at.time).err()
     }
 
     fn set(&mut self, key: &str) {
@@ -361,4 +362,43 @@ fn new_volumes_of_different_sessions_have_different_names() {
         [("shop", 0), ("blog", 0), ("shop", 1)].map(|(name, at)| staged(name, at, FormatLevel::V0_12));
     assert!(own != of_another_group && own != of_the_same_entry, "{own}");
     assert_eq!(staged("shop", 0, FormatLevel::V0_11).matches('-').count(), 1, "as older replicas name it");
+}
+
+#[test]
+fn loss_counts_until_the_last_write_and_not_until_the_decision() {
+    let mut log = Log::new();
+    log.arm(HOME, 1).unwrap();
+    log.take_point();
+    let session = log.info().session;
+    let stays = |now, last_write| session.failover_point(&[], LogTime(now), LogTime(last_write)).err();
+    assert_eq!(stays(55_000, 65_000), Some(Stays::LosesMoreThan(60_000)));
+    assert_eq!(stays(500_000, 60_000), None);
+}
+
+#[test]
+fn refused_failover_leaves_the_other_settings_as_they_were() {
+    let mut log = Log::new();
+    log.set("mine");
+    let before = log.info();
+    let update = SessionUpdate { quota_bytes: Some(Some(1 << 30)), ..Default::default() };
+    assert!(log.change(SessionChange::UpdateWithFailover { update, max_loss_ms: Some(60_000) }).is_err());
+    assert_eq!(log.info(), before);
+}
+
+#[test]
+fn last_point_before_an_empty_one_is_kept_and_reported() {
+    let mut log = Log::new();
+    log.arm(HOME, 1).unwrap();
+    log.take_point();
+    for _ in 0..3 {
+        log.at.time.0 += 900_000;
+        let task = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };
+        log.begin(task, HOME).unwrap();
+        log.change(SessionChange::Claim { node: HOME }).unwrap();
+        log.report(Report::Captured(Box::new(Point { taken: log.at.time, bytes: 0, ..point() }))).unwrap();
+    }
+    let session = log.info().session;
+    let sizes: Vec<_> = session.points.iter().map(|point| (point.bytes, point.is_pinned)).collect();
+    assert_eq!(sizes, [(point().bytes, true), (0, false)]);
+    assert_eq!(session.shrinkage().map(|(before, _)| before.id), Some(session.points[0].id));
 }

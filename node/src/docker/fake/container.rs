@@ -35,6 +35,11 @@ pub(super) struct FakeContainer {
 }
 
 impl FakeContainer {
+    /// The container whose network it shares.
+    pub(super) fn network_owner(&self) -> Option<&str> {
+        self.request.spec.network.as_deref()?.strip_prefix("container:")
+    }
+
     pub(super) fn labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.request.spec.labels.clone();
         labels.extend(self.request.labels.clone());

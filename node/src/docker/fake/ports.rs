@@ -48,6 +48,10 @@ impl Containers {
     pub(super) fn bind(&self, name: &str) -> Result<Vec<PublishedPort>, EngineError> {
         let container = self.get(name)?;
         let network = container.request.spec.network.as_deref();
+        if let Some(owner) = container.network_owner() {
+            let detail = format!("cannot join network of a non running container: {owner}");
+            return self.get(owner)?.state.is_up().then(Vec::new).ok_or(EngineError::Refused { detail });
+        }
         if let Some(network) = network.filter(|network| !self.networks.contains(*network)) {
             return Err(EngineError::Refused { detail: format!("network {network} not found") });
         }

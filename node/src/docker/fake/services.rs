@@ -32,7 +32,7 @@ impl FakeEngine {
             running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),
             started_unix_ms: is_up.then_some(found.started_unix_ms),
             last_start_unix_ms: (found.run > 0).then_some(found.started_unix_ms),
-            joined: Vec::new(),
+            joined: found.network_owner().into_iter().map(str::to_owned).collect(),
             health_check: None,
             has_exited: found.run > u64::from(is_up),
             health: match found.health.as_deref() {

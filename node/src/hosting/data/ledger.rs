@@ -12,7 +12,8 @@ use longshore_core::Runtime;
 use super::merge::{Fingerprint, Manifest};
 use super::{Hosting, failed};
 use crate::docker::EngineError;
-use crate::hosting::stored::Stored;
+use crate::stored::Stored;
+use crate::stored::file_of;
 
 const PROJECTS: Stored = Stored { dir: "ledgers", magic: b"LSP1", bytes_max: 8 << 20 };
 /// A client sends 500,000 files at most.
@@ -57,10 +58,6 @@ impl Ledger {
     }
 }
 
-fn file_of(folder: &str) -> String {
-    blake3::hash(folder.as_bytes()).to_hex()[..32].to_owned()
-}
-
 impl Hosting {
     async fn load<T: Decode<()> + Send + 'static>(&self, kind: Stored, name: String) -> Option<T> {
         let disk = Arc::clone(&self.parts.disk);
@@ -73,8 +70,7 @@ impl Hosting {
         name: String,
         value: T,
     ) -> Result<(), EngineError> {
-        let disk = Arc::clone(&self.parts.disk);
-        let saved = Runtime::blocking(move || kind.save(&*disk, &name, &value)).await.flatten();
+        let saved = kind.write(&self.parts.disk, name, Some(value)).await;
         saved.map_err(|error| failed("cannot note where the data of the project is", error))
     }
 

@@ -8,6 +8,7 @@
 //! | [`watch`] | reports writes to the project's group |
 //! | [`strangers`] | finds other containers that write to a project's data |
 //! | [`handover`] | stops the containers of Compose, and removes them or starts them again |
+//! | [`vanished`] | notices that a volume is gone, also a named one or that of a plain run |
 //! | [`ledger`] | what the host remembers for all this |
 //!
 //! Must never: remove what a container has written.
@@ -20,6 +21,9 @@ mod merge;
 #[cfg(test)]
 mod recorded_tests;
 mod strangers;
+mod vanished;
+#[cfg(test)]
+mod vanished_tests;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -30,6 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 pub(crate) use self::strangers::Survey;
+pub(crate) use self::vanished::VolumeOwner;
 use super::Hosting;
 use crate::docker::EngineError;
 use crate::ports::DataHost;
@@ -43,6 +48,7 @@ pub(super) struct DataState {
     /// By project: sentences about other containers that write to its data.
     strangers: Mutex<BTreeMap<String, Vec<String>>>,
     handovers: Mutex<handover::Handovers>,
+    volumes: vanished::Volumes,
 }
 
 fn failed(what: impl std::fmt::Display, error: impl std::fmt::Display) -> EngineError {

@@ -43,5 +43,13 @@ fn ledgers_and_surveys_are_encoded_as_recorded() {
         missing_networks: vec!["edge".into()],
     };
     records.check(vec![("survey", survey)], |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    // Since release 0.16.0.
+    use super::vanished::Content::*;
+    records.check_stored(vec![("volume", super::vanished_tests::note(Data))]);
+    records.check_stored(vec![("volume.contents", [Nothing, Unknown, Data, Gone])]);
+    records.check_stored(vec![(
+        "wanted",
+        crate::leases::Wanted { restarts_max: Some(903), secrets: Vec::new() },
+    )]);
     records.finish();
 }

@@ -12,6 +12,7 @@ use longshore_model::operations::Origin;
 use super::Hosting;
 use super::folders::volume_of;
 use crate::docker::{EngineError, MountUser};
+use crate::hosting::PROJECT_LABEL;
 use crate::ports::{FolderState, Located};
 
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
@@ -55,7 +56,7 @@ fn sources<'a>(specs: &[&'a ContainerSpec]) -> Vec<(&'a ServiceSetup, &'a Folder
 }
 
 impl Hosting {
-    fn is_of_the_fleet(&self, user: &MountUser) -> bool {
+    pub(super) fn is_of_the_fleet(&self, user: &MountUser) -> bool {
         Origin::of(&user.labels, &user.name, &self.parts.core.fleet.to_string()).is_some()
     }
 
@@ -89,6 +90,21 @@ impl Hosting {
             Some(MountUser { name, .. }) => Err(EngineError::Host {
                 reason: format!("Compose runs the service as {name}; deploy with --take-over"),
             }),
+        }
+    }
+
+    /// Fails while another container of the same image writes to a volume of a project's container:
+    /// that is a second database.
+    pub(super) fn refuse_twin(&self, own: &MountUser, users: &[MountUser]) -> Result<(), EngineError> {
+        let volumes = || own.mounts.iter().filter(|it| it.is_writable && !it.is_path());
+        let is_twin = |other: &&MountUser| {
+            let mut written = other.mounts.iter().filter(|it| it.is_writable);
+            let is_like = other.is_up && other.image_id == own.image_id && !self.is_of_the_fleet(other);
+            is_like && written.any(|theirs| volumes().any(|it| it.source == theirs.source))
+        };
+        match users.iter().find(is_twin).filter(|_| own.labels.contains_key(PROJECT_LABEL)) {
+            Some(twin) => Err(super::undecided(format!("the container {} writes to it", twin.name))),
+            None => Ok(()),
         }
     }
 

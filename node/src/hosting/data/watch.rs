@@ -157,6 +157,11 @@ impl Hosting {
             let change = ProjectChange::Spots { node: me, reports };
             let replied = self.parts.router.change_project(&info.project.name, change, me.into()).await;
             replied.map_err(undecided)?.map_err(undecided)?;
+            // Its runs have further volumes now.
+            let Some(info) = self.read_project(name).await? else { return Ok(()) };
+            for run in info.runs.iter().filter(|run| run.copies.iter().any(|copy| copy.node == me)) {
+                self.note_volumes(&super::VolumeOwner::of(run, Some(&info.project)), &run.volumes()).await?;
+            }
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use longshore_raft::consensus::monitor::{Monitor, MonitorOptions};
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::TransportRef;
 use longshore_raft::transport::pki::Authority;
+use longshore_raft::transport::relay::Relay;
 use longshore_storage::log::{Committer, Damage, SegmentedLog};
 use longshore_storage::snapshot::SnapshotStore;
 use longshore_storage::{Disk, LogStore, StreamId, StreamState};
@@ -134,8 +135,9 @@ impl<'a> Connection<'a, '_> {
         let inventory =
             self.engine.take().map(|(engine, tables)| Inventory::new(engine, tables, Arc::clone(&counters)));
         let (intake, admission) = (self.intake(&storage, inventory.as_ref()), Admission::closed());
-        let transport = self.listen(&storage, &intake, &admission).await?;
-        let core = self.open_core(&storage, &intake, &transport, inventory.as_ref(), counters).await?;
+        let (transport, relay) = self.listen(&storage, &intake, &admission).await?;
+        let core =
+            self.open_core(&storage, &intake, (&transport, relay), inventory.as_ref(), counters).await?;
         if let Some(authority) = founding {
             found(&core, self.store, self.options, &authority, self.node.identity.key()).await?;
         }
@@ -203,14 +205,16 @@ impl<'a> Connection<'a, '_> {
         storage: &Storage,
         intake: &Arc<MessageHandler>,
         admission: &Arc<Admission>,
-    ) -> Result<TransportRef, NodeError> {
+    ) -> Result<(TransportRef, Arc<Relay>), NodeError> {
         let Storage { lineage, formats, peers, .. } = storage;
         let gatekeeper =
             Arc::new(PeerGatekeeper { lineage: Arc::clone(lineage), formats: Arc::clone(formats) });
+        let relay = Relay::new(gatekeeper, intake.clone());
         let transport = self
             .network
-            .start(&self.node.identity, gatekeeper, intake.clone(), admission.clone())
+            .start(&self.node.identity, relay.clone(), relay.clone(), admission.clone())
             .map_err(|detail| NodeError::Listen { address: self.options.advertise, detail })?;
+        let transport = relay.over(transport);
         lineage.set_transport(&transport);
         let told = Arc::clone(lineage);
         intake.router.on_rollback(move |node| told.report_rollback(node));
@@ -221,7 +225,7 @@ impl<'a> Connection<'a, '_> {
         // Peers that did not answer in time are needed too: they refuse the connection until this
         // start has made its claim there.
         transport.set_peers(lineage.update_members(peers, &[]), Vec::new());
-        Ok(transport)
+        Ok((transport, relay))
     }
 
     fn start_monitor(
@@ -256,12 +260,17 @@ impl<'a> Connection<'a, '_> {
         &self,
         storage: &Storage,
         intake: &MessageHandler,
-        transport: &TransportRef,
+        (transport, relay): (&TransportRef, Arc<Relay>),
         inventory: Option<&Arc<Inventory>>,
         counters: Arc<Counters>,
     ) -> Result<Arc<Core>, NodeError> {
         let (identity, monitor) =
             (&self.node.identity, self.start_monitor(storage, &intake.router, transport));
+        let (watcher, formats) = (Arc::downgrade(&monitor), Arc::clone(&storage.formats));
+        relay.set_helpers(move || {
+            let monitor = watcher.upgrade().filter(|_| formats.agreed() >= FormatLevel::V0_16);
+            monitor.map(|monitor| monitor.heard()).unwrap_or_default()
+        });
         let group = Group::<ControlState>::open(GroupOptions {
             group: GroupId::CONTROL,
             replica: self.node.replica,
@@ -285,6 +294,7 @@ impl<'a> Connection<'a, '_> {
             lineage: Arc::clone(&storage.lineage),
             group,
             monitor,
+            relay,
             formats: Arc::clone(&storage.formats),
             engine: inventory.map(Inventory::engine),
             engine_host: self.engine_host.clone(),

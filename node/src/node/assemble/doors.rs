@@ -86,6 +86,7 @@ impl Base<'_> {
             Runtime::run_loop("trace exporter", exporter.run());
             Runtime::run_loop("traces of former leaders", service.clone().take_over_traces(tasks.clone()));
         }
+        run_until_stopped("troubles", tasks, service.clone().publish_troubles());
         Runtime::run_loop("events", service.clone().note_events(tasks.clone()));
         service
     }

@@ -15,6 +15,7 @@ use crate::inventory::Inventory;
 use crate::leases::{LeaseWatch, Leases};
 use crate::load::ImageWatch;
 use crate::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
+use crate::points::CatalogPublisher;
 use crate::points::{Points, PointsOptions, Scheduler};
 use crate::ports::{Fence, ProjectHost, VolumeHost};
 use crate::projects::{ProjectParts, Projects};
@@ -45,6 +46,7 @@ impl Base<'_> {
             balancers: self.options.proxy.balancers.clone(),
         });
         run_until_stopped("hosting", &self.tasks, hosting.clone().run());
+        run_until_stopped("vanished volumes", &self.tasks, hosting.clone().watch_volumes());
         run_until_stopped("data of projects", &self.tasks, hosting.clone().watch_data());
         hosting
     }
@@ -72,17 +74,18 @@ impl Base<'_> {
         fence: Option<Arc<dyn Fence>>,
     ) -> Work {
         let Self { core, intake, tasks, .. } = self;
-        let (router, me) = (self.router(), core.me);
-        intake.contexts.ask_needs_of(move || {
-            let router = router.clone();
-            Box::pin(async move { router.open_contexts(me).await.map_err(|error| error.to_string()) })
-        });
         let usage = self
             .inventory
             .as_ref()
             .map(|inventory| self.follow_engine(inventory, hosting.clone()))
             .unwrap_or_default();
-        let leases = Leases::new(core.clone(), self.router(), volumes.clone(), self.options.point_timings);
+        let leases = Leases::new(
+            core.clone(),
+            self.router(),
+            volumes.clone(),
+            self.options.point_timings,
+            self.disk.clone(),
+        );
         if volumes.is_some() {
             run_until_stopped("node lease", tasks, leases.clone().keep());
         }
@@ -108,10 +111,25 @@ impl Base<'_> {
         }
         let (points, scaler) =
             (self.start_points(volumes, leases.clone(), lifecycle.clone()), self.start_scaler());
+        self.keep_contexts(&points);
         let pools = self.start_operations(leases, lifecycle);
         intake.projects.open(&projects);
         run_until_stopped("project controller", tasks, projects.clone().run());
         Work { usage, points, scaler, pools, projects }
+    }
+
+    /// Tells which build contexts and archives are needed.
+    fn keep_contexts(&self, points: &Arc<Points>) {
+        // Weak, because points use the contexts.
+        let (router, me, points) = (self.router(), self.core.me, Arc::downgrade(points));
+        self.intake.contexts.ask_needs_of(move || {
+            let (router, points) = (router.clone(), points.upgrade());
+            Box::pin(async move {
+                let mut open = router.open_contexts(me).await.map_err(|error| error.to_string())?;
+                open.held.extend(points.ok_or("the node is stopping")?.archives().await);
+                Ok(open)
+            })
+        });
     }
 
     /// Passes events of the engine to all parts that need them. Returns what containers use.
@@ -166,6 +184,12 @@ impl Base<'_> {
             stop: self.tasks.clone(),
         });
         self.intake.points.open(&points);
+        run_until_stopped("revival", &self.tasks, points.clone().revive());
+        run_until_stopped(
+            "catalog",
+            &self.tasks,
+            CatalogPublisher::new(points.clone(), self.replicas.clone()).run(),
+        );
         run_until_stopped("pack collector", &self.tasks, points.clone().collect());
         run_until_stopped(
             "point scheduler",

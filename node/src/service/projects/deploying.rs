@@ -7,6 +7,7 @@ use longshore_client::api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};
+use longshore_model::projects::Patience;
 use longshore_model::projects::{self as model, *};
 
 use super::builds::builds_of;
@@ -112,6 +113,7 @@ impl Service {
         let is_of_0_15 = true.into();
         let mut deployment =
             Deployment { after, origin, secrets_revision, is_of_0_15, ..Deployment::default() };
+        *deployment.patience = self.patience_of(request).await?;
         let mut data = self.plan_data((name, request), known, &mut services).await?;
         let node = self.place_project(&mut deployment, (request, &data), &services, known).await?;
         let others = neighbours::others(name, &all);
@@ -167,6 +169,18 @@ impl Service {
                 folders: data.folders,
             },
         ))
+    }
+
+    /// `None`: the fleet has nodes that do not know the setting, and the request needs none.
+    async fn patience_of(&self, request: &DeployRequest) -> Result<Option<Patience>, ApiError> {
+        let patience = match request.failover {
+            ProjectFailover::Auto if self.core.formats.agreed() < FormatLevel::V0_16 => return Ok(None),
+            ProjectFailover::Auto => Patience::Usual,
+            ProjectFailover::AfterMs(ms) => Patience::For(ms),
+            ProjectFailover::Manual => Patience::Endless,
+        };
+        until_agreed(&self.core, FormatLevel::V0_16).await.map_err(group_error)?;
+        Ok(Some(patience))
     }
 
     /// Returns the services whose tags the policy wants pinned, too.

@@ -8,6 +8,7 @@ mod compose;
 mod data;
 mod deploying;
 mod images;
+mod listing;
 mod neighbours;
 mod networks;
 mod ports;
@@ -56,7 +57,7 @@ fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
 #[async_trait]
 impl ProjectService for Service {
     async fn list_projects(&self) -> Result<Vec<ProjectView>, ApiError> {
-        Ok(self.project_views(self.router.projects().await.map_err(router_error)?).await)
+        self.all_project_views().await
     }
 
     async fn inspect_project(&self, name: String) -> Result<ProjectView, ApiError> {

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use longshore_core::GroupId;
+use longshore_model::operations::Kept;
+
+use crate::ring::PartitionReplica;
 use crate::service::Service;
 use crate::service::problems::{Code, Problem};
 use crate::service::views::list_names;
@@ -9,6 +13,12 @@ use crate::service::views::list_names;
 impl Service {
     /// Those of this host's proxy, and of the projects in groups with a replica here.
     pub(in crate::service) fn project_problems(&self) -> Vec<Problem> {
+        let of_fleet = self.short_services(self.replicas.all()).into_iter().chain(self.projects_apart());
+        self.host_problems().into_iter().chain(of_fleet).collect()
+    }
+
+    /// Those that only this host sees.
+    pub(in crate::service) fn host_problems(&self) -> Vec<Problem> {
         let proxy = self.work.projects.own_proxy();
         let conflicts: Vec<_> = proxy.faults().collect();
         let ports = conflicts.first().map(|(project, port, why)| {
@@ -24,8 +34,22 @@ impl Service {
         let remedy = "remove it with `docker rm -f`, or deploy with --take-over if it is Compose's";
         let writers = self.work.projects.foreign_writers().into_iter();
         let writers = writers.map(|what| Problem::new(Code::ForeignWriter, what, remedy));
-        let own = ports.into_iter().chain(others).chain(writers).map(|problem| problem.of([self.core.me]));
-        own.chain(self.short_services()).chain(self.projects_apart()).collect()
+        let own = ports.into_iter().chain(others).chain(writers).chain(self.container_problems());
+        own.map(|problem| problem.of([self.core.me])).collect()
+    }
+
+    fn container_problems(&self) -> Vec<Problem> {
+        let (hosting, host) = (self.work.projects.hosting(), self.node_name(self.core.me));
+        let down = hosting.failed_services();
+        let lack = down.first().map(|(project, _)| {
+            let names: Vec<String> =
+                down.iter().map(|(project, service)| format!("{project}/{service}")).collect();
+            let names = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
+            let what = format!("containers on {host} have exited, or are unhealthy: {names}");
+            Problem::new(Code::ContainersDown, what, format!("see `longshore deploy ls {project}`"))
+        });
+        let gone = hosting.vanished_volumes().into_iter();
+        gone.map(|(what, remedy)| Problem::new(Code::VolumeGone, what, remedy)).chain(lack).collect()
     }
 
     fn projects_apart(&self) -> Option<Problem> {
@@ -35,13 +59,22 @@ impl Service {
         Some(Problem::new(Code::ProjectsApart, what, remedy))
     }
 
-    fn short_services(&self) -> Option<Problem> {
+    pub(in crate::service) fn short_services(
+        &self,
+        replicas: Vec<(GroupId, PartitionReplica)>,
+    ) -> Option<Problem> {
         let mut names = BTreeSet::new();
-        for (_, replica) in self.replicas.all() {
+        for (_, replica) in replicas {
             replica.with_state(|state| {
                 for project in state.projects().all() {
                     let short = project.short_services(state.operations(), |node| self.core.is_alive(node));
-                    names.extend(short.into_iter().map(|service| format!("{}/{service}", project.name)));
+                    let runs: Vec<&Kept> = state.operations().of_project(&project.name).collect();
+                    names.extend(
+                        short
+                            .into_iter()
+                            .chain(project.outdated_services(&runs))
+                            .map(|service| format!("{}/{service}", project.name)),
+                    );
                 }
             });
         }

@@ -40,7 +40,10 @@ fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<
         _ if run.stopped => "stopped",
         (CopyState::Down { why, .. }, _) => return format!("down: {why}"),
         (CopyState::Starting, _) => "starting",
-        (_, None) => "unknown",
+        (_, None) => {
+            longshore_core::mutant!("call-a-silent-host-running" => return "running".to_owned());
+            "unknown"
+        }
         (_, Some(Some(SeenContainer { running_ms: Some(_), health, .. }))) => match health {
             Health::Unchecked => "running",
             Health::Starting => "starting",
@@ -85,9 +88,12 @@ impl Service {
             .caller
             .rights
             .check(Permission::Logs, Target { session: Some(project.name.as_str()), ..Target::default() });
-        let services = project.services.iter().map(|service| ServiceView {
-            waiting: plan.waits.remove(&service.name),
-            ..self.service_view(info, service, &seen)
+        let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
+        let remark = |name: &&str| format!("{name} runs the version of an older deploy; deploy again");
+        let services = project.services.iter().map(|service| {
+            let view = self.service_view(info, service, &seen);
+            let ready = if outdated.contains(&&*service.name) { 0 } else { view.ready };
+            ServiceView { waiting: plan.waits.remove(&service.name), ready, ..view }
         });
         ProjectView {
             name: project.name.to_string(),
@@ -112,8 +118,9 @@ impl Service {
                 output: if may_read_logs.is_ok() { it.output } else { String::new() },
             }),
             blocked: plan.is_blocked || project.refusal.is_some(),
-            problems: project.refusal.iter().cloned().collect(),
+            problems: project.refusal.iter().cloned().chain(outdated.iter().map(remark)).collect(),
             unserved_ports: Vec::new(),
+            stale: false,
         }
     }
 

@@ -16,9 +16,9 @@ const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore dep
 /// Words of commands that change nothing.
 const READING: [&str; 7] = ["status", "health", "ls", "inspect", "plan", "runs", "show"];
 /// Hints about protection. They bring nothing back.
-const PRECAUTIONS: [&str; 2] = ["longshore session set ", "longshore point pin "];
+const PRECAUTIONS: [&str; 3] = ["longshore session set ", "longshore point pin ", "longshore token create"];
 /// Options that an error may ask for, as a question on a terminal would.
-const CONFIRMATIONS: [&str; 2] = ["--yes", "--confirmed-off"];
+const CONFIRMATIONS: [&str; 3] = ["--yes", "--confirmed-off", "--force"];
 /// Commands that may be needed for one project.
 const STEPS_MAX: usize = 6;
 /// How long the operator waits before each command: for the longest pause of a restart, and a job.
@@ -34,14 +34,18 @@ impl Operator<'_> {
         let mut typed = BTreeSet::new();
         loop {
             let down = self.await_services().await;
-            let Some((_, client)) = self.any_node().filter(|_| !down.is_empty()) else {
+            let Some((host, client)) = self.any_node().filter(|_| !down.is_empty()) else {
                 return !typed.is_empty();
             };
             let step = match self.next_hint(&client, &down, &typed).await {
                 _ if typed.len() >= STEPS_MAX * self.load.projects.len() => {
                     Err(format!("{down:?} do not run after {} commands", typed.len()))
                 }
-                Ok(line) => self.type_hint(&client, line.clone()).await.map(|()| line),
+                Ok(line) => {
+                    // A recovery restarts the node.
+                    let enter = async |client| self.type_hint(&client, line.clone()).await;
+                    self.world.with_lasting_client(host, enter).await.map(|()| line)
+                }
                 Err(why) => Err(why),
             };
             self.tell(AppEvent::Followed(step.clone()));

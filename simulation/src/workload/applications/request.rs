@@ -64,7 +64,7 @@ impl Version {
         service
     }
 
-    /// `port` follows from the number in the project's name.
+    /// The published port follows from the number in the project's name.
     pub(super) fn request(self, shape: &ProjectShape) -> DeployRequest {
         let mut services = Vec::new();
         services.extend(shape.database.map(|kind| self.database(shape, DATABASE, kind)));
@@ -86,6 +86,7 @@ impl Version {
             job.container.labels.insert(ENDS_LABEL.to_owned(), format!("{} {ms}", u8::from(self.job_fails)));
             job
         }));
-        DeployRequest { services, ..DeployRequest::default() }
+        let failover = if shape.is_exclusive { ProjectFailover::Manual } else { ProjectFailover::Auto };
+        DeployRequest { services, failover, ..DeployRequest::default() }
     }
 }

@@ -26,6 +26,7 @@ impl RecoveryService for FakeFleet {
             restored: false,
         };
         Ok(RecoveryView {
+            reviving: false,
             generation: is_done.into(),
             has_quorum: true,
             groups_starting: Vec::new(),

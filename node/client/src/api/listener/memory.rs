@@ -31,6 +31,17 @@ pub struct MemoryDialer {
     peer: Peer,
 }
 
+impl MemoryListener {
+    /// Passes each connection on to the listener of the moment, as a socket's path does. Returns when
+    /// all dialers of this one are dropped.
+    pub async fn forward(mut self, to: impl Fn() -> Option<MemoryDialer>) {
+        while let Some(connection) = self.incoming.recv().await {
+            // Without a listener, the connection is closed.
+            let _ = to().map(|dialer| dialer.outgoing.try_send(connection).is_ok());
+        }
+    }
+}
+
 impl MemoryDialer {
     /// A handle whose connections come from `peer`.
     pub fn with_peer(&self, peer: Peer) -> Self {

@@ -36,10 +36,25 @@ pub struct DeployRequest {
     pub on: Option<String>,
     /// Starts the project with empty volumes and folders, if the node with its data is away.
     pub move_without_data: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub failover: ProjectFailover,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<DeployFolder>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkout: Option<Checkout>,
+}
+
+/// When the containers without data leave a host that does not respond.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ProjectFailover {
+    /// Within seconds.
+    #[default]
+    Auto,
+    /// After this many ms.
+    AfterMs(u64),
+    /// Once the host is removed from the fleet. No service then ever runs twice.
+    Manual,
 }
 
 /// What Docker Compose writes into its labels and names. A change replaces no container.
@@ -389,6 +404,10 @@ pub struct ProjectView {
     pub problems: Vec<String>,
     /// Published ports that no host serves.
     pub unserved_ports: Vec<u16>,
+    /// Its group has no quorum, so this is what the node last knew. Without `services`, that is only
+    /// its name.
+    #[serde(default)]
+    pub stale: bool,
 }
 
 /// The first failure of a deploy.

@@ -69,6 +69,9 @@ pub struct RecoveryView {
     pub has_quorum: bool,
     /// Groups that are restarting.
     pub groups_starting: Vec<String>,
+    /// Nodes still give the restarted groups the projects and recovery points that those have lost.
+    #[serde(default)]
+    pub reviving: bool,
     /// Past recoveries, oldest first.
     pub events: Vec<RecoveryEventView>,
 }

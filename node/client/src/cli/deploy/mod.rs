@@ -11,6 +11,7 @@ mod show;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use longshore_compose::Failover;
 use longshore_compose::{Input, Project};
 
 pub(super) use self::show::whereabouts;
@@ -219,6 +220,11 @@ async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliErr
         prune: prune || project.removes_orphans,
         keep: project.others.iter().cloned().collect(),
         compose: request::compose_project(&project),
+        failover: match project.failover {
+            Failover::Auto => ProjectFailover::Auto,
+            Failover::After(time) => ProjectFailover::AfterMs(time.as_millis() as u64),
+            Failover::Manual => ProjectFailover::Manual,
+        },
         dry_run,
         on,
         move_without_data,

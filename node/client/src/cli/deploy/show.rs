@@ -6,6 +6,7 @@ use longshore_core::Runtime;
 use crate::api::types::*;
 use crate::cli::args::ListArgs;
 use crate::cli::error::CliError;
+use crate::cli::error::Exit;
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::session::Session;
 
@@ -45,6 +46,7 @@ pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
 fn state(view: &ProjectView) -> Text {
     let is_whole = view.services.iter().all(|it| it.ready >= it.wanted) && view.unserved_ports.is_empty();
     let (word, color) = match view.state {
+        _ if view.stale && view.revision == 0 => ("unknown", Color::Yellow),
         ProjectState::Deploying => ("deploying", Color::Yellow),
         ProjectState::RollingBack => ("rolling back", Color::Yellow),
         ProjectState::Deployed | ProjectState::Incomplete if is_whole => ("running", Color::Green),
@@ -145,6 +147,7 @@ fn projects(views: &[ProjectView], colour: bool) -> String {
         let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
         let ports: Vec<&str> =
             view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next()).collect();
+        let known = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
         vec![
             view.name.as_str().into(),
@@ -152,8 +155,8 @@ fn projects(views: &[ProjectView], colour: bool) -> String {
             format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted)).into(),
             or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
             or_none(ports.join(", ")),
-            view.revision.to_string().into(),
-            output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms)).into(),
+            known(view.revision.to_string()),
+            known(output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms))),
         ]
     };
     let head = ["PROJECT", "STATE", "READY", "HOST", "PORTS", "DEPLOY", "WHEN"];
@@ -197,16 +200,32 @@ pub(super) async fn ls(
     let lines =
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
     if let Some(name) = project {
-        let view = session.client.inspect_project(&name).await?;
-        return match list.quiet {
+        let view = present_or_last_known(session, &name).await?;
+        match list.quiet {
             true => session
-                .print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name))),
-            false => session.show(list.format, &view, containers),
-        };
+                .print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?,
+            false => session.show(list.format, &view, containers)?,
+        }
+        return check_current(&[view]);
     }
     let views = session.client.list_projects().await?;
     match list.quiet {
-        true => session.print(&lines(&mut views.iter().map(|view| &view.name))),
-        false => session.show(list.format, &views, |views, colour| projects(views, colour)),
+        true => session.print(&lines(&mut views.iter().map(|view| &view.name)))?,
+        false => session.show(list.format, &views, |views, colour| projects(views, colour))?,
     }
+    check_current(&views)
+}
+
+async fn present_or_last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, CliError> {
+    match session.client.inspect_project(name).await.map_err(CliError::from) {
+        Err(error) if error.exit == Exit::NoQuorum => {
+            let listed = session.client.list_projects().await.unwrap_or_default();
+            listed.into_iter().find(|view| view.name == name).ok_or(error)
+        }
+        found => found,
+    }
+}
+
+fn check_current(views: &[ProjectView]) -> Result<(), CliError> {
+    if views.iter().any(|view| view.stale) { Err(CliError::quiet(Exit::NoQuorum)) } else { Ok(()) }
 }

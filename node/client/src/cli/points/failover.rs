@@ -77,11 +77,21 @@ pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) ->
         return Err(CliError::new(Exit::Usage, format!("{} may still run its containers", node.name))
             .hint("make sure that the host is off, and add --confirmed-off"));
     }
-    let mut all = session.client.list_sessions().await?;
-    all.retain(|view| view.home.as_ref() == Some(&node.name));
+    fail_over_all(session, &[node.name], args.how).await
+}
+
+/// The same for nodes that a recovery has removed. Its confirmation counts for this too.
+pub(in crate::cli) async fn take_over(session: &mut Session<'_>, lost: &[String]) -> Result<(), CliError> {
+    let how = HowArgs { confirmed_off: true, dry_run: false, yes: true, job: JobArgs::USUAL };
+    if lost.is_empty() { Ok(()) } else { fail_over_all(session, lost, how).await }
+}
+
+async fn fail_over_all(session: &mut Session<'_>, nodes: &[String], how: HowArgs) -> Result<(), CliError> {
+    let (mut all, names) = (session.client.list_sessions().await?, nodes.join(", "));
+    all.retain(|view| view.home.as_ref().is_some_and(|home| nodes.contains(home)));
     let mut failed = Vec::new();
     for view in &all {
-        let one = FailoverArgs { session: view.name.clone(), to: None, point: None, how: args.how };
+        let one = FailoverArgs { session: view.name.clone(), to: None, point: None, how };
         match failover(session, one).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => {
@@ -93,8 +103,8 @@ pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) ->
     }
     let exit = if failed.len() == all.len() { Exit::Failed } else { Exit::Partial };
     match failed.is_empty() {
-        true if all.is_empty() => session.print(&format!("{} has no session with volumes\n", node.name)),
+        true if all.is_empty() => session.print(&format!("{names} has no session with volumes\n")),
         true => Ok(()),
-        false => Err(CliError::new(exit, format!("still on {}: {}", node.name, failed.join(", ")))),
+        false => Err(CliError::new(exit, format!("still on {names}: {}", failed.join(", ")))),
     }
 }

@@ -31,6 +31,11 @@ pub(in crate::cli) struct JobArgs {
     pub(super) format: Format,
 }
 
+impl JobArgs {
+    /// Waits for the job, and shows a table.
+    pub(super) const USUAL: Self = Self { detach: false, format: Format::Table };
+}
+
 /// Waits for a job that the session has already.
 pub(super) async fn begin(
     session: &mut Session<'_>,

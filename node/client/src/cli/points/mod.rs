@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-pub(super) use failover::{FenceArgs, fence};
+pub(super) use failover::{FenceArgs, fence, take_over};
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{SessionCommand, VolumeCommand, sessions, volumes};

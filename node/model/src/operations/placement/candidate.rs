@@ -75,3 +75,10 @@ impl Ineligible {
         !matches!(self, Self::Unfit(_))
     }
 }
+
+impl Candidate {
+    /// Whether this many bytes of its memory are free, as far as is known.
+    pub fn has_memory(&self, bytes: u64) -> bool {
+        self.load.is_none_or(|load| load.memory_bytes == 0 || load.memory_free_bytes >= bytes)
+    }
+}

@@ -18,6 +18,29 @@ impl<'a> Planner<'a> {
         self.hosts.able(all.iter().filter(|service| !service.is_spread(all)).map(|service| &service.places))
     }
 
+    /// The best of these hosts for the services that are not spread: one that has their memory free.
+    fn best_home(&self, among: Vec<NodeId>) -> Option<NodeId> {
+        self.best(&self.with_memory(among), &BTreeMap::new())
+    }
+
+    fn with_memory(&self, among: Vec<NodeId>) -> Vec<NodeId> {
+        let all = &self.project.services;
+        let bytes = all
+            .iter()
+            .filter(|it| !it.is_spread(all))
+            .fold(0, |sum, it| it.memory_bytes(all).saturating_add(sum));
+        self.hosts.prefer(among, |it| it.has_memory(bytes))
+    }
+
+    /// The hosts that are equally good as the standby: holders of the project's newest point, and
+    /// of those the ones in another zone.
+    fn possible_standbys(&self, home: NodeId) -> Vec<NodeId> {
+        let (mut able, zone) = (self.possible_homes().unwrap_or_default(), self.hosts.zone(home));
+        able.retain(|node| *node != home);
+        let able = self.hosts.prefer(able, |it| self.info.holders.contains(&it.node));
+        self.hosts.prefer(able, |it| it.zone.as_deref() != zone)
+    }
+
     pub(super) fn best(&self, among: &[NodeId], there: &BTreeMap<NodeId, u32>) -> Option<NodeId> {
         self.hosts.best(among, there, lot(&[self.project.name.as_str().as_bytes()]))
     }
@@ -74,9 +97,9 @@ impl<'a> Planner<'a> {
             Ok(able) => able,
             Err(why) => return present.filter(|_| state == HostState::Leaving).ok_or(why),
         };
-        let known = [present, project.standby.map(|standby| standby.node)].into_iter().flatten();
-        let best =
-            known.into_iter().find(|node| able.contains(node)).or_else(|| self.best(&able, &BTreeMap::new()));
+        let standby =
+            project.standby.map(|it| it.node).filter(|node| self.with_memory(able.clone()).contains(node));
+        let best = present.filter(|node| able.contains(node)).or(standby).or_else(|| self.best_home(able));
         best.ok_or_else(|| "no host is ready".to_owned())
     }
 
@@ -123,7 +146,9 @@ impl<'a> Planner<'a> {
     /// Whether a second host has the files, and the images that a failover would need.
     pub(super) fn prepare_standby(&mut self) -> bool {
         let (project, Ok(home)) = (self.project, self.home.clone()) else { return true };
-        let is_pinned = project.services.iter().any(|service| !service.pins().is_empty());
+        // With a recovery point, data can fail over too.
+        let is_pinned =
+            self.info.holders.is_empty() && project.services.iter().any(|it| !it.pins().is_empty());
         let is_needed = |service: &&Service| {
             service.copies != Copies::Replicas(0)
                 && (!is_pinned || service.setup().archives().next().is_some())
@@ -133,9 +158,13 @@ impl<'a> Planner<'a> {
             .guide()
             .and_then(|guide| guide.standby)
             .filter(|node| *node != home && self.possible_homes().is_ok_and(|able| able.contains(node)));
+        let possible = self.possible_standbys(home);
         let is_fit = |standby: &Standby| match of_guide {
             Some(node) => standby.node == node,
-            None => standby.node != home && !self.hosts.state(standby.node).must_be_left(),
+            None => match self.hosts.state(standby.node) {
+                HostState::Ready => possible.contains(&standby.node),
+                state => standby.node != home && !state.must_be_left(),
+            },
         };
         match project.standby.filter(is_fit) {
             _ if needed.is_empty() => true,
@@ -152,10 +181,8 @@ impl<'a> Planner<'a> {
                 false
             }
             None => {
-                let mut able = self.possible_homes().unwrap_or_default();
-                able.retain(|node| *node != home);
                 let standby = of_guide
-                    .or_else(|| self.best(&able, &BTreeMap::new()))
+                    .or_else(|| self.best_home(possible.clone()))
                     .map(|node| Standby { node, is_ready: false });
                 self.plan.steps.extend(standby.map(Step::Standby));
                 standby.is_none()

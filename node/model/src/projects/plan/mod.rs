@@ -17,6 +17,7 @@ use longshore_core::NodeId;
 pub use self::handover::handover_key;
 pub use self::renewal::Renewal;
 pub use self::world::{Health, HostState, Hosts, Preparation, Seen, SeenContainer};
+use super::Patience;
 use super::command::{ProjectInfo, STEPS_MAX, Step, current_run};
 use super::record::{Failure, Phase, Project, Trial};
 use super::service::Service;
@@ -83,9 +84,12 @@ struct Planner<'a> {
 /// `seen`: what hosts have answered since `info` was read.
 pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) -> Plan {
     let (project, home) = (&info.project, Err(String::new()));
+    let patient = hosts.with_patience(project.continuity.patience);
+    let hosts = patient.as_ref().unwrap_or(hosts);
     let mut planner =
         Planner { info, project, hosts, seen, home, settled: BTreeSet::new(), plan: Plan::default() };
-    planner.plan.is_idle = !project.phase.is_rolling();
+    let is_waiting = patient.is_some() && project.continuity.patience != Patience::Endless;
+    planner.plan.is_idle = !project.phase.is_rolling() && !is_waiting;
     planner.choose_home();
     let may_change = planner.prepare_changes() && planner.is_handed_over();
     for service in &project.services {
@@ -185,14 +189,30 @@ impl<'a> Planner<'a> {
             self.plan.steps.extend(self.copies_of(run).iter().map(|placed| Step::Release(placed.id)));
         }
         let is_due = project.phase.is_rolling()
+            || project.is_exclusive() && !project.vacated.is_empty()
             || project.phase == Phase::Removed && (project.data.is_empty() || !project.addresses.is_empty());
         if is_due && left.is_empty() && self.plan.steps.is_empty() && is_standby_ready && self.is_over() {
             self.plan.steps.push(Step::Finish);
         }
     }
 
+    /// For a project that never runs twice: a host on which it may still have a container that
+    /// the log has released.
+    fn unvacated(&mut self, besides: Option<NodeId>) -> Option<NodeId> {
+        let parts: BTreeSet<_> =
+            self.info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy.part).collect();
+        let is_left = |seen: &Seen| seen.containers.iter().all(|it| parts.contains(&it.origin.sub));
+        let (project, hosts) = (self.project, self.hosts);
+        let members =
+            project.vacated.iter().filter(|it| Some(**it) != besides && hosts.states.contains_key(it));
+        members
+            .copied()
+            .filter(|_| project.is_exclusive())
+            .find(|other| !self.seen_on(*other).is_some_and(is_left))
+    }
+
     fn is_over(&mut self) -> bool {
-        self.is_tidy() && self.is_handed_back()
+        self.unvacated(None).is_none() && self.is_tidy() && self.is_handed_back()
     }
 
     /// Whether the old containers are gone, and the new ones have their names.

@@ -208,10 +208,22 @@ impl<'a> Planner<'a> {
                     return false;
                 }
             };
+            if let Some(host) = self.unvacated(Some(node)) {
+                self.wait(
+                    service,
+                    format!("waits until {} has stopped its container", self.hosts.name(host)),
+                );
+                return false;
+            }
+            if let Some(old) = old.filter(|old| self.must_vacate(old, node)) {
+                self.plan.steps.push(Step::Release(old.id));
+                return false;
+            }
             let is_running = old.is_some_and(|old| old.is_up());
             let is_busy = is_pausing
                 || service.update.parallelism > 0 && replacing >= service.update.parallelism as usize;
-            let stops_first = service.stops_first(&project.services) || project.is_job(&service.name);
+            let is_alone = project.is_job(&service.name) || project.is_exclusive();
+            let stops_first = service.stops_first(&project.services) || is_alone;
             let stopped = old.filter(|old| !old.is_up() || stops_first);
             if is_running && is_busy
                 || !self.are_needs_met(service, is_running)

@@ -14,6 +14,10 @@ use crate::projects::service::{Condition, Copies, Service};
 impl<'a> Planner<'a> {
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
         let (service, copies) = (lineup.service, [&lineup.new[..], &lineup.old[..]].concat());
+        longshore_core::mutant!("replace-completed-jobs" => {
+            let completed = copies.iter().filter(|placed| placed.copy.state == CopyState::Completed);
+            self.plan.steps.extend(completed.map(|placed| Step::Replace { copy: placed.id, part: placed.copy.part, node: placed.copy.node, why: String::new() }));
+        });
         // Only a deploy runs a job again.
         let is_failed_job =
             self.project.is_job(&service.name) && self.project.unready.contains(&service.name);
@@ -38,6 +42,8 @@ impl<'a> Planner<'a> {
                 // It has nowhere to go, and still runs.
                 Ok(node) if node == placed.copy.node && !self.is_broken(lineup, placed) => {}
                 Err(_) if placed.is_up() && self.hosts.state(placed.copy.node).can_start() => {}
+                // Its successor is added once its host has removed it.
+                Ok(node) if self.must_vacate(placed, node) => self.plan.steps.push(Step::Release(placed.id)),
                 Ok(node) if lineup.is_spread || self.are_needs_running(service) => {
                     self.plan.steps.push(Step::Replace {
                         copy: placed.id,
@@ -51,6 +57,12 @@ impl<'a> Planner<'a> {
                 Err(why) => self.block(service, why),
             }
         }
+    }
+
+    /// Whether a copy of a project that never runs twice would be replaced on another host.
+    pub(super) fn must_vacate(&self, placed: &Placed<'_>, to: NodeId) -> bool {
+        let from = placed.copy.node;
+        self.project.is_exclusive() && from != to && self.hosts.states.contains_key(&from)
     }
 
     /// Whether a copy of a job has begun its work, or may have.
@@ -123,6 +135,8 @@ impl<'a> Planner<'a> {
         if let Some(failed) = replaced.filter(|_| able.len() > 1) {
             able.retain(|node| *node != failed.copy.node);
         }
+        let bytes = service.memory_bytes(&self.project.services);
+        let able = self.hosts.prefer(able, |it| it.has_memory(bytes));
         self.best(&able, &there)
             .ok_or_else(|| "waits for a host: all have a container with its port".to_owned())
     }
@@ -138,8 +152,11 @@ impl<'a> Planner<'a> {
             None => (service.pins().into_iter().chain(self.project.pins().into_keys()).next(), home),
         };
         let name = self.hosts.name(node);
-        Err(pin
-            .map_or_else(|| format!("waits for {name}"), |pin| format!("waits for {name}: {pin} is there")))
+        let alone = || match self.project.is_exclusive() {
+            true => format!("waits for {name}; if that is gone for good, run `longshore node rm {name}`"),
+            false => format!("waits for {name}"),
+        };
+        Err(pin.map_or_else(alone, |pin| format!("waits for {name}: {pin} is there")))
     }
 
     /// Whether a deploy may add a container to a service. `replaces`: then the services that it

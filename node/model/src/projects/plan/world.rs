@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 
 use crate::operations::Origin;
 use crate::operations::placement::{Candidate, PlacementConstraints, eligible};
+use crate::projects::Patience;
 use crate::projects::neighbours::Neighbour;
 
 /// What a host can do for projects.
@@ -33,6 +34,10 @@ pub struct Hosts {
     pub know_0_15: bool,
     /// The projects of all groups, as of their last routes.
     pub projects: Vec<Neighbour>,
+    /// For how many ms each member that is [`HostState::Lost`] has been away.
+    pub away_ms: BTreeMap<NodeId, u64>,
+    /// The names of nodes that have left.
+    pub former: BTreeMap<NodeId, String>,
 }
 
 /// The result of a container's health check.
@@ -100,7 +105,32 @@ impl Hosts {
 
     pub(super) fn name(&self, node: NodeId) -> String {
         let found = self.candidates.iter().find(|candidate| candidate.node == node);
-        found.map_or_else(|| node.to_string(), |candidate| candidate.name.clone())
+        found.map(|it| &it.name).or(self.former.get(&node)).map_or_else(|| node.to_string(), String::clone)
+    }
+
+    /// The hosts as a project sees them that waits longer than usual. `None`: they are the same.
+    pub(super) fn with_patience(&self, patience: Patience) -> Option<Self> {
+        let is_awaited = |ms: u64| match patience {
+            Patience::Usual => false,
+            Patience::For(most) => ms < most,
+            Patience::Endless => true,
+        };
+        let mut awaited = self.away_ms.iter().filter(|(_, ms)| is_awaited(**ms)).peekable();
+        awaited.peek()?;
+        let mut hosts = self.clone();
+        hosts.states.extend(awaited.map(|(node, _)| (*node, HostState::Silent)));
+        Some(hosts)
+    }
+
+    /// Those of these nodes that meet a wish, or all if none does.
+    pub(super) fn prefer(&self, nodes: Vec<NodeId>, is_good: impl Fn(&Candidate) -> bool) -> Vec<NodeId> {
+        let among = std::collections::BTreeSet::from_iter(&nodes);
+        let good = self.candidates.iter().filter(|it| among.contains(&it.node) && is_good(it));
+        Some(good.map(|it| it.node).collect::<Vec<_>>()).filter(|good| !good.is_empty()).unwrap_or(nodes)
+    }
+
+    pub(super) fn zone(&self, node: NodeId) -> Option<&str> {
+        self.candidates.iter().find(|it| it.node == node)?.zone.as_deref()
     }
 
     /// The ready hosts that meet all constraints, or why there is none.

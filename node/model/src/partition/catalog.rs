@@ -1,0 +1,121 @@
+//! Copies of an application's records, which nodes keep beside its packs. Since release 0.16.0.
+//!
+//! A group that restarts after a loss may lack a session, or its last points. The nodes then offer
+//! their copies, so a holder's disk is enough to list and restore what it holds.
+
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+use longshore_core::ring::PartitionId;
+
+use super::PartitionState;
+use crate::operations::{Kept, SessionId};
+use crate::projects::Project;
+use crate::sessions::{POINTS_MAX, Point, Session, SessionInfo};
+
+/// What a group has of one application.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct CatalogEntry {
+    /// See [`PartitionState::age`].
+    pub age: (u64, LogTime),
+    /// With version 0 if there is only a project. It has no jobs, and nothing to undo.
+    pub session: Session,
+    pub project: Option<Project>,
+    /// Those of the project, and all with volumes.
+    pub runs: Vec<Kept>,
+}
+
+impl CatalogEntry {
+    /// Without its project and its runs.
+    pub fn of_session(mut session: Session, age: (u64, LogTime)) -> Self {
+        (session.job, session.ended, session.previous, session.last_attempt) = (None, Vec::new(), None, None);
+        Self { age, session, project: None, runs: Vec::new() }
+    }
+
+    /// As a read of the session would return it. No log tells the time since, so the wall clock does.
+    pub fn into_session(mut self, unix_ms: u64) -> SessionInfo {
+        let newest = self.session.newest().map(|it| it.taken.0 + unix_ms.saturating_sub(it.unix_ms));
+        let now = self.age.1.max(LogTime(newest.unwrap_or(0)));
+        self.runs.retain(|run| !run.volumes().is_empty());
+        SessionInfo { session: self.session, runs: self.runs, values: Default::default(), now }
+    }
+
+    /// The nodes that hold its points, run it, or stand by for it.
+    pub fn nodes(&self) -> BTreeSet<NodeId> {
+        let holders = self.session.points.iter().flat_map(|point| &point.holders).map(|holder| holder.node);
+        let homes = self.runs.iter().filter(|run| !run.volumes().is_empty()).map(|run| run.copies[0].node);
+        let hosts =
+            self.project.iter().flat_map(|it| it.home.into_iter().chain(it.standby.map(|it| it.node)));
+        holders.chain(homes).chain(hosts).collect()
+    }
+}
+
+/// The times of another log mean nothing here.
+fn timeless(mut point: Point) -> Point {
+    point.taken = LogTime(0);
+    point.holders.iter_mut().for_each(|holder| holder.checked = LogTime(0));
+    point
+}
+
+impl PartitionState {
+    /// The names of the sessions with points, and of the projects.
+    pub fn applications(&self) -> BTreeSet<&SessionId> {
+        let sessions = self.sessions.all().filter(|it| it.policy.is_some() || !it.points.is_empty());
+        sessions.map(|it| &it.name).chain(self.projects.all().map(|it| &it.name)).collect()
+    }
+
+    /// The copy of one of [`Self::applications`].
+    pub fn catalog_entry(&self, name: &SessionId) -> CatalogEntry {
+        let session = self.sessions.get(name).cloned().unwrap_or_else(|| Session::named(name.clone()));
+        let belongs =
+            |run: &&Kept| run.session == *name && (run.service().is_some() || !run.volumes().is_empty());
+        let runs = self.operations.kept().filter(belongs).cloned().collect();
+        CatalogEntry {
+            project: self.projects.get(name).cloned(),
+            runs,
+            ..CatalogEntry::of_session(session, self.age())
+        }
+    }
+
+    /// Takes from a copy what this group has lost. One from after its last restart has no news.
+    pub(super) fn revive(&mut self, partition: PartitionId, entry: CatalogEntry) {
+        let CatalogEntry { age: (restarted_after, then), mut session, project, runs } = entry;
+        let (name, now) = (session.name.clone(), self.time);
+        if restarted_after >= self.restarted_after || !name.is_valid() || name.partition() != partition {
+            return;
+        }
+        longshore_core::mutant!("forget-the-catalog" => return);
+        let last_taken = session.newest().map(|point| point.taken);
+        let points = std::mem::take(&mut session.points).into_iter().map(timeless);
+        if self.sessions.get(&name).is_none() && session.version > 0 {
+            for retained in &mut session.retained {
+                retained.until =
+                    Some(LogTime(now.0 + retained.until.map_or(0, |until| until.0.saturating_sub(then.0))));
+            }
+            if let Some(auto) = &mut session.failover {
+                (auto.lease, auto.happened, auto.points_from) = (None, Vec::new(), LogTime(now.0 + 1));
+            }
+            session.changed = now;
+            session.covered.values_mut().for_each(|since| *since = LogTime(0));
+            self.sessions.revive(session);
+        }
+        if let Some(known) = self.sessions.get_mut(&name) {
+            let (newest, room) = (known.points.iter().map(|it| it.id).max(), POINTS_MAX - known.points.len());
+            known.points.extend(points.filter(|point| Some(point.id) > newest).take(room));
+        }
+        let is_known = self.projects.get(&name).is_some() || self.operations.stateful(&name).next().is_some();
+        let revive = |mut project: Project| {
+            // Only their order matters: a job that is younger than the point must run again.
+            let is_later = |at: &LogTime| last_taken.is_some_and(|taken| *at > taken);
+            project.continuity.completed_at.values_mut().for_each(|at| *at = LogTime(is_later(at).into()));
+            project.name == name && self.projects.revive(project, now)
+        };
+        if !is_known && project.is_none_or(revive) {
+            runs.into_iter()
+                .filter(|run| run.session == name)
+                .for_each(|run| self.operations.revive(run, now));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Keeps a project and its session one application. Since release 0.16.0.
+//!
+//! The project's record says what runs; a job of the session brings data, with the runs that had
+//! it. The entry of the log that switches these runs also settles which of the two counts:
+//!
+//! - After a restore or an undo, the record takes over the restored services.
+//! - After a failover, the record stays, and its deploy goes on from the restored services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+
+use super::record::{Phase, Project};
+use super::service::{Pin, Service};
+use crate::operations::{Kept, OperationId, Operations, UpkeepChange};
+use crate::sessions::{Session, rename_volume};
+
+/// When a project without data leaves a host that does not respond.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Patience {
+    /// Within seconds.
+    #[default]
+    Usual,
+    /// After this many ms.
+    For(u64),
+    /// Only once the host is removed from the fleet. No service then runs on two hosts at once.
+    Endless,
+}
+
+/// A part of a project's record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Continuity {
+    pub patience: Patience,
+    /// When a user has last let it begin anew. Hosts do not miss volumes from before then.
+    pub begun: LogTime,
+    /// When each of [`Project::completed`] was noted.
+    pub completed_at: BTreeMap<u64, LogTime>,
+    /// A failover has restored a point of this time, and its job has not ended.
+    pub failed_over_to: Option<LogTime>,
+}
+
+/// What a job has switched to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Switched {
+    /// The same data on another host.
+    Moved,
+    /// A point of this time, because the host is lost.
+    FailedOver(LogTime),
+    /// What a user has asked for, or what ran before a job that has failed.
+    Restored,
+}
+
+/// The services as these runs have them.
+fn as_restored<'a>(
+    services: &[Service],
+    runs: impl Iterator<Item = &'a Kept> + Clone,
+    session: &Session,
+) -> Vec<Service> {
+    let restore = |service: &Service| {
+        let own =
+            || runs.clone().filter(|run| run.service().is_some_and(|setup| setup.service == service.name));
+        let is_current = own().filter_map(Kept::service).any(|setup| setup.version == service.version());
+        let Some(run) = own().last().filter(|_| !is_current) else { return service.clone() };
+        let mut container = run.spec.container.clone();
+        run.volumes()
+            .into_iter()
+            .for_each(|name| rename_volume(&mut container, name, session.given_name(name)));
+        Service { container, ..service.clone() }
+    };
+    services.iter().map(restore).collect()
+}
+
+impl Project {
+    /// Follows the switch of a job. `id`: its place in the log.
+    pub(crate) fn follow_switch(
+        &mut self,
+        switched: Switched,
+        (operations, session): (&mut Operations, &mut Session),
+        (id, now, unix_ms): (OperationId, LogTime, u64),
+    ) {
+        // The plan would never start them, and the job would wait for that.
+        let is_stray =
+            |run: &&Kept| run.service().is_some_and(|setup| self.service(&setup.service).is_none());
+        let strays: Vec<OperationId> =
+            operations.stateful(&self.name).filter(is_stray).map(|run| run.run).collect();
+        for run in strays {
+            operations.change_upkeep(run, UpkeepChange::Stop, now, unix_ms).expect("the run is kept");
+        }
+        self.place_later_volumes(switched, (operations, session), id);
+        self.edits += 1;
+        self.continuity.failed_over_to = match switched {
+            Switched::FailedOver(taken) => Some(taken),
+            Switched::Moved | Switched::Restored => None,
+        };
+        let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
+        let restored = as_restored(&self.services, runs.iter().copied(), session);
+        if switched == Switched::Restored && !self.phase.is_rolling() && restored != self.services {
+            self.previous.iter_mut().for_each(|previous| previous.clone_from(&restored));
+            (self.services, self.revision, self.unix_ms) = (restored, self.revision + 1, unix_ms);
+        }
+    }
+
+    /// Deals with the volumes that the services have, and the point had not. They never expire
+    /// while they are needed. On another host they begin empty, as they were at the point's time.
+    fn place_later_volumes(
+        &mut self,
+        switched: Switched,
+        (operations, session): (&Operations, &mut Session),
+        id: OperationId,
+    ) {
+        let restored: BTreeSet<&str> = operations.stateful(&self.name).flat_map(Kept::volumes).collect();
+        for (pin, node) in self.pins() {
+            let Pin::Volume(given) = &pin else { continue };
+            let name = session.volumes.get(given).unwrap_or(given).clone();
+            if restored.contains(&*name) {
+                continue;
+            }
+            if Some(node) == session.home {
+                session.retained.retain(|old| (old.node, &old.volume) != (node, &name));
+            } else if switched != Switched::Moved {
+                // The new host may have an old volume of that name.
+                let fresh = format!(
+                    "{given}.g{}-{}-{}-{}",
+                    session.switches + 1,
+                    id.partition.0,
+                    id.index,
+                    id.position
+                );
+                session.volumes.insert(given.clone(), fresh);
+                self.data.remove(&pin);
+            }
+        }
+    }
+
+    /// Goes on with the last deploy once a failover has ended, if its point was from before that.
+    pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
+        let Some(taken) = self.continuity.failed_over_to.take_if(|_| session.job.is_none()) else { return };
+        longshore_core::mutant!("fail-over-to-an-old-deploy" => return);
+        let is_undone =
+            |version: &u64| self.continuity.completed_at.get(version).is_some_and(|at| *at > taken);
+        let undone: Vec<u64> = self.services.iter().map(Service::version).filter(is_undone).collect();
+        let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
+        let restored = as_restored(&self.services, runs.iter().copied(), session);
+        if restored == self.services && undone.is_empty() {
+            return;
+        }
+        self.completed.retain(|version| !undone.contains(version));
+        if !self.phase.is_rolling() {
+            (self.phase, self.previous, self.failure) = (Phase::Deploying, Some(restored), None);
+            self.unready.clear();
+        }
+        (self.began, self.changed, self.edits) = (now, now, self.edits + 1);
+        operations.forget_runs(&self.name, &undone, now);
+        self.review_copies(operations);
+    }
+}

@@ -1,0 +1,185 @@
+//! A project together with its session: failovers, restores, the loss of its group, and patience.
+
+use super::*;
+use crate::operations::RunPlan;
+use crate::operations::load::Load;
+use crate::sessions::recorded_tests::point;
+use crate::sessions::{
+    self, Consistency, JobRequest, Point, PointReason, Report, Session, SessionError, SessionReply, Task,
+    rename_volume,
+};
+
+const FAILOVER: Task = Task::Failover { is_off: true };
+
+impl Fleet {
+    fn session(&self) -> Session {
+        self.state.sessions().get(&self.name).unwrap().clone()
+    }
+
+    fn tell(&mut self, change: SessionChange) -> Result<SessionReply, SessionError> {
+        let command = SessionCommand { session: self.name.clone(), change, unix_ms: 0 };
+        let Reply::Session(replied) = self.apply(PartitionCommand::Session(Box::new(command))) else {
+            panic!()
+        };
+        replied
+    }
+
+    fn report_step(&mut self, report: Report) {
+        let job = self.session().job.unwrap();
+        self.tell(SessionChange::Report { job: job.id, token: job.token, report }).unwrap();
+    }
+
+    /// Does all steps of a job. `runs`: those of its point.
+    fn run_job(&mut self, task: Task, target: NodeId, runs: &[RunPlan]) {
+        let source = self.state.sessions().get(&self.name).and_then(|it| it.newest().cloned());
+        let (target, is_bounded) = (Some(target), false.into());
+        let request = JobRequest { task, source, target, is_bounded, may_retarget: false, checked: None };
+        self.tell(SessionChange::Begin(Box::new(request))).unwrap();
+        while let Some(job) = self.session().job {
+            self.tell(SessionChange::Claim { node: job.node() }).unwrap();
+            let mut last = Report::Done;
+            match job.step {
+                sessions::Step::Capture => {
+                    last = Report::Captured(Box::new(Point { taken: self.at.time, ..point() }))
+                }
+                sessions::Step::Fill => self.report_step(Report::Stage(vec!["data".into()])),
+                sessions::Step::Stop => self.report_step(Report::Hold(true)),
+                sessions::Step::Switch => {
+                    let mut runs = runs.to_vec();
+                    runs.iter_mut()
+                        .for_each(|run| rename_volume(&mut run.spec.container, "data", &job.staged["data"]));
+                    last = Report::Switch(runs);
+                }
+                sessions::Step::Verify => self.rounds(5),
+                _ => {}
+            }
+            self.report_step(last);
+        }
+        self.rounds(60);
+    }
+
+    /// Deploys `db:1` on h1, takes a point, and returns the runs of that.
+    fn with_a_point() -> (Self, Vec<RunPlan>) {
+        let mut fleet = Self::new(3);
+        fleet.begin_with(Deployment {
+            services: vec![database("db:1")],
+            home: Some(NodeId(1)),
+            ..Deployment::default()
+        });
+        fleet.rounds(30);
+        let task = Task::Point { reason: PointReason::Manual, label: None, consistency: Consistency::Pause };
+        fleet.run_job(task, NodeId(1), &[]);
+        let runs = fleet.info().runs.iter().map(RunPlan::of).collect();
+        (fleet, runs)
+    }
+
+    fn deploy_worker(&mut self, patience: Patience) {
+        let (services, patience) = (vec![service("worker", "worker:1", 1)], Some(patience).into());
+        self.begin_with(Deployment { services, patience, home: Some(NodeId(1)), ..Deployment::default() });
+        self.rounds(30);
+    }
+}
+
+fn second_database() -> Service {
+    let mut more = service("more", "more:1", 1);
+    more.container.mounts.push("more:/data".parse().unwrap());
+    more
+}
+
+#[test]
+fn failover_to_a_point_from_before_a_deploy_goes_on_with_that_deploy() {
+    let (mut fleet, runs) = Fleet::with_a_point();
+    assert_eq!(fleet.deploy(vec![database("db:2"), second_database()]), Phase::Deployed);
+    let (session, stateful) =
+        (fleet.session(), Vec::from_iter(fleet.state.operations().stateful(&fleet.name)));
+    assert_eq!(session.last_attempt, None, "the deploy has made a point due");
+    assert_eq!(session.uncovered(session.newest().unwrap(), &stateful), Some("more"));
+
+    fleet.lose_home();
+    fleet.run_job(FAILOVER, NodeId(2), &runs);
+    assert_eq!(fleet.running(), ["db:2 h2", "more:1 h2"]);
+    assert_eq!((fleet.info().project.phase, fleet.info().project.revision), (Phase::Deployed, 2));
+}
+
+#[test]
+fn restore_to_a_point_from_before_a_deploy_counts_as_a_deploy_of_the_old_version() {
+    let (mut fleet, runs) = Fleet::with_a_point();
+    fleet.deploy(vec![database("db:2")]);
+    fleet.run_job(Task::Restore, NodeId(1), &runs);
+    let project = fleet.info().project;
+    assert_eq!(fleet.running(), ["db:1 h1"]);
+    assert_eq!((project.revision, project.services[0].container.image.familiar()), (3, "db:1".to_owned()));
+    assert_eq!(project.outdated_services(&Vec::from_iter(&fleet.info().runs)), [""; 0]);
+}
+
+#[test]
+fn group_that_starts_empty_gets_the_project_and_its_points_back_from_a_copy() {
+    let (mut fleet, runs) = Fleet::with_a_point();
+    let offer = PartitionCommand::Revive(Box::new(fleet.state.catalog_entry(&fleet.name)));
+    fleet.state = Fleet::new(3).state;
+    fleet.apply(offer.clone());
+    assert!(fleet.state.applications().is_empty(), "a group that has lost nothing takes nothing");
+
+    fleet.state.restarted(fleet.at.index);
+    fleet.apply(offer.clone());
+    fleet.apply(offer);
+    assert_eq!((fleet.session().points.len(), fleet.info().runs.len()), (1, 1));
+    fleet.lose_home();
+    fleet.run_job(FAILOVER, NodeId(2), &runs);
+    assert_eq!(fleet.running(), ["db:1 h2"]);
+}
+
+#[test]
+fn project_waits_for_its_host_as_long_as_it_has_asked() {
+    for (patience, expected) in [
+        (Patience::For(60_000), "worker:1 h2"),
+        (Patience::For(60_001), "worker:1 h1"),
+        (Patience::Endless, "worker:1 h1"),
+    ] {
+        let mut fleet = Fleet::new(2);
+        fleet.deploy_worker(patience);
+        fleet.adjust = |hosts| hosts.away_ms = [(NodeId(1), 60_000)].into();
+        fleet.lose_home();
+        assert_eq!(fleet.running(), [expected], "{patience:?}");
+    }
+}
+
+#[test]
+fn project_that_never_runs_twice_stops_before_it_updates_or_leaves_a_drained_host() {
+    let mut fleet = Fleet::new(2);
+    fleet.deploy_worker(Patience::Endless);
+    assert_eq!(fleet.deploy(vec![service("worker", "worker:2", 1)]), Phase::Deployed);
+    assert_eq!(fleet.most_at_once(), 1);
+    fleet.states.insert(NodeId(1), HostState::Leaving);
+    fleet.rounds(30);
+    assert_eq!(fleet.running(), ["worker:2 h2"]);
+    assert!(fleet.history.iter().any(|(running, _)| running.is_empty()));
+}
+
+#[test]
+fn project_goes_where_its_memory_is_free_and_its_standby_to_another_zone() {
+    let mut fleet = Fleet::new(6);
+    fleet.adjust = |hosts| {
+        for it in &mut hosts.candidates {
+            // The only host with enough memory is the busiest.
+            let (memory_free_bytes, cpu_busy) =
+                if it.node == NodeId(4) { (3 << 30, 9_000) } else { (1 << 30, 0) };
+            let (memory_bytes, disk_bytes, disk_free_bytes) = (memory_free_bytes * 2, 0, 0);
+            it.load = Some(Load {
+                cpu_busy,
+                memory_bytes,
+                memory_free_bytes,
+                disk_bytes,
+                disk_free_bytes,
+                running: 0,
+                engine_ms: None,
+            });
+            it.zone = Some(if it.node == NodeId(5) { "west" } else { "east" }.to_owned());
+        }
+    };
+    let mut large = service("large", "large:1", 1);
+    large.container.memory_bytes = Some(2 << 30);
+    fleet.deploy(vec![large]);
+    let project = fleet.info().project;
+    assert_eq!((project.home, project.standby.map(|it| it.node)), (Some(NodeId(4)), Some(NodeId(5))));
+}

@@ -1,0 +1,133 @@
+//! Runs on the leader of each group: sends the nodes their copies, until they have confirmed them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::detector::PeerState;
+use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
+use longshore_model::codec;
+use longshore_model::operations::SessionId;
+use longshore_model::partition::{CatalogEntry, PartitionState};
+use parking_lot::Mutex;
+
+use super::CatalogNews;
+use crate::points::Points;
+use crate::points::calls::Call;
+use crate::ring::Replicas;
+
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
+/// In a fleet of this size, the loss of one host can empty a group, so all have every copy.
+const SMALL_FLEET: usize = 2;
+/// A larger entry would not fit into a command. It is sent without its project and its runs.
+const ENTRY_BYTES_MAX: usize = 960 << 10;
+
+/// The entries that a node should have, each with its hash.
+type Share = BTreeMap<SessionId, (blake3::Hash, Arc<CatalogEntry>)>;
+
+/// What a node has confirmed. `None`: it is being sent.
+type Confirmed = Option<BTreeMap<SessionId, blake3::Hash>>;
+
+/// One for each group that this node leads, for as long as it does.
+#[derive(Default)]
+struct Led {
+    /// The version of the replica's state, and the number of members, that `shares` follow from.
+    read_at: Option<(u64, usize)>,
+    age: (u64, longshore_core::machine::LogTime),
+    shares: BTreeMap<NodeId, Share>,
+    /// Only then a node may have a copy that it needs no more.
+    was_used: bool,
+    confirmed: Arc<Mutex<BTreeMap<NodeId, Confirmed>>>,
+}
+
+/// See the module's docs. One per node.
+pub(crate) struct CatalogPublisher {
+    points: Arc<Points>,
+    replicas: Arc<Replicas>,
+    led: BTreeMap<GroupId, Led>,
+}
+
+impl Led {
+    fn read(&mut self, state: &PartitionState, members: &[NodeId]) {
+        (self.age, self.shares) = (state.age(), BTreeMap::new());
+        for name in state.applications() {
+            let mut entry = state.catalog_entry(name);
+            let nodes =
+                if members.len() <= SMALL_FLEET { members.iter().copied().collect() } else { entry.nodes() };
+            let bytes = codec::encode(&(&entry.session, &entry.project, &entry.runs)).unwrap_or_default();
+            if bytes.is_empty() || bytes.len() > ENTRY_BYTES_MAX {
+                entry = CatalogEntry::of_session(entry.session, entry.age);
+            }
+            let hashed = (blake3::hash(&bytes), Arc::new(entry));
+            for node in nodes {
+                self.shares.entry(node).or_default().insert(name.clone(), hashed.clone());
+            }
+        }
+        self.was_used |= !self.shares.is_empty() || state.projects().was_used();
+    }
+}
+
+impl CatalogPublisher {
+    pub(crate) fn new(points: Arc<Points>, replicas: Arc<Replicas>) -> Self {
+        Self { points, replicas, led: BTreeMap::new() }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(mut self) {
+        loop {
+            Runtime::sleep(PASS_INTERVAL).await;
+            let (core, led) = (&self.points.core, self.replicas.led());
+            self.led.retain(|group, _| led.iter().any(|(other, _)| other == group));
+            if led.is_empty() || core.formats.agreed() < FormatLevel::V0_16 {
+                continue;
+            }
+            let members: Vec<NodeId> =
+                core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+            for (group, replica) in led {
+                let (known, basis) = (self.led.entry(group).or_default(), (replica.version(), members.len()));
+                if known.read_at.replace(basis) != Some(basis) {
+                    replica.with_state(|state| known.read(state, &members));
+                }
+                for node in members.iter().filter(|_| known.was_used) {
+                    publish(&self.points, group, known, *node);
+                }
+            }
+        }
+    }
+}
+
+/// Returns at once. A node that does not answer gets everything again when it returns.
+fn publish(points: &Arc<Points>, group: GroupId, led: &Led, node: NodeId) {
+    let (mut all, none) = (led.confirmed.lock(), Share::new());
+    let share = led.shares.get(&node).unwrap_or(&none);
+    let sent: BTreeMap<_, _> = share.iter().map(|(name, (hash, _))| (name.clone(), *hash)).collect();
+    let had = match all.get(&node) {
+        Some(None) => return,
+        _ if points.core.peer_state(node) != PeerState::Alive => return drop(all.remove(&node)),
+        Some(Some(had)) if *had == sent => return,
+        _ => all.insert(node, None).flatten(),
+    };
+    let is_news = |name, hash| had.as_ref().and_then(|had| had.get(name)) != Some(hash);
+    let changed = share.iter().filter(|(name, (hash, _))| is_news(*name, hash));
+    let mut news: Vec<_> = changed.map(|(_, (_, entry))| CatalogNews::Entry((**entry).clone())).collect();
+    if had.as_ref().is_none_or(|had| had.keys().any(|name| !share.contains_key(name))) {
+        news.push(CatalogNews::Only {
+            group,
+            age: led.age,
+            names: BTreeSet::from_iter(share.keys().cloned()),
+        });
+    }
+    let (points, confirmed) = (Arc::clone(points), Arc::clone(&led.confirmed));
+
+    Runtime::run_task("send copies of applications", async move {
+        for news in news {
+            let call = Call::Catalog { generation: points.generation(), news: Box::new(news) };
+            if let Err(failure) = points.ask::<()>(node, call).await {
+                tracing::debug!(%group, %failure, "cannot send the copy of an application; retrying");
+                Runtime::sleep(PASS_INTERVAL).await;
+                return drop(confirmed.lock().remove(&node));
+            }
+        }
+        confirmed.lock().insert(node, Some(sent));
+    });
+}

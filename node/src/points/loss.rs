@@ -1,0 +1,74 @@
+//! How much an automatic failover would lose: the time from a point to the last possible write.
+//!
+//! Log time stands still while a group has no leader, but containers go on writing. So each replica
+//! also counts on its own clock, from when it has first seen the point.
+
+use std::collections::BTreeMap;
+
+use longshore_core::machine::LogTime;
+use longshore_core::{Instant, NodeId};
+use longshore_model::control::LeaseState;
+use longshore_model::operations::{Kept, SessionId};
+use longshore_model::sessions::{Point, PointId, Session, Stays};
+
+use super::Points;
+use crate::ring::Replicas;
+
+/// What a node has seen of a session with automatic failover.
+#[derive(Clone, Copy)]
+pub(super) struct Sighting {
+    /// The newest point, and when it was first seen.
+    point: (PointId, Instant),
+    /// The session's epoch, and when it was first seen closed.
+    closed: Option<(u64, Instant)>,
+}
+
+pub(super) type Sightings = BTreeMap<SessionId, Sighting>;
+
+impl Points {
+    /// Looks at the sessions of all replicas on this node.
+    pub(super) fn note_sightings(&self, replicas: &Replicas) {
+        let (before, mut all) = (self.sightings.lock().clone(), Sightings::new());
+        let mut note = |session: &Session| {
+            let ((home, epoch), point) = (session.failover.as_ref()?.lease?, session.newest()?.id);
+            let (known, now) = (before.get(&session.name), Instant::now());
+            let point = known.map(|it| it.point).filter(|(id, _)| *id == point).unwrap_or((point, now));
+            let closed = known.and_then(|it| it.closed).filter(|(of, _)| *of == epoch).or_else(|| {
+                let (_, state) = self.lease_of(session, home)?;
+                (state == LeaseState::Closed).then_some((epoch, now))
+            });
+            all.insert(session.name.clone(), Sighting { point, closed })
+        };
+        for (_, replica) in replicas.all() {
+            replica.with_state(|state| state.sessions().all().for_each(|session| _ = note(session)));
+        }
+        *self.sightings.lock() = all;
+    }
+
+    /// The latest time at which the containers on `home` can have written, if they fail over now.
+    pub(super) fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime {
+        let seen = self.sightings.lock().get(&session.name).copied();
+        let since = |at: Instant| at.elapsed().as_millis() as u64;
+        let age = seen.filter(|it| it.point.0 == point.id).map_or(0, |it| since(it.point.1));
+        let now = now.0.max(point.taken.0 + age);
+        LogTime(match self.lease_of(session, home) {
+            Some((epoch, LeaseState::Closed)) => {
+                let closed = seen.and_then(|it| it.closed).filter(|(of, _)| *of == epoch);
+                now.saturating_sub(closed.map_or(0, |(_, at)| since(at)))
+            }
+            _ => now + self.leases.closing_time(home).as_millis() as u64,
+        })
+    }
+
+    /// See [`Session::failover_point`].
+    pub(super) fn failover_point<'a>(
+        &self,
+        session: &'a Session,
+        runs: &[&Kept],
+        home: NodeId,
+        now: LogTime,
+    ) -> Result<&'a Point, Stays> {
+        let newest = session.newest().ok_or(Stays::NoPoint)?;
+        session.failover_point(runs, now, self.last_write(session, home, newest, now))
+    }
+}

@@ -1,0 +1,76 @@
+//! The mutants that break the promises of `docs/guarantees.md`.
+
+use super::{BugClass, InjectionPoint, Mutant};
+use crate::plan::profile::Profile;
+
+pub(super) const IGNORE_MAX_LOSS: Mutant = Mutant {
+    name: "ignore-max-loss",
+    description: "an automatic failover takes a point of any age",
+    class: BugClass::WrongLimit,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/failover.rs"]),
+    exposed_by: "A host that dies after its points have failed for a while.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const START_BESIDE_THE_OLD_WRITER: Mutant = Mutant {
+    name: "start-beside-the-old-writer",
+    description: "an update starts the new database before it stops the old one",
+    class: BugClass::WronglyDeployed,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/service.rs"]),
+    exposed_by: "A deploy.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const CALL_A_SILENT_HOST_RUNNING: Mutant = Mutant {
+    name: "call-a-silent-host-running",
+    description: "the containers of a host that does not answer are listed as running",
+    class: BugClass::DeathUnnoticed,
+    plant: InjectionPoint::Hook(&["node/src/service/projects/views.rs"]),
+    exposed_by: "A host that is off for more than 10 s.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const STOP_WITHOUT_A_VERDICT: Mutant = Mutant {
+    name: "stop-without-a-verdict",
+    description: "a host stops its containers while their group does not answer",
+    class: BugClass::WantedRemoved,
+    plant: InjectionPoint::Hook(&["node/src/engines/container_reconciler.rs"]),
+    exposed_by: "The loss of a quorum.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const ADVISE_A_POINT_OF_A_DEAD_HOST: Mutant = Mutant {
+    name: "advise-a-point-of-a-dead-host",
+    description: "the hint for a lost host is to take a recovery point",
+    class: BugClass::DeathUnnoticed,
+    plant: InjectionPoint::Hook(&["node/src/points/gaps.rs"]),
+    exposed_by: "The death of a host with data.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const REPLACE_COMPLETED_JOBS: Mutant = Mutant {
+    name: "replace-completed-jobs",
+    description: "a job that has completed is replaced like a failed container",
+    class: BugClass::AppliedTwice,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/plan/upkeep.rs"]),
+    exposed_by: "A project with a job.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const FAIL_OVER_TO_AN_OLD_DEPLOY: Mutant = Mutant {
+    name: "fail-over-to-an-old-deploy",
+    description: "a failover undoes the deploys since its point",
+    class: BugClass::WronglyDeployed,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/restoring.rs"]),
+    exposed_by: "A deploy, and the death of its host before the next point.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const FORGET_THE_CATALOG: Mutant = Mutant {
+    name: "forget-the-catalog",
+    description: "a recovery loses the points that only the holders know",
+    class: BugClass::RecoveredFromLess,
+    plant: InjectionPoint::Hook(&["node/model/src/partition/catalog.rs"]),
+    exposed_by: "The death of one of two hosts.",
+    profiles: &[Profile::Applications],
+};
