@@ -39,6 +39,16 @@ pub struct Stat {
     pub device: (u32, u32),
 }
 
+/// A file of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    pub path: Vec<u8>,
+    pub stat: Stat,
+    /// Its device, if that is not the one of the volume's own folder. Mounts, Btrfs subvolumes and
+    /// ZFS datasets repeat inode numbers. Devices get other numbers at a boot, so no point has them.
+    pub nested: Option<u64>,
+}
+
 /// What takes further calls to find out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Details {
@@ -46,6 +56,13 @@ pub struct Details {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     /// Where a symbolic link points.
     pub target: Vec<u8>,
+}
+
+/// Whether an extended attribute belongs to a host or its file system, and so to no point. Each host
+/// labels and signs files by its own policy and key. XFS shows root its ACLs a second time.
+pub(crate) fn is_of_the_host(attribute: &[u8]) -> bool {
+    const PREFIXES: [&[u8]; 4] = [b"security.selinux", b"security.evm", b"trusted.SGI_ACL_", b"btrfs."];
+    PREFIXES.iter().any(|prefix| attribute.starts_with(prefix))
 }
 
 /// The files of a volume. Others may change them while they are read; then calls fail with
@@ -60,6 +77,14 @@ pub trait VolumeFiles: Send + Sync + Debug {
     /// Whether its own folder has no entry.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.list()?.len() <= 1)
+    }
+    /// As [`Self::list`], with the file system of each file.
+    fn list_nested(&self) -> io::Result<Vec<Listed>> {
+        Ok(self.list()?.into_iter().map(|(path, stat)| Listed { path, stat, nested: None }).collect())
+    }
+    /// Makes the writes to the nested file system of this file durable.
+    fn sync_nested(&self, _path: &[u8], _kind: Kind) -> io::Result<()> {
+        Ok(())
     }
     fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details>;
     /// Opens a regular file. `from_disk`: bypass what the kernel has cached.
@@ -80,6 +105,10 @@ pub trait FileReader: Send + Sync {
     fn stat(&self) -> io::Result<Stat>;
     /// The first bytes at or after `offset` that are no hole, up to the next hole.
     fn data_from(&self, offset: u64) -> io::Result<Option<Range<u64>>>;
+    /// Whether [`Self::data_from`] leaves out holes.
+    fn finds_holes(&self) -> bool {
+        true
+    }
     /// Fills `buffer`; less only at the end of the file. Returns the number of bytes.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 }

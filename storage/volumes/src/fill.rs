@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::files::{FileReader, Kind, Stat, VolumeFiles};
+use crate::files::{FileReader, Kind, Stat, VolumeFiles, is_of_the_host};
 use crate::seal::PointKeys;
 use crate::tree::{Entry, Extent, Tree};
 use crate::{PointError, shown};
@@ -44,8 +44,10 @@ impl Filler {
         keys: PointKeys,
         files: Arc<dyn VolumeFiles>,
         present: &Tree,
-        tree: Tree,
+        mut tree: Tree,
     ) -> Result<Self, PointError> {
+        // Points of releases before 0.16.0 can have them.
+        tree.entries.iter_mut().for_each(|it| it.details.xattrs.retain(|(name, _)| !is_of_the_host(name)));
         let stays = |old: &Entry| tree.find(&old.path).is_some_and(|new| can_become(old, new));
         for old in present.entries.iter().rev().filter(|old| !stays(old)) {
             files.remove(&old.path, old.stat.kind).map_err(PointError::io("remove", &old.path))?;

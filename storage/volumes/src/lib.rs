@@ -27,12 +27,12 @@ mod tree;
 use std::io;
 
 pub use chunk::Chunk;
-pub use files::{Details, FileReader, FileWriter, Kind, Stat, VolumeFiles};
+pub use files::{Details, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles};
 pub use fill::{Filler, Piece};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryVolume;
 pub use pack::{PACK_BYTES_MAX, Pack, PackInfo};
-pub use real::RealVolume;
+pub use real::{RealVolume, ZFS};
 pub use root::{ROOT_HEADER_BYTES, Root, VolumeSummary};
 pub use scan::{Round, SETTLED_AFTER, Scanner};
 pub use seal::{Opener, PointKeys};

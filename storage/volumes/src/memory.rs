@@ -83,6 +83,12 @@ impl MemoryVolume {
         self.make_durable();
     }
 
+    /// Changes what `lstat` says of a file.
+    #[cfg(test)]
+    pub(crate) fn restat(&self, path: &str, change: impl FnOnce(&mut Stat)) {
+        change(&mut self.state.lock().nodes.get_mut(path.as_bytes()).expect("the file exists").stat);
+    }
+
     /// The content of a file.
     pub fn get(&self, path: &str) -> Option<Arc<Vec<u8>>> {
         self.node(path.as_bytes()).ok().map(|node| node.bytes)

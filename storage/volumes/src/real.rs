@@ -14,13 +14,14 @@ use std::path::Path;
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Uid};
 use rustix::io::Errno;
 
-use crate::files::{Details, FileReader, FileWriter, Kind, Stat, VolumeFiles};
+use crate::files::{Details, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles, is_of_the_host};
 
 const NS_PER_S: i128 = 1_000_000_000;
 /// The kernel's limit for the value of an attribute, and for the list of their names.
 const XATTR_BYTES_MAX: usize = 64 << 10;
-/// Each host labels files by its own policy.
-const SELINUX_LABEL: &[u8] = b"security.selinux";
+/// The type of ZFS in statfs(2). Before 2.2.4, it can report fresh data as a hole
+/// (openzfs/zfs#15526, #15933).
+pub const ZFS: fs::FsWord = 0x2fc1_2fc1;
 const KINDS: [(Kind, FileType); 6] = [
     (Kind::Folder, FileType::Directory),
     (Kind::File, FileType::RegularFile),
@@ -32,7 +33,14 @@ const KINDS: [(Kind, FileType); 6] = [
 
 /// See the module's docs.
 #[derive(Debug)]
-pub struct RealVolume(OwnedFd);
+pub struct RealVolume {
+    top: OwnedFd,
+    /// The type of file system whose holes are not believed.
+    pub(crate) false_holes_on: fs::FsWord,
+}
+
+/// A file that is read from its first byte to its last.
+struct WithoutHoles(File);
 
 /// An error that another process causes by replacing a file counts as `NotFound`.
 fn error_of(errno: Errno) -> io::Error {
@@ -72,21 +80,26 @@ fn xattr_names(path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         _ => vec![0u8; XATTR_BYTES_MAX],
     };
     let len = fs::llistxattr(path, &mut list[..]).map_err(error_of)?;
-    let names =
-        list[..len].split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != SELINUX_LABEL);
+    let names = list[..len].split(|byte| *byte == 0).filter(|name| !name.is_empty() && !is_of_the_host(name));
     Ok(names.map(<[u8]>::to_vec).collect())
+}
+
+fn attribute_error(attribute: &[u8], errno: Errno) -> io::Error {
+    let hint = if errno == Errno::PERM { "; see `longshore doctor` for missing capabilities" } else { "" };
+    io::Error::new(errno.kind(), format!("{}: {errno}{hint}", attribute.escape_ascii()))
 }
 
 impl RealVolume {
     /// # Errors
     /// If this process cannot read the folder.
     pub fn open(folder: &Path) -> io::Result<Self> {
-        Ok(Self(fs::open(folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?))
+        let top = fs::open(folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Self { top, false_holes_on: ZFS })
     }
 
     fn folder(&self, path: &[u8]) -> io::Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mut folder = fs::openat(&self.0, ".", flags, Mode::empty())?;
+        let mut folder = fs::openat(&self.top, ".", flags, Mode::empty())?;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             folder = fs::openat(&folder, checked(name)?, flags, Mode::empty()).map_err(error_of)?;
         }
@@ -113,7 +126,8 @@ impl RealVolume {
         Ok(fs::open(again, flags | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
     }
 
-    fn list_folder(&self, path: &[u8], all: &mut Vec<(Vec<u8>, Stat)>) -> io::Result<()> {
+    /// `own`: the device of the volume's own folder.
+    fn list_folder(&self, path: &[u8], own: fs::Dev, all: &mut Vec<Listed>) -> io::Result<()> {
         let folder = self.folder(path)?;
         for entry in fs::Dir::read_from(&folder)? {
             let entry = entry.map_err(error_of)?;
@@ -121,12 +135,13 @@ impl RealVolume {
             if name == b"." || name == b".." {
                 continue;
             }
-            let stat = match fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) {
-                Err(Errno::NOENT) => None,
-                stat => stat_of(&stat?),
+            let found = match fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => continue,
+                found => found?,
             };
+            let nested = Some(found.st_dev).filter(|device| *device != own);
             let path = if path.is_empty() { name.to_vec() } else { [path, b"/", name].concat() };
-            all.extend(stat.map(|stat| (path, stat)));
+            all.extend(stat_of(&found).map(|stat| Listed { path, stat, nested }));
         }
         Ok(())
     }
@@ -140,30 +155,43 @@ impl VolumeFiles for RealVolume {
     #[expect(clippy::disallowed_methods, reason = "the kernel stamps files with this clock")]
     fn sync(&self) -> io::Result<i128> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        fs::syncfs(&self.0)?;
+        fs::syncfs(&self.top)?;
         Ok(now.as_nanos() as i128)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let space = fs::fstatvfs(&self.0)?;
+        let space = fs::fstatvfs(&self.top)?;
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
     fn list(&self) -> io::Result<Vec<(Vec<u8>, Stat)>> {
-        let own = stat_of(&fs::fstat(&self.0)?).ok_or(ErrorKind::NotFound)?;
-        let (mut all, mut next) = (vec![(Vec::new(), own)], 0);
-        while let Some((path, stat)) = all.get(next) {
+        Ok(self.list_nested()?.into_iter().map(|file| (file.path, file.stat)).collect())
+    }
+
+    fn sync_nested(&self, path: &[u8], kind: Kind) -> io::Result<()> {
+        match kind {
+            Kind::Folder => Ok(fs::syncfs(self.folder(path)?)?),
+            Kind::File => Ok(fs::syncfs(self.regular(path, OFlags::RDONLY)?)?),
+            _ => Ok(()),
+        }
+    }
+
+    fn list_nested(&self) -> io::Result<Vec<Listed>> {
+        let top = fs::fstat(&self.top)?;
+        let stat = stat_of(&top).ok_or(ErrorKind::NotFound)?;
+        let (mut all, mut next) = (vec![Listed { path: Vec::new(), stat, nested: None }], 0);
+        while let Some(Listed { path, stat, .. }) = all.get(next) {
             if stat.kind == Kind::Folder {
-                match self.list_folder(&path.clone(), &mut all) {
+                match self.list_folder(&path.clone(), top.st_dev, &mut all) {
                     Err(error) if error.kind() == ErrorKind::NotFound && next > 0 => {}
                     listed => listed?,
                 }
             }
             next += 1;
         }
-        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all.sort_by(|a, b| a.path.cmp(&b.path));
         // A folder that changes while it is read can show a name twice.
-        all.dedup_by(|a, b| a.0 == b.0);
+        all.dedup_by(|a, b| a.path == b.path);
         Ok(all)
     }
 
@@ -207,7 +235,8 @@ impl VolumeFiles for RealVolume {
         if from_disk {
             fs::fadvise(&file, 0, None, fs::Advice::DontNeed)?;
         }
-        Ok(Box::new(file))
+        let has_false_holes = fs::fstatfs(&file)?.f_type == self.false_holes_on;
+        Ok(if has_false_holes { Box::new(WithoutHoles(file)) } else { Box::new(file) })
     }
 
     fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()> {
@@ -254,7 +283,8 @@ impl VolumeFiles for RealVolume {
             fs::lremovexattr(&full[..], &inherited[..])?;
         }
         for (attribute, value) in &details.xattrs {
-            fs::lsetxattr(&full[..], &attribute[..], value, fs::XattrFlags::empty())?;
+            fs::lsetxattr(&full[..], &attribute[..], value, fs::XattrFlags::empty())
+                .map_err(|errno| attribute_error(attribute, errno))?;
         }
         if stat.kind != Kind::Symlink {
             fs::chmodat(&folder, name, Mode::from_raw_mode(stat.mode), AtFlags::empty())?;
@@ -290,6 +320,24 @@ impl FileReader for File {
             }
         }
         Ok(done)
+    }
+}
+
+impl FileReader for WithoutHoles {
+    fn stat(&self) -> io::Result<Stat> {
+        self.0.stat()
+    }
+
+    fn data_from(&self, offset: u64) -> io::Result<Option<Range<u64>>> {
+        Ok(Some(offset..self.stat()?.size).filter(|data| !data.is_empty()))
+    }
+
+    fn finds_holes(&self) -> bool {
+        false
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        FileReader::read_at(&self.0, buffer, offset)
     }
 }
 

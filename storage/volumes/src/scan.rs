@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::chunk::Chunk;
-use crate::files::{Details, FileReader, Kind, Stat, VolumeFiles};
+use crate::files::{Details, FileReader, Kind, Listed, Stat, VolumeFiles};
 use crate::pack::{CHUNK_MAX, CHUNK_MIN, Known, Pack, Packer, cut};
 use crate::root::{Root, VolumeSummary};
 use crate::seal::{PointKeys, Sealer};
@@ -135,29 +135,32 @@ impl Scanner {
                 let before = volume.files.sync().map_err(PointError::io("sync", b""))?;
                 volume.settled_before = before - SETTLED_AFTER.as_nanos() as i128;
             }
-            let listed = volume.files.list().map_err(PointError::io("list", b""))?;
+            let listed = volume.files.list_nested().map_err(PointError::io("list", b""))?;
+            if self.round == Round::Running {
+                sync_nested(&*volume.files, &listed)?;
+            }
             bytes += self.compare(at, listed);
         }
         Ok(bytes)
     }
 
     /// Replaces the tree of a volume by one with the listed files, and notes what has to be read.
-    fn compare(&mut self, volume: usize, listed: Vec<(Vec<u8>, Stat)>) -> u64 {
+    fn compare(&mut self, volume: usize, listed: Vec<Listed>) -> u64 {
         let mut former = std::mem::take(&mut self.volumes[volume].tree.entries);
-        let firsts = || former.iter().enumerate().filter(|(_, entry)| entry.same_as.is_none());
-        let by_inode: BTreeMap<u64, usize> = firsts().map(|(at, entry)| (entry.stat.inode, at)).collect();
+        let by_inode = unique_inodes(&former);
         let (mut entries, mut first_names, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-        for (path, stat) in listed {
+        for Listed { path, stat, nested } in listed {
             let (details, extents) = (Details::default(), Vec::new());
             let mut entry = Entry { path, stat, details, same_as: None, extents, is_settled: false };
             if stat.is_linked {
-                let first = first_names.entry(stat.inode).or_insert_with(|| entry.path.clone());
+                let first = first_names.entry((nested, stat.inode)).or_insert_with(|| entry.path.clone());
                 entry.same_as = Some(first.clone()).filter(|first| *first != entry.path);
             }
             if entry.same_as.is_none() {
                 let by_path = || former.binary_search_by(|other| other.path.cmp(&entry.path)).ok();
                 let is_same = |at: &usize| former[*at].stat == stat || by_path().is_none();
-                let found = by_inode.get(&stat.inode).copied().filter(is_same).or_else(by_path);
+                let moved = by_inode.get(&stat.inode).copied().flatten().filter(|_| nested.is_none());
+                let found = moved.filter(is_same).or_else(by_path);
                 if let Some(before) = found.map(|at| &mut former[at]) {
                     entry.is_settled = std::mem::take(&mut before.is_settled) && before.stat == stat;
                     entry.details = std::mem::take(&mut before.details);
@@ -253,6 +256,9 @@ impl Scanner {
             return Err(ErrorKind::NotFound.into());
         }
         let (mut at, mut rest) = (data.start, &self.window[..]);
+        if !open.reader.finds_holes() && rest.iter().all(|byte| *byte == 0) {
+            (at, rest) = (at + rest.len() as u64, &[]);
+        }
         while !rest.is_empty() && (rest.len() >= CHUNK_MAX || at + rest.len() as u64 == data.end) {
             let chunk = open.unchanged(&self.packer.sealer.keys, at, rest);
             let chunk = chunk.unwrap_or_else(|| self.packer.add(&rest[..cut(rest)], &mut open.known));
@@ -299,9 +305,12 @@ impl Scanner {
             // A link that vanished before it was read, in a round with running containers.
             let is_lost = |e: &Entry| e.stat.kind == Kind::Symlink && e.details.target.is_empty();
             let entries = &mut volume.tree.entries;
-            let lost: BTreeSet<u64> =
-                entries.iter().filter(|e| e.same_as.is_none() && is_lost(e)).map(|e| e.stat.inode).collect();
-            entries.retain(|entry| !(is_lost(entry) && lost.contains(&entry.stat.inode)));
+            let lost: BTreeSet<Vec<u8>> = entries
+                .iter()
+                .filter(|e| e.same_as.is_none() && is_lost(e))
+                .map(|e| e.path.clone())
+                .collect();
+            entries.retain(|entry| !lost.contains(entry.same_as.as_ref().unwrap_or(&entry.path)));
         }
         let trees: Vec<&Tree> = self.volumes.iter().map(|volume| &volume.tree).collect();
         let encoded = encode(&trees);
@@ -344,6 +353,27 @@ impl OpenFile {
         let is_same = is_whole && keys.id(bytes.get(..len)?) == chunk.id;
         self.known.get(&chunk.id).copied().filter(|_| is_same)
     }
+}
+
+/// The position of the file with each inode number. `None`: several file systems have that number.
+fn unique_inodes(entries: &[Entry]) -> BTreeMap<u64, Option<usize>> {
+    let mut found = BTreeMap::new();
+    for (at, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.same_as.is_none()) {
+        found.entry(entry.stat.inode).and_modify(|only| *only = None).or_insert(Some(at));
+    }
+    found
+}
+
+/// Files are only settled by a sync of their own file system.
+fn sync_nested(files: &dyn VolumeFiles, listed: &[Listed]) -> Result<(), PointError> {
+    let mut synced = BTreeSet::new();
+    for file in listed.iter().filter(|file| file.nested.is_some_and(|device| synced.insert(device))) {
+        match files.sync_nested(&file.path, file.stat.kind) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            done => done.map_err(PointError::io("sync", &file.path))?,
+        }
+    }
+    Ok(())
 }
 
 fn known<'a>(chunks: impl Iterator<Item = &'a Chunk>, sparse_packs: &BTreeSet<u32>) -> Known {

@@ -327,6 +327,73 @@ fn special_files_survive_a_restore_and_a_tar() {
     }
 }
 
+/// Each new tmpfs counts its inodes from 1.
+#[test]
+fn hard_links_of_nested_file_systems_stay_apart() {
+    const INSIDE: &str = "TEST_IN_MOUNT_NAMESPACE";
+    if std::env::var_os(INSIDE).is_none() {
+        let mut unshare = Command::new("unshare");
+        unshare.arg("--mount").args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+        unshare.arg(std::env::current_exe().unwrap()).arg("hard_links_of_nested").env(INSIDE, "1");
+        let ended = unshare.output().unwrap();
+        if ended.stderr.starts_with(b"unshare:") {
+            return eprintln!("skipped: {}", ended.stderr.escape_ascii());
+        }
+        return assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stdout));
+    }
+    let ((source, volume), (copy, filled), mut store) = (folder(), folder(), Store::default());
+    let shell = |script| {
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(&source).status().unwrap().success())
+    };
+    shell("for n in a b; do mkdir $n; mount -t tmpfs none $n; echo $n >$n/x; ln $n/x $n/y; done");
+    let (root, _) = store.point(&volume, None);
+    shell("umount a b");
+    store.fill(root, &filled, &Tree::default()).unwrap();
+    let read = |name| fs::read_to_string(copy.path().join(name)).unwrap();
+    assert_eq!(["a/x", "a/y", "b/x", "b/y"].map(read).concat(), "a\na\nb\nb\n");
+    assert_eq!(fs::metadata(copy.path().join("b/y")).unwrap().nlink(), 2);
+}
+
+#[test]
+fn settled_files_with_the_same_inode_and_times_keep_their_own_content() {
+    let ((source, volume, seconds), (copy, filled, _), mut store) = (memory(), memory(), Store::default());
+    for name in ["a", "b"] {
+        source.put(name, name.into());
+        source.restat(name, |stat| stat.inode = 7);
+    }
+    seconds.fetch_add(10, Ordering::Relaxed);
+    let (root, _) = store.point(&volume, None);
+    store.fill(root, &filled, &Tree::default()).unwrap();
+    assert_eq!(["a", "b"].map(|name| copy.get(name)), ["a", "b"].map(|name| source.get(name)));
+}
+
+#[test]
+fn file_system_with_false_holes_is_read_whole_and_restored_sparse() {
+    let ((source, _), (copy, filled), mut store) = (folder(), folder(), Store::default());
+    let file = fs::File::create(source.path().join("table")).unwrap();
+    file.set_len(9 << 20).unwrap();
+    file.write_all_at(&noise(5, 100_000), 4 << 20).unwrap();
+    let mut volume = RealVolume::open(source.path()).unwrap();
+    volume.false_holes_on = rustix::fs::statfs(source.path()).unwrap().f_type;
+    assert_eq!(volume.read(b"table", false).unwrap().data_from(0).unwrap(), Some(0..9 << 20));
+    let (root, _) = store.point(&(Arc::new(volume) as _), None);
+    store.fill(root, &filled, &Tree::default()).unwrap();
+    let [before, after] = [&source, &copy].map(|folder| folder.path().join("table"));
+    assert!(fs::read(before).unwrap() == fs::read(&after).unwrap());
+    assert!(fs::metadata(after).unwrap().blocks() * 512 <= 1 << 20);
+}
+
+#[test]
+fn attributes_of_another_file_system_are_not_restored() {
+    let ((_, volume, _), (_copy, filled), mut store) = (memory(), folder(), Store::default());
+    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let xattrs = vec![(b"btrfs.compression".to_vec(), b"zstd".to_vec())];
+    let stat = Stat { uid, gid, ..volume.list().unwrap()[0].1 };
+    volume.set_metadata(b"", &stat, &Details { xattrs, target: Vec::new() }).unwrap();
+    let (root, _) = store.point(&volume, None);
+    store.fill(root, &filled, &Tree::default()).unwrap();
+}
+
 #[test]
 fn links_do_not_lead_out_of_a_volume() {
     let ((source, volume), (outside, _)) = (folder(), folder());
