@@ -229,7 +229,7 @@ impl NodeStore {
         met: &[(NodeId, SocketAddr)],
     ) -> Result<(), NodeStoreError> {
         self.save_key(identity.key())?;
-        self.write(CERTIFICATE, identity.certificate_pem().as_bytes())?;
+        self.save_certificate(identity)?;
         self.write(AUTHORITY, identity.authority_pem().as_bytes())?;
         self.write_identity(&IdentityFile {
             layout: FormatLevel::V0_1.number(),
@@ -283,6 +283,10 @@ impl NodeStore {
     fn must_identity(&self) -> Result<IdentityFile, NodeStoreError> {
         let missing = || NodeStoreError::Damaged { file: IDENTITY, detail: "it is missing".into() };
         self.identity_file()?.ok_or_else(missing)
+    }
+
+    pub(crate) fn save_certificate(&self, identity: &Identity) -> Result<(), NodeStoreError> {
+        self.write(CERTIFICATE, identity.certificate_pem().as_bytes())
     }
 
     pub(crate) fn save_key(&self, key: &NodeKey) -> Result<(), NodeStoreError> {

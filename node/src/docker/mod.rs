@@ -10,6 +10,7 @@ mod bollard_engine;
 mod builds;
 mod capabilities;
 mod classify;
+mod confinement;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod connection;
@@ -31,6 +32,7 @@ use zeroize::Zeroizing;
 
 pub use bollard_engine::BollardEngine;
 pub use builds::{BuildOrder, ContextBytes, ContextSource, Secret};
+pub use confinement::Confinement;
 pub use connection::Timeouts;
 pub use containers::*;
 pub use endpoint::{EndpointError, EngineEndpoint};
@@ -66,6 +68,7 @@ pub struct EngineInfo {
     pub devices: Vec<String>,
     /// `1` or `2`; empty if the engine does not report it.
     pub cgroup_version: String,
+    pub confinement: Confinement,
 }
 
 /// Progress of one pull or push, summed over layers. `total_bytes` excludes layers that the engine
@@ -86,6 +89,9 @@ pub struct LocalImage {
     /// Repository digest, `sha256:...`, if the engine knows one.
     pub digest: Option<String>,
     pub size_bytes: u64,
+    /// A hash of its layers and of how it starts. Unlike the id, it is the same in the classic
+    /// image store and in containerd's. `None`: the engine reports no layers.
+    pub content: Option<[u8; 32]>,
 }
 
 /// Why an engine call failed. The variant tells the caller whether to retry.

@@ -13,7 +13,7 @@ use longshore_model::container::{ContainerSpec, ServiceSetup};
 use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 
 use super::containers::Hosted;
-use super::{Hosting, PROJECT_LABEL, ProxyIdentity, VERSION_LABEL, stable};
+use super::{Hosting, PROJECT_LABEL, VERSION_LABEL, stable};
 use crate::docker::{Container, EngineError};
 use crate::ports::{InUse, proxy};
 
@@ -236,12 +236,12 @@ impl Hosting {
         let bridges = bridges(hosted, default_ip.is_none());
         let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.balancers.clone());
         let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
-        let ProxyIdentity(key, certificate_pem, authority_pem) = &self.parts.identity;
+        let identity = &self.parts.identity;
         let setup = proxy::Setup {
             listen: proxy_of(own),
-            key_pem: key.to_string(),
-            certificate_pem: certificate_pem.clone(),
-            authority_pem: authority_pem.clone(),
+            key_pem: identity.key().to_pem().to_string(),
+            certificate_pem: identity.certificate_pem(),
+            authority_pem: identity.authority_pem(),
             removed,
             upstreams: Vec::new(),
         };

@@ -74,18 +74,9 @@ pub(crate) struct HostingParts {
     pub(crate) reconcile: Box<dyn Fn() + Send + Sync>,
     /// Where peers reach this node.
     pub(crate) address: std::net::SocketAddr,
-    pub(crate) identity: ProxyIdentity,
+    pub(crate) identity: Identity,
     /// See [`crate::ports::proxy::Routes::balancers`].
     pub(crate) balancers: Vec<String>,
-}
-
-/// The node's key, its certificate and that of the authority, as PEM.
-pub(crate) struct ProxyIdentity(zeroize::Zeroizing<String>, String, String);
-
-impl ProxyIdentity {
-    pub(crate) fn of(identity: &Identity) -> Self {
-        Self(identity.key().to_pem(), identity.certificate_pem(), identity.authority_pem())
-    }
 }
 
 /// See the module's docs. One per node.

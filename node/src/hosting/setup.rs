@@ -193,7 +193,12 @@ impl Hosting {
         secret: &SecretMount,
     ) -> Result<(), EngineError> {
         let value = self.open_secret(secret)?;
-        bind(spec, &self.parts.host.write_secret(place, secret, &value).await?, &secret.target, true);
+        let (mut on_host, confinement) = (secret.clone(), self.parts.host.confinement().await?);
+        if confinement.remapped_root.is_some() && spec.more.option("userns") != Some("host") {
+            let (uid, gid) = confinement.on_host(secret.uid.unwrap_or(0), secret.gid.unwrap_or(0));
+            (on_host.uid, on_host.gid) = (Some(uid), Some(gid));
+        }
+        bind(spec, &self.parts.host.write_secret(place, &on_host, &value).await?, &secret.target, true);
         if let Some(name) = secret.variable.clone() {
             let text = std::str::from_utf8(&value).ok().filter(|text| !text.contains('\0'));
             let text = text.ok_or_else(|| {

@@ -15,6 +15,7 @@ mod positions;
 mod reconcile;
 #[cfg(test)]
 mod recorded_tests;
+mod renewal;
 
 pub(crate) use announce::ProfilePublisher;
 pub(crate) use clock::watch_clock;
@@ -23,3 +24,4 @@ pub(crate) use load_broadcaster::LoadBroadcaster;
 pub(crate) use peers::follow_members;
 pub(crate) use positions::report_positions;
 pub(crate) use reconcile::MembershipReconciler;
+pub(crate) use renewal::renew_certificate;

@@ -132,7 +132,13 @@ impl Attempt {
                 names.iter().filter_map(|name| name.parse::<longshore_model::image::ImageReference>().ok());
             let mut same = names.filter(|name| name.name() == plan.spec.container.image.name());
             let digest = same.find_map(|name| name.digest().map(str::to_owned));
-            runs.push(SavedRun { plan, image_id, digest });
+            let mut image_content = None;
+            if digest.is_none() && self.points.core.formats.agreed() >= longshore_core::FormatLevel::V0_16 {
+                let local = engine.inspect_image(&plan.spec.container.image).await?;
+                image_content =
+                    local.filter(|it| image_id.as_ref() == Some(&it.id)).and_then(|it| it.content);
+            }
+            runs.push(SavedRun { plan, image_content: image_content.into(), image_id, digest });
         }
         Ok(runs)
     }

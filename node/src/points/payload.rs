@@ -1,6 +1,7 @@
 //! What a point has besides its volumes: the session's state, and its runs with their images.
 
 use bincode::{Decode, Encode};
+use longshore_model::added::Added;
 use longshore_model::codec;
 use longshore_model::container::{MountSource, NAME_BYTES_MAX, SESSION_LABEL};
 use longshore_model::operations::{RunPlan, SessionId};
@@ -8,6 +9,7 @@ use longshore_model::sessions::{SessionInfo, Task, Values, rename_volume};
 use longshore_volumes::Root;
 
 use super::failure::Failure;
+use crate::docker::LocalImage;
 
 /// Options of `docker run` that a copy must not share with its original; and those that need a
 /// network.
@@ -18,10 +20,20 @@ const OF_A_NETWORK: [&str; 4] = ["link", "link-local-ip", "publish-all", "expose
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct SavedRun {
     pub(super) plan: RunPlan,
+    /// See [`crate::docker::LocalImage::content`]. Only for an image from no registry.
+    pub(super) image_content: Added<Option<[u8; 32]>, 2>,
     /// The id of its container's image. `None`: it had no container.
     pub(super) image_id: Option<String>,
     /// The same in its registry. `None`: it was built on a host.
     pub(super) digest: Option<String>,
+}
+
+impl SavedRun {
+    /// Whether its container had this image, or had none.
+    pub(super) fn has_image(&self, image: &LocalImage) -> bool {
+        let has_content = self.image_content.is_some() && *self.image_content == image.content;
+        has_content || self.image_id.as_ref().is_none_or(|id| *id == image.id)
+    }
 }
 
 /// The payload of a root with version 1.
@@ -135,6 +147,15 @@ fn make_copy(plan: &mut RunPlan, session: &SessionId, is_test: bool) {
 mod tests {
     use super::super::recorded_tests::payload;
     use super::*;
+
+    #[test]
+    fn image_with_another_id_counts_if_it_has_the_same_content() {
+        let image = |content| LocalImage { id: "other".into(), digest: None, size_bytes: 1, content };
+        let mut run = payload().runs.remove(0);
+        assert!(!run.has_image(&image(None)));
+        run.image_content = Some([1; 32]).into();
+        assert!(run.has_image(&image(Some([1; 32]))) && !run.has_image(&image(Some([2; 32]))));
+    }
 
     #[test]
     fn copies_keep_away_from_the_ports_and_folders_of_their_original() {

@@ -20,7 +20,8 @@ pub(super) fn payload() -> Payload {
     container.mounts.push("data:/d".parse().unwrap());
     let spec = RunSpec { container, name: Some("db".into()), copies: 1, upkeep: Upkeep::Keep };
     let plan = RunPlan { spec, places: Default::default(), timeout_ms: 501, stopped: false };
-    let runs = vec![SavedRun { plan, image_id: Some("id".into()), digest: Some("digest".into()) }];
+    let (image_id, digest) = (Some("id".into()), Some("digest".into()));
+    let runs = vec![SavedRun { plan, image_content: None.into(), image_id, digest }];
     Payload {
         session: "shop".parse().unwrap(),
         unix_ms: 502,
@@ -60,7 +61,9 @@ fn formats_of_points_match_the_records() {
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
     let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::passing("why")))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
-    records.check_stored(vec![("payload", payload())]);
+    let mut with_content = payload();
+    with_content.runs[0].image_content = Some([6; 32]).into();
+    records.check_stored(vec![("payload", payload()), ("payload-image-content", with_content)]);
     records.finish();
 }
 

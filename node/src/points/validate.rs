@@ -151,7 +151,7 @@ impl Points {
             return Ok(named.clone());
         }
         let local = engine.inspect_image(named).await?;
-        let is_same = local.is_some_and(|local| run.image_id.as_ref().is_none_or(|id| *id == local.id));
+        let is_same = local.is_some_and(|local| run.has_image(&local));
         let image = match (&run.digest, &run.image_id) {
             _ if is_same || named.digest().is_some() => named.clone(),
             (Some(digest), _) => named.with_digest(digest).map_err(Failure::lasting)?,

@@ -51,6 +51,16 @@ pub struct HostFacts {
     pub exposed_folder: Option<PathBuf>,
 }
 
+/// What limits a root node in its work with the files of volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VolumeAccess {
+    /// Capabilities that recovery points need, such as `CAP_SYS_ADMIN`.
+    pub missing_capabilities: Vec<&'static str>,
+    pub is_read_only: bool,
+    /// The version of ZFS, if the volumes are on it.
+    pub zfs: Option<String>,
+}
+
 /// Measures the host. A call blocks as long as a disk hangs.
 pub trait HostProbe: Send + Sync {
     /// `engine_roots`: the folders in which the engine says it keeps its images. If any of them
@@ -64,6 +74,10 @@ pub trait HostProbe: Send + Sync {
     /// Empty if the host does not tell.
     fn facts(&self) -> HostFacts {
         HostFacts::default()
+    }
+    /// Empty if the node is not root, or the engine's folder is not on this host.
+    fn volume_access(&self, _engine_root: &std::path::Path) -> VolumeAccess {
+        VolumeAccess::default()
     }
     /// Ends this process as a crash would. Returns only if that is not possible.
     fn kill_process(&self) {}

@@ -31,7 +31,7 @@ pub use cache::CachePort;
 #[cfg(any(test, feature = "testing"))]
 pub use fixed_host::{FixedHost, probe_conforms};
 pub use gateway::{GatewayClient, GatewayHost, GatewayListener, Subnet};
-pub use host::{ContainerUsage, HostFacts, HostProbe, HostSample, ProcessUsage};
+pub use host::{ContainerUsage, HostFacts, HostProbe, HostSample, ProcessUsage, VolumeAccess};
 pub use leases::{Fence, GuardReport, GuardedLease, LeaseOrder};
 pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};

@@ -9,7 +9,7 @@ pub use longshore_proxy as proxy;
 use longshore_storage::BlobReader;
 
 use super::project_data::DataHost;
-use crate::docker::{BoxFuture, ContainerDetails, EngineError};
+use crate::docker::{BoxFuture, Confinement, ContainerDetails, EngineError};
 
 /// The result of a call.
 pub type HostResult<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
@@ -100,6 +100,10 @@ pub trait ProjectHost: Send + Sync + 'static {
     fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>>;
     /// Whether the engine is rootless. Then the host cannot reach the bridges of its containers.
     fn is_rootless(&self) -> HostResult<'_, bool>;
+    /// The host adapts the places that it creates to this, and the labels of secrets.
+    fn confinement(&self) -> HostResult<'_, Confinement> {
+        Box::pin(std::future::ready(Ok(Confinement::default())))
+    }
     /// The process that has a port, such as `nginx (process 812)`, if the proxy can tell.
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>>;
     /// Ends the proxy, if there is one.

@@ -11,8 +11,10 @@ use longshore_client::api::types::*;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::{self, ControlState};
+use longshore_raft::transport::pki::Identity;
 
 use super::Service;
+use super::host_checks::host_findings;
 use super::problems::{Code, Problem};
 use super::validation::CALL_TIMEOUT;
 use super::views::name_of;
@@ -23,15 +25,18 @@ const ASKED_AT_ONCE: usize = 64;
 const ASKING_MAX: Duration = Duration::from_secs(5);
 const DAY_S: u64 = 24 * 3_600;
 const CERTIFICATE_WARNING_S: u64 = 90 * DAY_S;
+/// Replacing a fleet takes planning.
+const AUTHORITY_WARNING_S: u64 = 2 * 365 * DAY_S;
+/// A frozen engine must not hide the node's other findings.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 const FILES_USED_PERCENT_MAX: u64 = 80;
 
-/// How this node can be reached. It does not change while the node runs.
-#[derive(Debug, Clone, Copy)]
+/// How this node can be reached.
+#[derive(Debug, Clone)]
 pub(crate) struct Exposure {
     /// The address of the API without TLS, if other hosts can reach it.
     pub(crate) open_api: Option<IpAddr>,
-    /// The end of its certificate, in seconds since 1970.
-    pub(crate) valid_until_s: u64,
+    pub(crate) identity: Identity,
 }
 
 fn warning(code: &str, what: impl Into<String>, remedy: impl Into<String>) -> Finding {
@@ -77,14 +82,21 @@ impl Exposure {
             let what = format!("the API on {ip} answers other hosts without TLS and without a login");
             warning("api-exposed", what, "set `api` to a loopback address; other hosts can use `api_tls`")
         });
-        let left_s = self.valid_until_s.saturating_sub(now_s);
+        let left_s = self.identity.valid_until_s().unwrap_or(0).saturating_sub(now_s);
         let certificate = (left_s < CERTIFICATE_WARNING_S).then(|| {
             let what = format!("the node's certificate is valid for {} more days", left_s / DAY_S);
-            let remedy = "check the host's clock; or run `longshore leave` there, and let it join again";
+            let remedy =
+                "check the host's clock, and restart the node: it renews the certificate, or logs why not";
             let severity = if left_s < 7 * DAY_S { Severity::Error } else { Severity::Warning };
             Finding { severity, ..warning("certificate-expires", what, remedy) }
         });
-        api.into_iter().chain(certificate).map(insecure)
+        let left_s = self.identity.authority_valid_until_s().unwrap_or(0).saturating_sub(now_s);
+        let authority = (left_s < AUTHORITY_WARNING_S).then(|| {
+            let what = format!("the fleet's certificate authority is valid for {} more days", left_s / DAY_S);
+            let remedy = "check the host's clock; an authority cannot be renewed, so plan a new fleet";
+            warning("authority-expires", what, remedy)
+        });
+        api.into_iter().chain(certificate).chain(authority).map(insecure)
     }
 }
 
@@ -134,8 +146,15 @@ impl Service {
 
     pub(super) async fn examine_here(&self) -> Vec<Finding> {
         let host = Arc::clone(&self.work.host);
-        let (facts, process) =
-            Runtime::blocking(move || (host.facts(), host.process())).await.unwrap_or_default();
+        let engine = match &self.core.engine {
+            Some(engine) => Runtime::timeout(ENGINE_TIMEOUT, engine.info()).await.ok().and_then(Result::ok),
+            None => None,
+        };
+        let root = engine.as_ref().and_then(|engine| engine.root_dirs.first().cloned());
+        let examine =
+            move || (host.facts(), host.process(), root.map(|root| host.volume_access(root.as_ref())));
+        let (facts, process, access) = Runtime::blocking(examine).await.unwrap_or_default();
+        let of_host = engine.zip(access).map(|(engine, access)| host_findings(&engine, &access));
         let folder = facts.exposed_folder.map(|folder| {
             let what = format!("other users of the host can read or change files in {}", folder.display());
             let remedy = format!("run `chmod 700 {}`: the folder has the fleet's keys", folder.display());
@@ -148,7 +167,8 @@ impl Service {
         let own = self.work.exposure.findings(Runtime::unix_time_ms() / 1_000).chain(folder).chain(files);
         let me = self.name(self.core.me);
         let mut findings = self.findings_of(self.own_problems());
-        findings.extend(own.map(|finding| Finding { nodes: vec![me.clone()], ..finding }));
+        let of_host = of_host.into_iter().flatten().map(|(code, what, remedy)| warning(code, what, remedy));
+        findings.extend(own.chain(of_host).map(|finding| Finding { nodes: vec![me.clone()], ..finding }));
         findings
     }
 
@@ -224,8 +244,10 @@ mod tests {
 
     #[test]
     fn certificate_is_a_warning_for_months_and_an_error_in_its_last_week() {
-        let exposure = Exposure { open_api: None, valid_until_s: 100 * DAY_S };
-        let on = |day| exposure.findings(day * DAY_S).map(|finding| finding.severity).next();
+        let authority = longshore_raft::transport::pki::Authority::create(longshore_core::FleetId([7; 16]));
+        let exposure = Exposure { open_api: None, identity: authority.unwrap().issue(NodeId(1)).unwrap() };
+        let end_s = exposure.identity.valid_until_s().unwrap();
+        let on = |day| exposure.findings(end_s - 100 * DAY_S + day * DAY_S).map(|it| it.severity).next();
         assert_eq!(
             [0, 11, 94, 200].map(on),
             [None, Some(Severity::Warning), Some(Severity::Error), Some(Severity::Error)]

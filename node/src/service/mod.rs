@@ -22,6 +22,7 @@ mod events;
 mod gate;
 mod groups;
 mod health;
+mod host_checks;
 mod key_access;
 mod keys;
 mod last_hour;

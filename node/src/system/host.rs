@@ -9,7 +9,7 @@ use longshore_client::config::{FILE_NAME, SOCKET_NAME};
 use parking_lot::Mutex;
 
 use super::{cgroups, process};
-use crate::ports::{ContainerUsage, HostFacts, HostProbe, HostSample, ProcessUsage};
+use crate::ports::{ContainerUsage, HostFacts, HostProbe, HostSample, ProcessUsage, VolumeAccess};
 
 /// Bytes read from `/proc/stat`. Only the first line, with the sum of all CPUs, is needed, and the
 /// file is long on large hosts.
@@ -19,6 +19,17 @@ const STAT_BYTES: usize = 512;
 const STAT_FIELDS: usize = 8;
 const IDLE: usize = 3;
 const IOWAIT: usize = 4;
+
+/// What recovery points need, with the numbers of capabilities(7).
+const FILE_CAPABILITIES: [(&str, u32); 7] = [
+    ("CAP_CHOWN", 0),
+    ("CAP_DAC_OVERRIDE", 1),
+    ("CAP_FOWNER", 3),
+    ("CAP_FSETID", 4),
+    ("CAP_SYS_ADMIN", 21),
+    ("CAP_MKNOD", 27),
+    ("CAP_SETFCAP", 31),
+];
 
 /// CPU time of all processors since the host started, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +64,19 @@ impl HostProbe for ProcHost {
         }
     }
 
+    fn volume_access(&self, engine_root: &Path) -> VolumeAccess {
+        let volumes = engine_root.join("volumes");
+        let disk = rustix::fs::statvfs(&volumes).ok().filter(|_| rustix::process::geteuid().is_root());
+        let Some(disk) = disk else { return VolumeAccess::default() };
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let is_zfs = rustix::fs::statfs(&volumes).is_ok_and(|it| it.f_type == longshore_volumes::ZFS);
+        VolumeAccess {
+            missing_capabilities: missing_capabilities(&read("/proc/self/status")),
+            is_read_only: disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
+            zfs: is_zfs.then(|| read("/sys/module/zfs/version").trim().to_owned()),
+        }
+    }
+
     fn kill_process(&self) {
         let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
     }
@@ -84,6 +108,15 @@ impl HostProbe for ProcHost {
             disk_free_bytes,
         })
     }
+}
+
+/// From `/proc/self/status` (proc_pid_status(5)).
+fn missing_capabilities(status: &str) -> Vec<&'static str> {
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
+    let missing =
+        FILE_CAPABILITIES.into_iter().filter(|(_, bit)| mask.is_some_and(|mask| mask >> bit & 1 == 0));
+    missing.map(|(name, _)| name).collect()
 }
 
 /// Whether other users can change the folder, or open anything in it that is not meant for them.
@@ -183,6 +216,12 @@ mod tests {
             chmod(folder.path(), folder_mode);
             assert_eq!(is_exposed(folder.path()).unwrap(), expected, "{folder_mode:o} {name} {mode:o}");
         }
+    }
+
+    #[test]
+    fn unit_of_earlier_releases_lacks_two_capabilities() {
+        let status = "CapPrm:\t0\nCapEff:\t000000008000001b\n";
+        assert_eq!(missing_capabilities(status), ["CAP_SYS_ADMIN", "CAP_MKNOD"]);
     }
 
     #[test]

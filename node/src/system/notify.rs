@@ -26,3 +26,10 @@ fn send(state: NotifyState<'_>) {
         tracing::warn!(%error, "cannot notify systemd");
     }
 }
+
+/// Whether systemd runs this process as root. Then `systemd-run` can start programs outside its
+/// sandbox.
+pub(super) fn is_system_unit() -> bool {
+    let is_main = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string());
+    (is_main || std::env::var_os("NOTIFY_SOCKET").is_some()) && rustix::process::geteuid().is_root()
+}

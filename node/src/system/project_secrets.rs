@@ -8,11 +8,19 @@ use std::path::PathBuf;
 use longshore_core::Runtime;
 use longshore_model::container::SecretMount;
 
+use super::project_files::label;
+use crate::docker::Confinement;
+
 /// Compose's default.
 const SECRET_MODE: u32 = 0o444;
 
 /// Replaces the file at `path` in one step. Its folder must be closed to other users. Blocks.
-pub(super) fn write(path: PathBuf, mount: &SecretMount, value: &[u8]) -> io::Result<PathBuf> {
+pub(super) fn write(
+    path: PathBuf,
+    mount: &SecretMount,
+    value: &[u8],
+    confinement: Confinement,
+) -> io::Result<PathBuf> {
     let partial = path.with_extension(format!("{:016x}", Runtime::random_u64()));
     fs::write(&partial, value)?;
     let mode = mount.mode.unwrap_or(SECRET_MODE);
@@ -22,6 +30,7 @@ pub(super) fn write(path: PathBuf, mount: &SecretMount, value: &[u8]) -> io::Res
         changed => changed.map(|()| mode)?,
     };
     fs::set_permissions(&partial, Permissions::from_mode(mode))?;
+    label(&partial, confinement)?;
     fs::rename(&partial, &path).map(|()| path)
 }
 

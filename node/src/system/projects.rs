@@ -14,7 +14,7 @@ use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
 use super::project_secrets;
 use super::proxy::ProxyProcess;
-use crate::docker::{BollardEngine, BoxFuture, ContainerDetails, EngineError};
+use crate::docker::{BollardEngine, BoxFuture, Confinement, ContainerDetails, ContainerEngine, EngineError};
 use crate::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
@@ -132,7 +132,10 @@ impl ProjectHost for LocalHost {
 
     fn create<'a>(&'a self, place: &'a Place, content: Option<BlobReader>) -> HostResult<'a, String> {
         let place = place.clone();
-        Box::pin(self.with_files(move |files| files.create(&place, content).map(text)))
+        Box::pin(async move {
+            let confinement = self.confinement().await?;
+            self.with_files(move |files| files.create(&place, content, confinement).map(text)).await
+        })
     }
 
     fn write_secret<'a>(
@@ -142,8 +145,11 @@ impl ProjectHost for LocalHost {
         value: &'a [u8],
     ) -> HostResult<'a, String> {
         let (place, mount, value) = (place.clone(), mount.clone(), Zeroizing::new(value.to_vec()));
-        let write = move |path| project_secrets::write(path, &mount, &value);
-        Box::pin(self.with_files(move |files| files.in_memory(&place).and_then(write).map(text)))
+        Box::pin(async move {
+            let confinement = self.confinement().await?;
+            let write = move |path| project_secrets::write(path, &mount, &value, confinement);
+            self.with_files(move |files| files.in_memory(&place).and_then(write).map(text)).await
+        })
     }
 
     fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {
@@ -178,6 +184,11 @@ impl ProjectHost for LocalHost {
             let engine = self.engine()?;
             self.is_rootless.get_or_try_init(|| engine.is_rootless()).await.copied()
         })
+    }
+
+    fn confinement(&self) -> HostResult<'_, Confinement> {
+        // Not cached: a restart of the engine can change it.
+        Box::pin(async move { Ok(self.engine()?.info().await?.confinement) })
     }
 
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>> {

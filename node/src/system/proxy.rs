@@ -114,10 +114,7 @@ impl ProxyProcess {
     async fn start(&self) -> io::Result<()> {
         let program = self.program.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
         let arguments = ["proxy".as_ref(), "--data-dir".as_ref(), self.data_dir.as_os_str()];
-        let is_unit = std::env::var("SYSTEMD_EXEC_PID")
-            .is_ok_and(|pid| pid == std::process::id().to_string())
-            || std::env::var_os("NOTIFY_SOCKET").is_some();
-        if is_unit && rustix::process::geteuid().is_root() {
+        if super::notify::is_system_unit() {
             let mut unit = Command::new("systemd-run");
             // An old proxy goes on beside the new one until its last connection ends.
             unit.args([

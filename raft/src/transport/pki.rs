@@ -8,10 +8,12 @@
 //! memory on drop.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::Runtime;
 use longshore_core::ids::{FleetId, NodeId};
+use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber, SubjectPublicKeyInfo,
@@ -35,8 +37,7 @@ pub(super) const BACKDATED: Duration = Duration::from_secs(2 * 24 * 3600);
 /// access, not expiry.
 const NODE_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Validity of the CA certificate. It outlasts all certificates that the CA signs in its first ten
-/// years.
+/// Validity of the CA certificate.
 pub(super) const AUTHORITY_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
 /// Most bytes of a signing request. A real one is much smaller: it contains a key of 32 or 65 bytes
@@ -289,7 +290,8 @@ pub struct Identity {
     fleet: FleetId,
     node: NodeId,
     key: NodeKey,
-    certificate: CertificateDer<'static>,
+    /// Shared by all clones, so that a renewal reaches the transport.
+    certificate: Arc<Mutex<CertificateDer<'static>>>,
     authority: CertificateDer<'static>,
 }
 
@@ -307,7 +309,7 @@ impl Identity {
         if name::public_key_of(&certificate)? != key.public_key()? {
             return Err(PkiError::KeyMismatch(node.to_string()));
         }
-        Ok(Self { fleet, node, key, certificate, authority })
+        Ok(Self { fleet, node, key, certificate: Arc::new(Mutex::new(certificate)), authority })
     }
 
     /// Like [`Identity::new`], but from PEM.
@@ -330,12 +332,31 @@ impl Identity {
     /// The start of the validity of this node's certificate. A host whose clock is behind it
     /// considers the certificates of its peers invalid.
     pub fn valid_from(&self) -> Result<ValidFrom, PkiError> {
-        ValidFrom::of(&self.certificate)
+        ValidFrom::of(&self.certificate.lock())
     }
 
     /// The end of the validity of this node's certificate, in seconds since 1970.
     pub fn valid_until_s(&self) -> Result<u64, PkiError> {
-        name::not_after(&self.certificate).map(|unix_s| unix_s.max(0) as u64)
+        name::not_after(&self.certificate.lock()).map(|unix_s| unix_s.max(0) as u64)
+    }
+
+    /// The same for the CA certificate.
+    pub fn authority_valid_until_s(&self) -> Result<u64, PkiError> {
+        name::not_after(&self.authority).map(|unix_s| unix_s.max(0) as u64)
+    }
+
+    /// Whether less than half of its validity is left. So a host can be off for years.
+    pub fn needs_renewal(&self) -> bool {
+        let soon_s = Runtime::unix_time_ms() / 1_000 + NODE_VALIDITY.as_secs() / 2;
+        self.valid_until_s().is_ok_and(|end_s| end_s < soon_s)
+    }
+
+    /// Gets a new certificate for the same key. New connections of all clones present it.
+    pub fn renew(&self, authority: &Authority) -> Result<(), PkiError> {
+        let certificate = authority.sign(&self.key.signing_request()?, self.node)?;
+        Self::new(self.key.clone(), certificate.clone(), self.authority.to_vec())?;
+        *self.certificate.lock() = certificate.into();
+        Ok(())
     }
 
     pub fn key(&self) -> &NodeKey {
@@ -343,7 +364,7 @@ impl Identity {
     }
 
     pub fn certificate_pem(&self) -> String {
-        pem::encode(&self.certificate, pem::CERTIFICATE).to_string()
+        pem::encode(&self.certificate.lock(), pem::CERTIFICATE).to_string()
     }
 
     pub fn authority_pem(&self) -> String {
@@ -361,7 +382,7 @@ impl Identity {
     /// The certificate chain that this node presents. It includes the CA certificate, since joining
     /// nodes know only its fingerprint.
     pub(super) fn chain(&self) -> Vec<CertificateDer<'static>> {
-        vec![self.certificate.clone(), self.authority.clone()]
+        vec![self.certificate.lock().clone(), self.authority.clone()]
     }
 }
 

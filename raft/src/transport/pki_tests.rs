@@ -37,18 +37,18 @@ fn mismatched_keys_and_certificates_are_refused() {
     let a = ours.issue(NodeId(1)).unwrap();
     let b = ours.issue(NodeId(2)).unwrap();
     let (ca, foreign_ca) = (ours.certificate().to_vec(), theirs.certificate().to_vec());
-    let wrong_key = Identity::new(b.key().clone(), a.certificate.to_vec(), ca.clone());
+    let wrong_key = Identity::new(b.key().clone(), a.chain()[0].to_vec(), ca.clone());
     assert!(matches!(wrong_key, Err(PkiError::KeyMismatch(_))), "{wrong_key:?}");
     // The fleet id and the names are the same, so only the signature shows the difference.
-    let wrong_ca = Identity::new(a.key().clone(), a.certificate.to_vec(), foreign_ca);
+    let wrong_ca = Identity::new(a.key().clone(), a.chain()[0].to_vec(), foreign_ca);
     assert!(matches!(wrong_ca, Err(PkiError::ForeignAuthority(_))), "{wrong_ca:?}");
-    let not_a_ca = Identity::new(a.key().clone(), a.certificate.to_vec(), a.certificate.to_vec());
+    let not_a_ca = Identity::new(a.key().clone(), a.chain()[0].to_vec(), a.chain()[0].to_vec());
     assert!(matches!(not_a_ca, Err(PkiError::Malformed { .. })), "{not_a_ca:?}");
     let ca_as_node = Identity::new(ours.key.clone(), ca.clone(), ca.clone());
     assert!(matches!(ca_as_node, Err(PkiError::Name { .. })), "{ca_as_node:?}");
     let mixed = Authority::from_pem(ours.certificate_pem().as_bytes(), theirs.key_pem().as_bytes());
     assert!(matches!(mixed, Err(PkiError::KeyMismatch(_))), "{mixed:?}");
-    let mut damaged = a.certificate.to_vec();
+    let mut damaged = a.chain()[0].to_vec();
     let last = damaged.len() - 1;
     damaged[last] ^= 1;
     let damaged = Identity::new(a.key().clone(), damaged, ca);
@@ -113,7 +113,7 @@ fn certificates_are_valid_if_clocks_differ_by_hours() {
     let ca = authority(5);
     let identity = ca.issue(NodeId(1)).unwrap();
     let now = Runtime::unix_time_ms() as i64 / 1000;
-    for der in [&identity.certificate, &identity.authority] {
+    for der in &identity.chain() {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).unwrap();
         let validity = certificate.validity();
         assert!(validity.not_before.timestamp() <= now - 47 * 3600);

@@ -13,9 +13,11 @@ use std::time::{Duration, SystemTime};
 use longshore_core::Runtime;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::RootCertStore;
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, GetRandomFailed, SecureRandom};
 use rustls::pki_types::UnixTime;
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::time_provider::TimeProvider;
 
 use super::lanes::STREAMS;
@@ -177,6 +179,40 @@ fn transport_config(streams: u32, receive_window: u32) -> Arc<quinn::TransportCo
     Arc::new(config)
 }
 
+/// Presents the certificate that a node has at the time of each handshake.
+#[derive(Debug)]
+struct Presented {
+    identity: Identity,
+    key: Arc<dyn SigningKey>,
+}
+
+impl Presented {
+    fn new(identity: &Identity, crypto: &CryptoProvider) -> Result<Arc<Self>, TlsError> {
+        let key = crypto.key_provider.load_private_key(identity.key().to_rustls()).map_err(TlsError::new)?;
+        Ok(Arc::new(Self { identity: identity.clone(), key }))
+    }
+
+    fn current(&self) -> Arc<CertifiedKey> {
+        Arc::new(CertifiedKey::new(self.identity.chain(), Arc::clone(&self.key)))
+    }
+}
+
+impl ResolvesServerCert for Presented {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.current())
+    }
+}
+
+impl ResolvesClientCert for Presented {
+    fn resolve(&self, _: &[&[u8]], _: &[rustls::SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.current())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
 pub(super) fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     roots.add(identity.authority().clone()).map_err(TlsError::new)?;
@@ -198,8 +234,7 @@ pub(super) fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::new)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(identity.chain(), identity.key().to_rustls())
-        .map_err(TlsError::new)?;
+        .with_cert_resolver(Presented::new(identity, crypto)?);
     tls.alpn_protocols = [ALPN_RAFT, ALPN_RAFT_1, ALPN_CLAIM, ALPN_JOIN].map(<[u8]>::to_vec).into();
     // Sessions must not be resumed, so that a removed node has to show its certificate again.
     tls.send_tls13_tickets = 0;
@@ -226,8 +261,7 @@ pub(super) fn client_config(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::new)?
         .with_root_certificates(roots(identity)?)
-        .with_client_auth_cert(identity.chain(), identity.key().to_rustls())
-        .map_err(TlsError::new)?;
+        .with_client_cert_resolver(Presented::new(identity, crypto)?);
     tls.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     finish_client(tls, PEER_STREAMS)
 }
@@ -243,8 +277,7 @@ pub(super) fn any_node_claim_config(
         .map_err(TlsError::new)?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
-        .with_client_auth_cert(identity.chain(), identity.key().to_rustls())
-        .map_err(TlsError::new)?;
+        .with_client_cert_resolver(Presented::new(identity, crypto)?);
     tls.alpn_protocols = vec![ALPN_CLAIM.to_vec()];
     finish_client(tls, 0)
 }

@@ -200,6 +200,7 @@ fn pinned_name(image: &ImageReference) -> String {
 }
 
 pub(super) fn pulled_image(image: &ImageReference, found: ImageInspect) -> LocalImage {
+    let content = content_of(&found);
     let digests = found.repo_digests.unwrap_or_default();
     // An image has one digest for each repository it was pulled from, with names in short form.
     let digest = digests.iter().filter_map(|text| text.parse::<ImageReference>().ok()).find_map(|known| {
@@ -210,7 +211,17 @@ pub(super) fn pulled_image(image: &ImageReference, found: ImageInspect) -> Local
         id: found.id.unwrap_or_default(),
         digest,
         size_bytes: u64::try_from(found.size.unwrap_or(0)).unwrap_or(0),
+        content,
     }
+}
+
+/// Engines differ in whether an empty field is `null`, empty or missing.
+fn content_of(image: &ImageInspect) -> Option<[u8; 32]> {
+    let layers = image.root_fs.as_ref()?.layers.as_ref().filter(|layers| !layers.is_empty())?;
+    let config = image.config.clone().unwrap_or_default();
+    let lists = [config.env, config.entrypoint, config.cmd].map(Option::unwrap_or_default);
+    let texts = [config.user, config.working_dir].map(Option::unwrap_or_default);
+    Some(blake3::hash(serde_json::json!([layers, lists, texts]).to_string().as_bytes()).into())
 }
 
 /// Merges the names with tags and those with digests. Engine 29 puts names with digests into both

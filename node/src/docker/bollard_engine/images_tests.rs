@@ -98,3 +98,18 @@ async fn version_is_requested_once() {
     .await;
     assert_eq!(requests.load(Ordering::Relaxed), 1);
 }
+
+#[test]
+fn content_of_an_image_is_the_same_in_both_image_stores() {
+    let content = |id: &str, layer: &str, config: serde_json::Value| {
+        let found =
+            serde_json::json!({"Id": id, "RootFS": {"Type": "layers", "Layers": [layer]}, "Config": config});
+        super::images::pulled_image(&"app:1".parse().unwrap(), serde_json::from_value(found).unwrap())
+            .content
+            .unwrap()
+    };
+    let classic = content("sha256:c", "sha256:1", serde_json::json!({"Cmd": ["a"], "Env": null, "User": ""}));
+    assert_eq!(classic, content("sha256:m", "sha256:1", serde_json::json!({"Cmd": ["a"]})));
+    assert_ne!(classic, content("sha256:m", "sha256:2", serde_json::json!({"Cmd": ["a"]})));
+    assert_ne!(classic, content("sha256:m", "sha256:1", serde_json::json!({"Cmd": ["b"]})));
+}

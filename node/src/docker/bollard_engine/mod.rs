@@ -176,6 +176,7 @@ impl BollardEngine {
         let version = self.query(connection.version()).await?.unwrap_or_default();
         let external = self.containerd_root.as_deref().filter(|_| uses_external_containerd(&info));
         let containerd_root = external.map(|path| path.display().to_string());
+        let confinement = confinement_of(&info);
         let root_dirs = info.docker_root_dir.into_iter().chain(containerd_root).collect();
         let mut runtimes: Vec<String> = info.runtimes.unwrap_or_default().into_keys().collect();
         runtimes.sort_unstable();
@@ -192,8 +193,14 @@ impl BollardEngine {
             storage_driver: info.driver.unwrap_or_default(),
             devices: info.discovered_devices.into_iter().flatten().filter_map(|device| device.id).collect(),
             cgroup_version: info.cgroup_version.map_or_else(String::new, |version| version.to_string()),
+            confinement,
         })
     }
+}
+
+fn confinement_of(info: &SystemInfo) -> super::Confinement {
+    let options = info.security_options.as_deref().unwrap_or_default();
+    super::Confinement::of(options, info.docker_root_dir.as_deref().unwrap_or_default())
 }
 
 /// Whether the engine keeps images in a containerd that it did not start itself. One that it

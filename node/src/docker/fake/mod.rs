@@ -111,6 +111,7 @@ impl FakeEngine {
             storage_driver: "overlay2".to_owned(),
             devices: Vec::new(),
             cgroup_version: "2".to_owned(),
+            confinement: Default::default(),
         };
         let state = State {
             info,

@@ -361,6 +361,7 @@ pub(super) fn local_image(image: &FakeImage) -> LocalImage {
         id: image.id.clone(),
         digest: Some(image.digest.clone()).filter(|digest| !digest.is_empty()),
         size_bytes: image.layers.iter().fold(0, |sum: u64, layer| sum.saturating_add(*layer)),
+        content: Some(blake3::hash(image.id.as_bytes()).into()),
     }
 }
 

@@ -14,7 +14,7 @@ use super::merge::{self, Changes, Fingerprint, Manifest, Present};
 use super::{Hosting, failed};
 use crate::docker::EngineError;
 use crate::hosting::options::{add, bind};
-use crate::ports::{FolderState, Place, Sequential};
+use crate::ports::{FolderState, Located, Place, Sequential};
 
 /// Most files that the message about a conflict names.
 const NAMED_MAX: usize = 5;
@@ -61,20 +61,23 @@ impl Hosting {
         for source in &setup.data.sources {
             self.provide(setup, source).await?;
         }
+        let has_selinux = self.parts.host.confinement().await?.has_selinux;
         for folder in &setup.folders {
-            let (path, FolderMount { target, read_only, .. }) = (self.path_of(setup, folder).await?, folder);
+            let (Located { path, state }, FolderMount { target, read_only, .. }) =
+                (self.locate_mount(setup, folder).await?, folder);
+            // A point has no labels, so the engine must label a restored folder.
+            let label = if has_selinux && state == FolderState::Own { ",z" } else { "" };
+            let access = if *read_only { "ro" } else { "rw" };
             // With `-v`, the engine creates a missing path, as it does for Compose.
             match path.contains(':') || target.contains(':') {
                 true => bind(spec, &path, target, *read_only),
-                false => {
-                    add(spec, "volume", format!("{path}:{target}:{}", if *read_only { "ro" } else { "rw" }))
-                }
+                false => add(spec, "volume", format!("{path}:{target}:{access}{label}")),
             }
         }
         Ok(())
     }
 
-    async fn path_of(&self, setup: &ServiceSetup, folder: &FolderMount) -> Result<String, EngineError> {
+    async fn locate_mount(&self, setup: &ServiceSetup, folder: &FolderMount) -> Result<Located, EngineError> {
         let stored = setup.data.stores.iter().filter_map(|store| match &store.spot {
             Spot::Folder(path) => Some(path),
             Spot::Volume(_) => None,
@@ -85,7 +88,8 @@ impl Hosting {
         if self.data_host().locate(&volume).await?.state == FolderState::Missing {
             self.place(&place_of(&volume)?, folder.seed.as_ref().filter(|_| *top == folder.path)).await?;
         }
-        Ok(self.data_host().locate(&volume).await?.path + &folder.path[top.len()..])
+        let Located { path, state } = self.data_host().locate(&volume).await?;
+        Ok(Located { path: path + &folder.path[top.len()..], state })
     }
 
     async fn provide(&self, setup: &ServiceSetup, source: &FolderSource) -> Result<(), EngineError> {
@@ -170,8 +174,10 @@ impl Hosting {
         }
         self.save_sent(volume, Sent { changing: changes.paths.iter().cloned().collect(), ..sent }).await?;
         let content = Sequential::new(self.archive(archive).await?);
-        let applied =
-            reading(volume, move || Present::of(&*files)?.apply(&changes.paths, &new, content).map(|()| new));
+        let confinement = self.parts.host.confinement().await?;
+        let applied = reading(volume, move || {
+            Present::of(&*files)?.apply(&changes.paths, &new, content, confinement).map(|()| new)
+        });
         let sent = Sent { archive: archive.digest, manifest: applied.await?, changing: Vec::new() };
         self.data.unwritten.lock().remove(volume);
         self.save_sent(volume, sent).await

@@ -10,6 +10,8 @@ use bincode::{Decode, Encode};
 use longshore_model::codec;
 use longshore_volumes::{Details, Kind, SINGLE_FILE, Stat, VolumeFiles};
 
+use crate::docker::Confinement;
+
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// What a path is. Owners and modes do not count: entrypoints change them at every start.
@@ -193,6 +195,7 @@ impl<'a> Present<'a> {
         paths: &BTreeSet<Vec<u8>>,
         new: &Manifest,
         archive: impl Read,
+        confinement: Confinement,
     ) -> io::Result<()> {
         let mut kept = BTreeMap::new();
         for (path, stat) in paths.iter().rev().filter_map(|path| self.listed.get_key_value(path)) {
@@ -214,6 +217,7 @@ impl<'a> Present<'a> {
                 return Ok(());
             }
             stat.mtime_ns = now_ns;
+            (stat.uid, stat.gid) = confinement.on_host(stat.uid, stat.gid);
             // An entrypoint may have given it to the user of its container.
             kept.get(&path).into_iter().for_each(|(old, _)| (stat.uid, stat.gid) = (old.uid, old.gid));
             let target = entry.link_name_bytes().unwrap_or_default().into_owned();

@@ -46,7 +46,7 @@ fn merge(folder: &Path, old: &Files, new: &Files, begun: &[Vec<u8>]) -> Vec<Stri
         (RealVolume::open(folder).unwrap(), [old, new].map(|it| manifest(&archive(it)[..]).unwrap()));
     let present = Present::of(&volume).unwrap();
     let changes = present.changes(&before, &wanted, begun).unwrap();
-    present.apply(&changes.paths, &wanted, &archive(new)[..]).unwrap();
+    present.apply(&changes.paths, &wanted, &archive(new)[..], Default::default()).unwrap();
     changes.conflicts
 }
 

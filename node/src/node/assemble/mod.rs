@@ -21,8 +21,8 @@ use super::intake::MessageHandler;
 use super::run::Running;
 use super::start::Started;
 use crate::core::Core;
-use crate::hosting::ProxyIdentity;
 use crate::inventory::Inventory;
+use crate::membership::renew_certificate;
 use crate::node_store::NodeStore;
 use crate::ports::{HostProbe, NodeOptions, Ports, Seed, StartedCommitter};
 use crate::ring::{PartitionRouter, Replicas};
@@ -61,9 +61,7 @@ pub(super) async fn assemble(
     let Started { mut node, founding } = started;
     let (storage, committer) =
         Storage::open(&ports.disk, ports.drive, options, &mut node, &store, formats).await?;
-    let valid_until_s = node.identity.valid_until_s().map_err(|e| NodeError::Fatal(e.to_string()))?;
-    let exposure = Exposure { open_api: doors::open_api(&ports.doors), valid_until_s };
-    let proxy_identity = ProxyIdentity::of(&node.identity);
+    let exposure = Exposure { open_api: doors::open_api(&ports.doors), identity: node.identity.clone() };
     let connection = Connection {
         options,
         node: &node,
@@ -79,11 +77,13 @@ pub(super) async fn assemble(
     let base = Box::pin(connection.open(storage, founding)).await?;
 
     base.keep_up_membership(ports.network, seeds, &store);
+    let renewal = renew_certificate(Arc::clone(&base.core), node.identity.clone(), store.clone());
+    run_until_stopped("certificate renewal", &base.tasks, renewal);
     let last_hour = base.sample_load();
     base.keep_up_ring();
     let cache = base.open_cache(!ports.cache.is_empty()).await?;
     let audit = base.open_audit();
-    let hosting = base.start_hosting(ports.projects, proxy_identity);
+    let hosting = base.start_hosting(ports.projects, node.identity.clone());
     let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));

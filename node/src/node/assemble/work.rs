@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use longshore_core::Runtime;
+use longshore_raft::transport::pki::Identity;
 use parking_lot::Mutex;
 
 use super::{Base, disk_floor, run_until_stopped};
 use crate::builds::BuildRunner;
 use crate::docker::{EngineListener, listen};
 use crate::engines::{ContainerReconciler, Lifecycle};
-use crate::hosting::{Hosting, HostingParts, ProxyIdentity};
+use crate::hosting::{Hosting, HostingParts};
 use crate::inventory::Inventory;
 use crate::leases::{LeaseWatch, Leases};
 use crate::load::ImageWatch;
@@ -32,7 +33,7 @@ pub(super) struct Work {
 }
 
 impl Base<'_> {
-    pub(super) fn start_hosting(&self, host: Arc<dyn ProjectHost>, identity: ProxyIdentity) -> Arc<Hosting> {
+    pub(super) fn start_hosting(&self, host: Arc<dyn ProjectHost>, identity: Identity) -> Arc<Hosting> {
         let expected = self.intake.expected.clone();
         let hosting = Hosting::new(HostingParts {
             core: self.core.clone(),

@@ -6,6 +6,7 @@
 
 mod session;
 mod trace;
+mod tunnel;
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use trace::BuildKitTracker;
 
 use super::super::builds::{BuildOrder, ContextSource};
-use super::super::connection::Connection;
+use super::super::connection::{Connection, UpgradedConnection};
 use super::super::{ContainerEngine, EngineError, OnProgress, classify};
 use super::BollardEngine;
 
@@ -87,7 +88,10 @@ impl BollardEngine {
         let mut headers = vec![("X-Docker-Expose-Session-Uuid", id.as_str())];
         headers.extend(session::METHODS.map(|method| ("X-Docker-Expose-Session-Grpc-Method", method)));
         let session = self.connect().await?.upgrade("/session", "h2c", &headers, &json!({})).await;
-        let session = session.map_err(|error| self.interrupted(classify::describe(&error)))?;
+        let session = match session {
+            Err(BollardError::DockerResponseServerError { status_code: super::HTTP_NOT_FOUND, .. }) => None,
+            session => Some(session.map_err(|error| self.interrupted(classify::describe(&error)))?),
+        };
 
         let connection = self.connect().await?;
         let building = async {
@@ -97,7 +101,10 @@ impl BollardEngine {
         };
         // The session may end before the build; the build decides when this function returns.
         let answering = async {
-            session::serve(session, order).await;
+            match session {
+                Some(UpgradedConnection { stream, driver: _open }) => session::serve(stream, order).await,
+                None => self.serve_over_grpc(&headers, order).await,
+            }
             future::pending::<()>().await;
         };
         let built = tokio::select! {
@@ -112,6 +119,14 @@ impl BollardEngine {
                 | BollardError::DockerStreamError { error: message },
             ) => Ok(Err(message)),
             Err(error) => Err(self.interrupted(classify::describe(&error))),
+        }
+    }
+
+    async fn serve_over_grpc(&self, headers: &[(&'static str, &str)], order: &BuildOrder) {
+        let (ours, theirs) = tokio::io::duplex(tunnel::BUFFER_BYTES);
+        let carried = tunnel::carry(&self.socket, headers, theirs);
+        if let ((), Err(error)) = future::join(session::serve(ours, order), carried).await {
+            tracing::warn!(%error, "the engine takes no session of a build");
         }
     }
 

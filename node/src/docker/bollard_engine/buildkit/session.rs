@@ -13,12 +13,12 @@ use bollard_buildkit_proto::moby::filesync::v1::auth_server::{Auth, AuthServer};
 use bollard_buildkit_proto::moby::filesync::v1::*;
 use futures_util::stream::Pending;
 use hyper::server::conn::http2;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::super::super::connection::UpgradedConnection;
 use super::super::super::{BuildOrder, Credentials, Secret};
 
 /// The supported gRPC methods. The engine needs this list before the session starts.
@@ -28,7 +28,7 @@ pub(super) const METHODS: [&str; 2] =
 const HUB: &str = "registry-1.docker.io";
 
 /// Serves the session until the engine closes the connection.
-pub(super) async fn serve(upgraded: UpgradedConnection, order: &BuildOrder) {
+pub(super) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, order: &BuildOrder) {
     let provider = SessionServices {
         credentials: order.credentials.clone().into(),
         secrets: order.secrets.clone().into(),
@@ -37,8 +37,7 @@ pub(super) async fn serve(upgraded: UpgradedConnection, order: &BuildOrder) {
         .add_service(AuthServer::new(provider.clone()))
         .add_service(SecretsServer::new(provider));
     let service = TowerToHyperService::new(routes);
-    let served =
-        http2::Builder::new(TokioExecutor::new()).serve_connection(upgraded.stream.into_inner(), service);
+    let served = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
     if let Err(error) = served.await {
         tracing::debug!(%error, "the session of a build failed");
     }
