@@ -19,8 +19,13 @@ use super::version::VERSION;
 /// Hosts that are installed at the same time.
 const HOSTS_AT_ONCE: usize = 8;
 
-/// The unit of the Debian package, for hosts without the package.
-const UNIT: &str = include_str!("../../../../packaging/longshore.service");
+/// The units of the Debian package, for hosts without the package.
+const UNITS: [(&str, &str); 2] = [
+    ("longshore.service", include_str!("../../../../packaging/longshore.service")),
+    ("longshore-guard.service", include_str!("../../../../packaging/longshore-guard.service")),
+];
+/// Where the binary goes. On Red Hat's systems, the `secure_path` of sudo lacks it.
+const FOLDER: &str = "/usr/local/bin";
 
 /// Runs the script from standard input as root.
 const AS_ROOT: &str = r#"if [ "$(id -u)" = 0 ]; then exec sh -s; else exec sudo -n sh -s; fi"#;
@@ -127,6 +132,7 @@ async fn install(target: &str, program: &Path) -> Result<Host, CliError> {
         }
         copy(target, program).await?;
     }
+    as_root(target, &units_script(!is_same)).await?;
     Ok(Host { target: target.to_owned(), has_node: lines.contains(&"node") })
 }
 
@@ -137,18 +143,43 @@ async fn copy(target: &str, program: &Path) -> Result<(), CliError> {
     let binary = tokio::fs::read(program).await.map_err(cannot_read)?;
     let upload = r#"f="$(mktemp)" && cat >"$f" && echo "$f""#;
     let file = ssh(target, upload, &binary).await?;
-    let unit = UNIT.replace("/usr/bin/longshore", "/usr/local/bin/longshore");
-    let script = format!(
-        "set -e\nmkdir -p /usr/local/bin\ninstall -m755 {file} /usr/local/bin/longshore\nrm -f {file}\n\
-         cat >/etc/systemd/system/longshore.service <<'UNIT'\n{unit}UNIT\nsystemctl daemon-reload\n",
-        file = quoted(file.trim())
-    );
-    as_root(target, &script).await.map(drop)
+    as_root(target, &install_script(file.trim(), FOLDER)).await.map(drop).map_err(|error| {
+        error.hint("the host needs this machine's glibc or a newer one; otherwise build longshore there")
+    })
+}
+
+/// Installs an uploaded binary, if it runs on the host. `/tmp` may forbid to run it there.
+fn install_script(file: &str, folder: &str) -> String {
+    let (file, folder) = (quoted(file), quoted(folder));
+    format!(
+        r#"set -e
+file={file} folder={folder}
+trap 'rm -f "$file" "$folder/.longshore"' EXIT
+mkdir -p "$folder"
+install -m755 "$file" "$folder/.longshore"
+why="$("$folder/.longshore" version 2>&1)" || {{ echo "this binary does not run there: $why" >&2; exit 1; }}
+mv "$folder/.longshore" "$folder/longshore"
+"#
+    )
+}
+
+/// Writes the units that the host lacks. `replaces`: the others too.
+fn units_script(replaces: bool) -> String {
+    let write = |(name, text): (&str, &str)| {
+        format!(
+            "if {replaces} || ! systemctl cat {name} >/dev/null 2>&1; then\n\
+             sed \"s|/usr/bin/longshore|$program|\" >/etc/systemd/system/{name} <<'UNIT'\n{text}UNIT\nfi\n"
+        )
+    };
+    format!(
+        "set -e\nprogram=\"$(command -v longshore)\"\n{}systemctl daemon-reload\n",
+        UNITS.map(write).concat()
+    )
 }
 
 /// Runs a script on the host as root. Returns its output.
 async fn as_root(target: &str, script: &str) -> Result<String, CliError> {
-    ssh(target, AS_ROOT, script.as_bytes()).await
+    ssh(target, AS_ROOT, format!("PATH={FOLDER}:$PATH\n{script}").as_bytes()).await
 }
 
 async fn ssh(target: &str, command: &str, input: &[u8]) -> Result<String, CliError> {
@@ -180,6 +211,22 @@ mod tests {
     #[test]
     fn words_are_quoted_for_the_remote_shell() {
         assert_eq!(quoted("a'b; c"), r"'a'\''b; c'");
+    }
+
+    #[test]
+    fn binary_that_does_not_run_replaces_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let install = |program: &str| {
+            let upload = folder.path().join("it's new");
+            std::fs::write(&upload, program).unwrap();
+            let script = install_script(upload.to_str().unwrap(), folder.path().to_str().unwrap());
+            std::process::Command::new("sh").args(["-c", &script]).output().unwrap()
+        };
+        assert!(install("#!/bin/sh\n").status.success());
+        let refused = install("#!/bin/sh\necho GLIBC_2.34 not found >&2; exit 1");
+        assert_eq!(refused.stderr, b"this binary does not run there: GLIBC_2.34 not found\n");
+        assert_eq!(std::fs::read_to_string(folder.path().join("longshore")).unwrap(), "#!/bin/sh\n");
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]

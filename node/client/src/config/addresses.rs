@@ -189,6 +189,12 @@ pub fn resolve_advertise(
         Some(Advertise::Address(ip, port)) => (*ip, *port),
         Some(Advertise::Interface(name, port)) => (address_of(name, listen, host)?, *port),
         None if !listen.ip().is_unspecified() => (listen.ip(), None),
+        None if listen.is_ipv4() && has_only_ipv6_route(host) => {
+            return Err(format!(
+                "no address to advertise: this host has no IPv4 route; {}",
+                use_ipv6(listen)
+            ));
+        }
         None => {
             let name = host.default_interface(listen.is_ipv6()).ok_or_else(|| {
                 format!(
@@ -201,6 +207,15 @@ pub fn resolve_advertise(
         }
     };
     Ok(SocketAddr::new(ip, port.unwrap_or(listen.port())))
+}
+
+fn has_only_ipv6_route(host: &dyn Host) -> bool {
+    host.default_interface(false).is_none() && host.default_interface(true).is_some()
+}
+
+/// In quotes, since shells expand brackets.
+fn use_ipv6(listen: SocketAddr) -> String {
+    format!("for IPv6, add --listen '[::]:{}'", listen.port())
 }
 
 /// The address of an interface that other hosts can reach. Prefers the IP family of `listen`.
@@ -216,11 +231,13 @@ fn address_of(name: &str, listen: SocketAddr, host: &dyn Host) -> Result<IpAddr,
     // A listener on [::] accepts IPv4 as well.
     let fits =
         |ip: &IpAddr| ip.is_ipv4() == listen.is_ipv4() || (listen.is_ipv6() && listen.ip().is_unspecified());
+    let has_ipv6 = own.iter().any(|ip| ip.is_ipv6() && !is_link_local(ip));
     let reachable = own.into_iter().filter(fits).filter(|ip| !is_link_local(ip));
     reachable.min_by_key(|ip| ip.is_ipv4() != listen.is_ipv4()).ok_or_else(|| {
         let family = if listen.is_ipv4() { "IPv4" } else { "IPv6" };
+        let other = if has_ipv6 { format!(", or {}", use_ipv6(listen)) } else { String::new() };
         format!(
-            "interface {name} has no {family} address that other hosts can reach; choose one with --advertise IP"
+            "interface {name} has no {family} address that other hosts can reach; choose one with --advertise IP{other}"
         )
     })
 }

@@ -35,8 +35,8 @@ impl Host for TestHost {
         ];
         Ok(pairs.into_iter().map(|(name, ip)| (name.to_owned(), ip.parse().unwrap())).collect())
     }
-    fn default_interface(&self, _ipv6: bool) -> Option<String> {
-        self.route.map(str::to_owned)
+    fn default_interface(&self, ipv6: bool) -> Option<String> {
+        self.route.filter(|name| ipv6 || *name != "v6only").map(str::to_owned)
     }
     fn is_root(&self) -> bool {
         self.root
@@ -418,6 +418,7 @@ fn advertised_address_comes_from_flag_interface_or_listener() {
         ("[::]:9", Some("wg0"), Ok("10.8.0.2:9")),
         ("[::]:9", Some("eth0"), Ok("[2001:db8::10]:9")),
         ("0.0.0.0", Some("v6only"), Err("v6only has no IPv4 address")),
+        ("0.0.0.0:9", Some("v6only"), Err("or for IPv6, add --listen '[::]:9'")),
         ("[::]", Some("bare"), Err("bare has no IPv6 address")),
         (
             "0.0.0.0",
@@ -439,6 +440,9 @@ fn advertised_address_comes_from_flag_interface_or_listener() {
     let settings = Settings::load(Flags::default(), &variables(&[]), None, &host).unwrap();
     let error = settings.node_config(&host).unwrap_err().to_string();
     assert!(error.contains("--advertise IP|INTERFACE[:PORT]"), "{error}");
+    let host = TestHost { route: Some("v6only"), ..HOST };
+    let error = settings.node_config(&host).unwrap_err().to_string();
+    assert!(error.contains("no IPv4 route; for IPv6, add --listen '[::]:7400'"), "{error}");
     assert_eq!(addresses::parse_advertise("eth0"), Ok(Advertise::Interface("eth0".into(), None)));
 }
 
