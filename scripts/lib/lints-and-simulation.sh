@@ -27,7 +27,7 @@ fi
 
 if [[ -n "${LONGSHORE_TEST_LINTERS:-}" ]]; then
     shellcheck --external-sources scripts/app-images scripts/lib/{debian,modern-engine}.sh scripts/images/*/{setup,entrypoint}
-    typed=(scripts/lib/{hosts,sites,adoption-bench,applications-bench,jobs-bench}.py docs/examples/notes/app/notes.py)
+    typed=(scripts/lib/{hosts,sites,unit,adoption-bench,applications-bench,jobs-bench}.py docs/examples/notes/app/notes.py)
     "$LONGSHORE_TEST_LINTERS/ruff" check --no-cache --config scripts/ruff.toml "${typed[@]}"
     "$LONGSHORE_TEST_LINTERS/ruff" format --check --no-cache --config scripts/ruff.toml "${typed[@]}"
     # fleet.py has no annotations.

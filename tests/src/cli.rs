@@ -86,6 +86,7 @@ fn contains(text: &str, part: &str) -> bool {
 pub struct Cli {
     args: Vec<OsString>,
     env: Vec<(String, OsString)>,
+    wrapper: Vec<OsString>,
     timeout: Duration,
 }
 
@@ -95,7 +96,12 @@ impl Cli {
         I: IntoIterator<Item = S>,
         S: Into<OsString>,
     {
-        Self { args: args.into_iter().map(Into::into).collect(), env: Vec::new(), timeout: DEFAULT_TIMEOUT }
+        Self {
+            args: args.into_iter().map(Into::into).collect(),
+            env: Vec::new(),
+            wrapper: Vec::new(),
+            timeout: DEFAULT_TIMEOUT,
+        }
     }
 
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
@@ -108,6 +114,11 @@ impl Cli {
         self
     }
 
+    /// As [`crate::PeerSpec::wrapper`].
+    pub fn wrapped(self, wrapper: Vec<OsString>) -> Self {
+        Self { wrapper, ..self }
+    }
+
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -115,8 +126,9 @@ impl Cli {
 
     /// The command, without the caller's `LONGSHORE_*` and `DOCKER_*` variables.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(binary::longshore());
-        command.args(&self.args).stdin(Stdio::null());
+        let words = [&self.wrapper[..], &[binary::longshore().into()], &self.args].concat();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).stdin(Stdio::null());
         clean_environment(&mut command);
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
         command

@@ -1,4 +1,5 @@
 //! Three hosts for projects: each has a network of its own, with an engine and a node in it.
+//! The nodes have the limits of the packaged unit.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
@@ -12,6 +13,7 @@ use longshore_client::api::types::ProjectView;
 use crate::cli::{Cli, CommandOutput};
 use crate::docker_hosts::DockerHosts;
 use crate::fleet::{Fleet, Sandbox};
+use crate::units::as_service;
 use crate::wait::pause;
 
 /// Longer than a proxy holds a connection.
@@ -64,7 +66,8 @@ impl Hosts {
             spec.listen = SocketAddrV4::new(engines.address(host), spec.listen.port());
             spec.wrapper =
                 vec!["nsenter".into(), format!("--net=/run/netns/{}", namespace_of(&engines, host)).into()];
-            spec.docker(format!("unix://{}", engines.socket(host).display())).with(["--api", "none"])
+            let spec = spec.docker(format!("unix://{}", engines.socket(host).display()));
+            as_service(spec, &engines.engine_dir(host)).with(["--api", "none"])
         });
         Self { fleet, engines }
     }

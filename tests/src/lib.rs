@@ -43,6 +43,7 @@ pub mod sources;
 pub mod strace;
 pub mod testbed;
 pub mod tools;
+pub mod units;
 pub mod users;
 pub mod wait;
 

@@ -1,4 +1,5 @@
-//! Three nodes with engines and guards, for tests of recovery points.
+//! Three nodes with engines and guards, for tests of recovery points. Nodes and guards have the
+//! limits of their packaged units.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,10 +9,12 @@ use longshore_client::api::types::{PointView, SessionView};
 use serde::de::DeserializeOwned;
 
 use crate::cli::{Cli, CommandOutput, Running};
+use crate::docker_hosts::Engine;
 use crate::http::Http;
 use crate::peer::{Peer, PeerSpec};
 use crate::registry::UNLIMITED;
 use crate::testbed::Testbed;
+use crate::units::{as_service, guard_wrapper};
 use crate::wait::{eventually, eventually_value};
 
 /// Time limit of a command, and of a container's start.
@@ -29,7 +32,10 @@ pub struct Protected {
 
 /// Returns once it is ready.
 pub fn start_guard(peer: &Peer) -> Running {
-    let guard = Cli::new(["guard", "--data-dir"]).arg(&peer.spec.data_dir).start();
+    let guard = Cli::new(["guard", "--data-dir"])
+        .arg(&peer.spec.data_dir)
+        .wrapped(guard_wrapper(&peer.spec.data_dir))
+        .start();
     eventually("a guard to be ready", TIMEOUT, || guard.stdout().contains("ready"));
     guard
 }
@@ -42,7 +48,9 @@ impl Protected {
 
     /// `change` may modify the settings of each peer.
     pub fn with(label: &str, change: impl Fn(PeerSpec) -> PeerSpec) -> Self {
-        let testbed = Testbed::with(3, label, UNLIMITED, change);
+        let testbed = Testbed::start(Engine::Default, 3, label, UNLIMITED, |spec, engine| {
+            as_service(change(spec), engine)
+        });
         let image = testbed.registry.image(testbed.hosts.small_image()).clone();
         let guards: Vec<Running> = testbed.fleet.peers.iter().map(start_guard).collect();
         testbed.cli_pull(0, &["--strategy", "replicated"], &[&image]).ok();

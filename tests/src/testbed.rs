@@ -1,6 +1,6 @@
 //! A fleet with real Docker Engines and a registry.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper::Method;
@@ -54,6 +54,17 @@ impl Testbed {
         bytes_per_second: u64,
         change: impl Fn(PeerSpec) -> PeerSpec,
     ) -> Self {
+        Self::start(engine, count, label, bytes_per_second, |spec, _| change(spec))
+    }
+
+    /// `change` also gets the folder of the peer's engine.
+    pub(crate) fn start(
+        engine: Engine,
+        count: u8,
+        label: &str,
+        bytes_per_second: u64,
+        change: impl Fn(PeerSpec, &Path) -> PeerSpec,
+    ) -> Self {
         let hosts = DockerHosts::start_on(engine, count as usize).expect("engines start");
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -75,7 +86,7 @@ impl Testbed {
         let fleet = Fleet::in_sandbox(sandbox, count, |spec| {
             let number: usize = spec.name[1..].parse().expect("peers are named p1, p2, ...");
             let socket = format!("unix://{}", sockets[number - 1].display());
-            change(spec.docker(socket))
+            change(spec.docker(socket), &hosts.engine_dir(number - 1))
         });
         Self { fleet, proxies, registry, hosts, _runtime: runtime }
     }

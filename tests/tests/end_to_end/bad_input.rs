@@ -394,6 +394,30 @@ fn an_error_names_a_clock_that_is_days_behind() {
 }
 
 #[test]
+fn nodes_renew_certificates_that_have_ended_and_name_the_end_of_their_authority() {
+    if !have(Tool::Faketime) {
+        return;
+    }
+    const YEAR_S: i64 = 365 * 24 * 3600;
+    let _machine = machine::lock_shared();
+    let mut fleet = Fleet::of(2, "ten-years");
+    let certificate = fleet.peers[1].spec.data_dir.join("node.crt");
+    let first = std::fs::read(&certificate).expect("the node has a certificate");
+    fleet.peers.iter_mut().for_each(|peer| peer.kill9());
+    for peer in &mut fleet.peers {
+        peer.spec = peer.spec.clone().clock_off_by(19 * YEAR_S);
+        peer.respawn(&Start::Run);
+    }
+    fleet.wait_settled();
+    let found = fleet.peers[0].cli(["doctor", "-q"]).run();
+    assert!(found.ok().contains("authority-expires") && !found.ok().contains("certificate"), "{found}");
+    eventually_value("the new certificate to be stored", Duration::from_secs(30), || {
+        let stored = std::fs::read(&certificate).map_err(|error| error.to_string())?;
+        if stored == first { Err("it is the first one".to_owned()) } else { Ok(()) }
+    });
+}
+
+#[test]
 fn a_node_reports_the_settings_that_it_ignores() {
     let _machine = machine::lock_shared();
     let mut fleet = Fleet::of(1, "ignored");

@@ -16,6 +16,7 @@ use longshore_tests::tools::{Tool, have};
 use longshore_tests::users::tls_host;
 use longshore_tests::wait::pause;
 use longshore_tests::{eventually, machine};
+use rustix::fs::XattrFlags;
 use rustix::process::Signal;
 
 /// Places in the header of an export.
@@ -60,6 +61,12 @@ fn points_are_restored_copied_tested_and_undone() {
     let _machine = machine::lock_shared();
     let fleet = with_app("points");
     fleet.cli("session set app schema=1").ok();
+    // What the volumes of Docker in Docker and of Samba have.
+    let (folder, attributes) = (fleet.folder("app", "data"), ["trusted.overlay.opaque", "security.NTACL"]);
+    for name in attributes {
+        rustix::fs::setxattr(folder.join("note"), name, b"y", XattrFlags::empty()).expect("root may set it");
+    }
+    fleet.exec("app", "busybox mknod /data/backingFsBlockDev b 7 0");
     let point = fleet.point("app").id;
     fleet.exec("app", "echo two > /data/note");
     fleet.cli("session set app schema=2").ok();
@@ -80,6 +87,10 @@ fn points_are_restored_copied_tested_and_undone() {
     fleet.cli(&format!("{restore} --as copy")).ok();
     fleet.cli("point test app").ok();
     assert_eq!([note(&fleet, "app"), note(&fleet, "copy")], ["two", "one"]);
+    let copied = fleet.folder("copy", "data").join("note");
+    assert_eq!(attributes.map(|name| rustix::fs::getxattr(&copied, name, &mut [0; 8][..])), [Ok(1); 2]);
+    let found = fleet.cli("doctor -q").stdout;
+    assert!(!found.contains("capabilities-missing") && !found.contains("volumes-read-only"), "{found}");
 
     fleet.cli(&format!("{restore} --force")).ok();
     assert_eq!((note(&fleet, "app").as_str(), fleet.cli("session get app schema").ok()), ("one", "1\n"));
@@ -260,7 +271,9 @@ fn points_that_cannot_be_taken_or_restored_are_refused_and_containers_stay_as_th
 
     let points = || fleet.json::<Vec<PointView>>("point ls app").len();
     let (before, peers) = (points(), &fleet.testbed.fleet.peers);
-    let full = [0, 1].map(|holder| SmallDisk::mount(&peers[holder].spec.data_dir.join("points"), "size=4k"));
+    let full = [0, 1].map(|holder| {
+        SmallDisk::mount_for(peers[holder].pid(), &peers[holder].spec.data_dir.join("points"), "size=4k")
+    });
     fleet.exec("app", "busybox head -c 100000 /dev/urandom > /data/large");
     fleet.cli("point create app --detach").ok();
     eventually("the holders to refuse", TIMEOUT, || {
