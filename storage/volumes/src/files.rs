@@ -45,7 +45,7 @@ pub struct Listed {
     pub path: Vec<u8>,
     pub stat: Stat,
     /// Its device, if that is not the one of the volume's own folder. Mounts, Btrfs subvolumes and
-    /// ZFS datasets repeat inode numbers. Devices get other numbers at a boot, so no point has them.
+    /// ZFS datasets repeat inode numbers. A boot can renumber devices, so no point has them.
     pub nested: Option<u64>,
 }
 
@@ -58,8 +58,8 @@ pub struct Details {
     pub target: Vec<u8>,
 }
 
-/// Whether an extended attribute belongs to a host or its file system, and so to no point. Each host
-/// labels and signs files by its own policy and key. XFS shows root its ACLs a second time.
+/// Whether an extended attribute belongs to a host or its file system, and so to no point. Each
+/// host labels and signs files by its own policy and key. XFS shows root its ACLs a second time.
 pub(crate) fn is_of_the_host(attribute: &[u8]) -> bool {
     const PREFIXES: [&[u8]; 4] = [b"security.selinux", b"security.evm", b"trusted.SGI_ACL_", b"btrfs."];
     PREFIXES.iter().any(|prefix| attribute.starts_with(prefix))
