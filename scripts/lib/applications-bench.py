@@ -5,84 +5,21 @@ Usage: applications-bench.py LONGSHORE DOCKER_COMPOSE [wordpress|php|notes]...
 
 import contextlib
 import json
-import shutil
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from applications import APPLICATIONS, Application, Service, copy_example, when_it_answers
 from fleet import until
 from hosts import NUMBERS, SCRIPTS, CheckError, Hosts, require, running_hosts
-from sites import Guestbook, Notes, RequestError, Site, WordPress
+from sites import RequestError
 
-# How long an application may take to answer after a step. A database may have to recover from a crash.
-RETURN_LIMIT_S = 120
 # Each of three clients pauses this long between its writes.
 LOAD_PAUSE_S = 0.1
-
-
-@dataclass(frozen=True)
-class Service:
-    project: str
-    name: str
-    # Whether requests may fail during its update: two containers cannot share its data.
-    has_data: bool = False
-    is_job: bool = False
-
-
-@dataclass(frozen=True)
-class Application:
-    site: Callable[[str, int], Site]
-    port: int
-    images: tuple[str, ...]
-    # In the order in which their projects start. The first project has the data.
-    services: tuple[Service, ...]
-    network: str | None = None
-
-
-APPLICATIONS = {
-    "wordpress": Application(
-        WordPress,
-        8080,
-        ("mariadb", "wordpress"),
-        (Service("wordpress", "db", has_data=True), Service("wordpress", "wordpress", has_data=True)),
-    ),
-    "php": Application(
-        Guestbook,
-        8081,
-        ("nginx", "php-fpm"),
-        (Service("php", "fpm", has_data=True), Service("php", "web"), Service("edge", "proxy")),
-        network="edge",
-    ),
-    "notes": Application(
-        Notes,
-        8000,
-        ("postgres", "python", "redis"),
-        (
-            Service("notes", "db", has_data=True),
-            Service("notes", "redis", has_data=True),
-            Service("notes", "migrate", is_job=True),
-            Service("notes", "worker"),
-            Service("notes", "web"),
-        ),
-    ),
-}
-
-
-def when_it_answers(action: Callable[[], None]) -> None:
-    """Repeats only after failed requests. An answer that lacks data fails at once."""
-    deadline = time.monotonic() + RETURN_LIMIT_S
-    while True:
-        try:
-            return action()
-        except RequestError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.3)
 
 
 class LifeCycle:
@@ -91,7 +28,7 @@ class LifeCycle:
     def __init__(self, hosts: Hosts, compose: str, application: Application) -> None:
         self.hosts, self.compose_program, self.application = hosts, compose, application
         self.site = application.site(hosts.addresses[0], application.port)
-        self.projects = list(dict.fromkeys(service.project for service in application.services))
+        self.projects = application.projects
         self.overrides: dict[str, dict[str, object]] = {project: {} for project in self.projects}
         # Of each project, the ids and names of the containers that Compose has created.
         self.composed: dict[str, dict[str, str]] = {}
@@ -144,11 +81,7 @@ class LifeCycle:
             for number in NUMBERS:
                 self.hosts.docker(number, "network", "create", self.application.network)
         for project in self.projects:
-            shutil.copytree(
-                SCRIPTS.parent / "docs" / "examples" / project,
-                self.folder(project),
-                ignore=shutil.ignore_patterns("data", "uploads"),
-            )
+            copy_example(project, self.folder(project))
             compose = partial(self.hosts.run, self.compose_program, "--host", self.hosts.engines[0], cwd=self.folder(project))
             compose("up", "--detach")
             listed = compose("ps", "--no-trunc", "--format", "{{.ID}} {{.Name}}").stdout

@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 SUBNET = 71
 
@@ -45,23 +46,23 @@ class Fleet:
         """What a command prints on the first node."""
         return subprocess.run([self.longshore, "--data-dir", self.folder / "1", *words], capture_output=True, text=True).stdout
 
-    def show(self, *words):
+    def show(self, *words: str) -> Any:
         """The same as JSON, or None if the command fails."""
         return json.loads(self.ask(*words, "--format", "json") or "null")
 
-    def start_node(self, number, *words):
+    def start_node(self, number: int, *words: str) -> None:
         options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{self.addresses[number - 1]}:7400"]
         self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", self.engines[number - 1])
 
-    def form(self):
+    def form(self) -> None:
         self.start_node(1, "init")
         token = until("the first node", lambda: re.search(r"LSJ1\S*", self.ask("token", "create", "--uses", "0")))
-        for number in (2, 3):
+        for number in range(2, len(self.engines) + 1):
             self.start_node(number, "join", "--token", token.group(), f"{self.addresses[0]}:7400")
-        until("three nodes", lambda: len(self.show("node", "ls")["nodes"]) == 3)
+        until("all nodes", lambda: len(self.show("node", "ls")["nodes"]) == len(self.engines))
         until("the ring to settle", lambda: self.show("ring", "show")["settled"])
         # Leaders are spread some seconds later.
-        until("the leaders to be spread", lambda: len({line.split()[2] for line in self.ask("group", "ls").splitlines()[1:]}) == 3)
+        until("the leaders to be spread", lambda: len({line.split()[2] for line in self.ask("group", "ls").splitlines()[1:]}) >= 3)
 
 
 @contextlib.contextmanager

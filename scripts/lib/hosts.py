@@ -1,10 +1,11 @@
-"""Three hosts of `scripts/docker-hosts --bridges`, each with an engine, a node and a guard."""
+"""Hosts of `scripts/docker-hosts --bridges`, each with an engine, and a node and a guard under the limits of their units."""
 
 import contextlib
 import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Any
 from fleet import Fleet, until
 
 SCRIPTS = Path(__file__).resolve().parent.parent
+# The hosts of a fleet of the usual size.
 NUMBERS = (1, 2, 3)
 COMMAND_LIMIT_S = 600
 
@@ -37,37 +39,53 @@ class Hosts(Fleet):
         variables = {"REGISTRY": f"{self.registry}/library", "DOCKER_CONFIG": f"{state['dir']}/client"}
         super().__init__(longshore, folder, [host["socket"] for host in state["hosts"]], 0, variables)  # type: ignore[no-untyped-call]
         self.addresses = [host["address"] for host in state["hosts"]]
+        self.numbers = range(1, len(self.addresses) + 1)
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
 
-    def start(self, name: int, *command: str | Path) -> None:
-        with open(self.folder / f"{name}.log", "a") as log:
-            entered = ["nsenter", f"--net={self.networks[name - 1]}", *command]
+    def host_folder(self, number: int) -> Path:
+        return Path(self.folder, "h", f"host-{number}")
+
+    def within(self, number: int) -> list[str]:
+        """The words before a command that runs in the network of a host."""
+        return ["nsenter", f"--net={self.networks[number - 1]}"]
+
+    def start_unit(self, number: int, unit: str, *command: str | Path) -> subprocess.Popen[bytes]:
+        places = [f"/var/lib/longshore={self.folder / str(number)}", f"/var/lib/docker={self.host_folder(number)}/data"]
+        limited = [sys.executable, "-S", f"{SCRIPTS}/lib/unit.py", f"{SCRIPTS.parent}/packaging/{unit}", *places, "--"]
+        with open(self.folder / f"{number}.log", "a") as log:
+            entered = [*self.within(number), *limited, *command]
             # A session of its own, as a service has: Linux shares the processors between sessions first.
             process = subprocess.Popen(entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
         self.processes.append(process)
+        return process
 
-    def start_guards(self) -> None:
-        for number in NUMBERS:
-            self.start(number, self.longshore, "guard", "--data-dir", self.folder / str(number))
+    def start(self, name: int, *command: str | Path) -> None:
+        self.nodes[name] = self.start_unit(name, "longshore.service", *command)
+
+    def start_guard(self, number: int) -> None:
+        self.start_unit(number, "longshore-guard.service", self.longshore, "guard", "--data-dir", self.folder / str(number))
+
+    def attempt(self, *command: str | Path, cwd: Path | None = None, limit_s: float = COMMAND_LIMIT_S) -> Finished:
+        """Runs a program. One that takes too long is killed, and has the exit code 124."""
+        try:
+            ended = subprocess.run(
+                command, cwd=cwd, env=self.variables, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=limit_s
+            )
+        except subprocess.TimeoutExpired:
+            ended = subprocess.CompletedProcess(command, 124, "", f"it has not ended within {limit_s} s\n")
+        with open(self.folder / "commands.log", "a") as log:
+            log.write(f"$ {' '.join(map(str, command))}\n{ended.stdout}{ended.stderr}[exit code {ended.returncode}]\n")
+        return ended
 
     def run(self, *command: str | Path, cwd: Path | None = None, code: int = 0) -> Finished:
         """Runs a program, which must exit with `code`."""
-        line = " ".join(map(str, command))
-        try:
-            ended = subprocess.run(
-                command,
-                cwd=cwd,
-                env=self.variables,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                timeout=COMMAND_LIMIT_S,
-            )
-        except subprocess.TimeoutExpired as error:
-            raise CheckError(f"`{line}` has not ended within {COMMAND_LIMIT_S} s") from error
-        with open(self.folder / "commands.log", "a") as log:
-            log.write(f"$ {line}\n{ended.stdout}{ended.stderr}[exit code {ended.returncode}]\n")
+        line, ended = " ".join(map(str, command)), self.attempt(*command, cwd=cwd)
         require(ended.returncode == code, f"`{line}` exited with {ended.returncode}, not {code}:\n{ended.stderr}")
         return ended
+
+    def attempt_on(self, number: int, *words: str, cwd: Path | None = None, limit_s: float = COMMAND_LIMIT_S) -> Finished:
+        """Runs `longshore` on a host."""
+        return self.attempt(self.longshore, "--data-dir", self.folder / str(number), *words, cwd=cwd, limit_s=limit_s)
 
     def command(self, *words: str, cwd: Path | None = None, code: int = 0) -> Finished:
         """Runs `longshore` on the first host."""
@@ -80,46 +98,56 @@ class Hosts(Fleet):
     def docker(self, number: int, *words: str) -> str:
         return self.run("docker", "--host", self.engines[number - 1], *words).stdout
 
+    def power_off(self, number: int) -> None:
+        self.run(SCRIPTS / "docker-hosts", "kill", f"host-{number}", "--dir", self.folder / "h")
+
+    def power_on(self, number: int) -> None:
+        self.run(SCRIPTS / "docker-hosts", "start", f"host-{number}", "--dir", self.folder / "h")
+        self.start_node(number, "run")
+        self.start_guard(number)
+
     def cut_power(self) -> None:
-        for number in NUMBERS:
-            self.run(SCRIPTS / "docker-hosts", "kill", f"host-{number}", "--dir", self.folder / "h")
+        for number in self.numbers:
+            self.power_off(number)
         while self.processes:
             self.processes.pop().wait()
 
     def reboot(self) -> None:
         self.cut_power()
-        for number in NUMBERS:
-            self.run(SCRIPTS / "docker-hosts", "start", f"host-{number}", "--dir", self.folder / "h")
-        for number in NUMBERS:
-            self.start_node(number, "run")  # type: ignore[no-untyped-call]
-        self.start_guards()
+        for number in self.numbers:
+            self.power_on(number)
         self.until_all_are_alive()
 
     def upgrade(self, longshore: str) -> None:
         """Restarts one node after the other with this binary."""
         self.longshore = longshore
-        for number, node in zip(NUMBERS, self.processes[: len(NUMBERS)], strict=True):
-            node.terminate()
-            node.wait()
-            self.start_node(number, "run")  # type: ignore[no-untyped-call]
+        for number in self.numbers:
+            self.nodes[number].terminate()
+            self.nodes[number].wait()
+            self.start_node(number, "run")
             self.until_all_are_alive()
 
     def until_all_are_alive(self) -> None:
-        until("all nodes to return", lambda: (self.show("status") or {}).get("nodes_alive") == len(NUMBERS))  # type: ignore[no-untyped-call]
+        until("all nodes to return", lambda: (self.show("status") or {}).get("nodes_alive") == len(self.numbers))
 
 
 @contextlib.contextmanager
-def running_hosts(longshore: str) -> Iterator[Hosts]:
-    """The folder with the logs stays if the block fails."""
+def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0) -> Iterator[Hosts]:
+    """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data."""
     # A short name: the path of a unix socket has at most 107 bytes.
     folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir="/tmp"))
     script: list[str | Path] = [SCRIPTS / "docker-hosts", "--dir", folder / "h"]
     try:
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
-        hosts = Hosts(longshore, folder, json.loads(subprocess.check_output([*script, "up", "3", *options])))
+        options += ["--disk-gib", str(disk_gib)]
+        hosts = Hosts(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
         try:
-            hosts.form()  # type: ignore[no-untyped-call]
-            hosts.start_guards()
+            for number in hosts.numbers if disk_gib else ():
+                (hosts.host_folder(number) / "node").mkdir(0o700)
+                (folder / str(number)).symlink_to(hosts.host_folder(number) / "node")
+            hosts.form()
+            for number in hosts.numbers:
+                hosts.start_guard(number)
             yield hosts
         finally:
             hosts.cut_power()

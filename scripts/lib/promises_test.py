@@ -1,0 +1,69 @@
+"""The judge of `scripts/bench chaos` finds each broken promise, and accepts what the promises allow."""
+
+import unittest
+
+from promises import Claim, Episode, History, Kind, Request, Run
+
+
+def shop(*episodes: Episode, moves_at: float = 0, is_leased: bool = True) -> History:
+    """A database on p1, which gets a row through p3 every second for 200 s. It may move to p2."""
+    runs = [Run("shop", "db", 1, 0, has_data=True)]
+    if moves_at:
+        runs = [Run("shop", "db", 1, 0, moves_at - 5, has_data=True), Run("shop", "db", 2, moves_at, has_data=True)]
+    requests = [Request("shop", 3, str(at), at, at + 0.1) for at in range(200)]
+    return History({"shop"} if is_leased else set(), list(episodes), requests, runs)
+
+
+def fault(kind: Kind, *hosts: int) -> Episode:
+    return Episode(kind, "", 100, hosts, ended=130)
+
+
+def broken(history: History, lost: range = range(0), failed: range = range(0)) -> list[str]:
+    for at in failed:
+        history.requests[at].error = "reset"
+    rows = [str(at) for at in range(200) if at not in lost]
+    return sorted({it.promise for it in [*history.judge(0, 300), *history.data("shop", rows, 0, 300)]})
+
+
+class Promises(unittest.TestCase):
+    def test_failover_needs_a_failed_host_and_stays_within_its_limit(self) -> None:
+        self.assertEqual(broken(shop(fault(Kind.POWER, 1), moves_at=110), lost=range(90, 100)), [])
+        self.assertEqual(broken(shop(fault(Kind.POWER, 1), moves_at=110), lost=range(30, 100)), ["Data"])
+        self.assertEqual(broken(shop(fault(Kind.POWER, 1)), lost=range(90, 100)), ["Data"])
+        self.assertEqual(broken(shop(fault(Kind.LINK, 1, 2), moves_at=110), lost=range(90, 100)), ["Data", "Uptime"])
+
+    def test_fault_of_an_earlier_round_excuses_nothing(self) -> None:
+        history = shop(fault(Kind.FULL_DISK, 1), moves_at=150)
+        self.assertEqual([len(history.judge(since, 300)) for since in (0, 140)], [0, 1])
+
+    def test_restore_takes_back_exactly_what_came_after_its_point(self) -> None:
+        restore = Episode(Kind.RESTORE, "", 100, application="shop", ended=110, back_to=90, is_done=True)
+        losses = [range(90, 105), range(80, 105), range(90, 120), range(0)]
+        self.assertEqual([broken(shop(restore), lost) for lost in losses], [[], ["Data"], ["Data"], ["Data"]])
+
+    def test_requests_may_fail_only_at_the_start_of_a_broken_link(self) -> None:
+        self.assertEqual(broken(shop(fault(Kind.LINK, 1, 3)), failed=range(100, 103)), [])
+        self.assertEqual(broken(shop(fault(Kind.LINK, 1, 3)), failed=range(100, 104)), ["Uptime"])
+
+    def test_application_without_a_lease_outlives_its_node(self) -> None:
+        self.assertEqual(broken(shop(fault(Kind.KILL_NODE, 1)), failed=range(110, 115)), [])
+        self.assertEqual(broken(shop(fault(Kind.KILL_NODE, 1), is_leased=False), failed=range(110, 115)), ["Uptime"])
+
+    def test_second_writer_and_second_run_of_a_job_are_found(self) -> None:
+        history = shop()
+        history.runs += [Run("shop", "migrate", 1, at, at + 1, revision, is_job=True) for at, revision in [(1, "a"), (9, "b")]]
+        self.assertEqual(broken(history), [])
+        history.runs += [Run("shop", "db", 2, 50, has_data=True), Run("shop", "migrate", 2, 50, 51, "b", is_job=True)]
+        self.assertEqual(broken(history), ["Once", "One writer"])
+
+    def test_claim_may_be_ten_seconds_old(self) -> None:
+        for service in ("db", ""):
+            for at, expected in [(108, []), (120, ["Truth"])]:
+                history = shop(fault(Kind.POWER, 1))
+                history.runs[0].ended = 100
+                history.claims.append(Claim(2, at, at + 1, service, 1))
+                self.assertEqual(broken(history, failed=range(100, 130)), expected)
+
+
+if __name__ == "__main__":
+    unittest.main()
