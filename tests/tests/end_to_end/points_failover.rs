@@ -5,6 +5,7 @@
 //! `LONGSHORE_OVERLAP_LEASE` (in s) and `LONGSHORE_OVERLAP_MIB`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -171,6 +172,12 @@ fn check_restarts(fleet: &mut Protected, lease: Duration) {
 fn start(label: &str, default_lease_s: u32) -> (Protected, Duration) {
     let seconds = number("LONGSHORE_OVERLAP_LEASE", default_lease_s);
     let fleet = Protected::with(label, |mut spec| {
+        // It turns no host off, and can leave its trace only outside the node's sandbox.
+        let fence = spec.data_dir.with_extension("fence");
+        fs::write(&fence, "#!/bin/sh\ntouch \"$(dirname \"$0\")/fenced-$1\"\nexit 1\n")
+            .expect("it is written");
+        fs::set_permissions(&fence, PermissionsExt::from_mode(0o700)).expect("it exists");
+        spec.env.push(("LONGSHORE_FENCE_COMMAND".to_owned(), fence.into()));
         spec.env.push(("LONGSHORE_FAILOVER_NODE_LEASE".to_owned(), format!("{seconds}s").into()));
         spec
     });
@@ -200,6 +207,7 @@ fn session_fails_over_by_itself_and_never_runs_twice() {
         away.push(one_round(&mut fleet, round));
         eprintln!("round {} of {rounds}: served again after {:.1?}", round + 1, away[round]);
     }
+    eventually("fence.command to run", TIMEOUT, || fleet.testbed.fleet.sandbox.path("fenced-p1").exists());
     away.sort();
     let (median, worst) = (away[rounds / 2], away[rounds - 1]);
     println!(
