@@ -1,5 +1,7 @@
 //! How an engine keeps its containers from the host's files.
 
+use longshore_model::container::SecretMount;
+
 /// What the files that a node mounts must be like, so that containers can use them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Confinement {
@@ -25,6 +27,15 @@ impl Confinement {
         let shift = |id: u32, by: u32| id.saturating_add(by).min(u32::MAX - 1);
         self.remapped_root.map_or((uid, gid), |root| (shift(uid, root.0), shift(gid, root.1)))
     }
+
+    /// A secret with the host's ids. `userns`: that option of its container.
+    pub fn secret_on_host(&self, secret: &SecretMount, userns: Option<&str>) -> SecretMount {
+        if self.remapped_root.is_none() || userns == Some("host") {
+            return secret.clone();
+        }
+        let (uid, gid) = self.on_host(secret.uid.unwrap_or(0), secret.gid.unwrap_or(0));
+        SecretMount { uid: Some(uid), gid: Some(gid), ..secret.clone() }
+    }
 }
 
 #[cfg(test)]
@@ -38,5 +49,8 @@ mod tests {
         assert_eq!(of("name=seccomp,profile=builtin", "/srv/20.10"), Confinement::default());
         assert_eq!(of("name=userns", "/srv/docker.old"), Confinement::default());
         assert!(of("name=selinux", "").has_selinux);
+        let owner =
+            |userns| of("name=userns", "/1000.2000").secret_on_host(&SecretMount::default(), userns).uid;
+        assert_eq!([None, Some("host")].map(owner), [Some(1_000), None]);
     }
 }

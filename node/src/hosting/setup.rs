@@ -181,7 +181,7 @@ impl Hosting {
         let version = u64::from_str_radix(&label(VERSION_LABEL), 16).unwrap_or_default();
         for (number, secret) in secrets.iter().enumerate() {
             let place = Place::Files { project: label(PROJECT_LABEL), version, number };
-            self.parts.host.write_secret(&place, secret, &self.open_secret(secret)?).await?;
+            self.parts.host.renew_secret(&container.id, &place, secret, &self.open_secret(secret)?).await?;
         }
         Ok(())
     }
@@ -193,11 +193,7 @@ impl Hosting {
         secret: &SecretMount,
     ) -> Result<(), EngineError> {
         let value = self.open_secret(secret)?;
-        let (mut on_host, confinement) = (secret.clone(), self.parts.host.confinement().await?);
-        if confinement.remapped_root.is_some() && spec.more.option("userns") != Some("host") {
-            let (uid, gid) = confinement.on_host(secret.uid.unwrap_or(0), secret.gid.unwrap_or(0));
-            (on_host.uid, on_host.gid) = (Some(uid), Some(gid));
-        }
+        let on_host = self.parts.host.confinement().await?.secret_on_host(secret, spec.more.option("userns"));
         bind(spec, &self.parts.host.write_secret(place, &on_host, &value).await?, &secret.target, true);
         if let Some(name) = secret.variable.clone() {
             let text = std::str::from_utf8(&value).ok().filter(|text| !text.contains('\0'));

@@ -88,6 +88,16 @@ pub trait ProjectHost: Send + Sync + 'static {
         mount: &'a SecretMount,
         value: &'a [u8],
     ) -> HostResult<'a, String>;
+    /// Writes a secret again, to the path and with the owner that a container expects.
+    fn renew_secret<'a>(
+        &'a self,
+        _container: &'a str,
+        place: &'a Place,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, String> {
+        self.write_secret(place, mount, value)
+    }
     /// Removes the networks, files and secrets that are not in use, of all projects. Data stays.
     fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()>;
     /// Gives the proxy its routes, and starts it if necessary. The error is a sentence for users.

@@ -164,12 +164,15 @@ impl ProjectFiles {
         placed.map(|()| path)
     }
 
+    fn is_own_name(&self, folder: &Path) -> bool {
+        let name = folder.file_name().unwrap_or_default().as_encoded_bytes();
+        name.starts_with(self.prefix.as_bytes()) && self.memory.iter().any(|it| folder.parent() == Some(it))
+    }
+
     /// This node's folders in a place in memory.
     fn folders_in(&self, memory: &Path) -> impl Iterator<Item = PathBuf> {
         let entries = fs::read_dir(memory).into_iter().flatten().flatten();
-        let named =
-            entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(self.prefix.as_bytes()));
-        named.map(|entry| entry.path()).filter(|folder| is_private(folder))
+        entries.map(|entry| entry.path()).filter(|folder| self.is_own_name(folder) && is_private(folder))
     }
 
     /// The folder for new secrets.
@@ -185,7 +188,19 @@ impl ProjectFiles {
 
     /// The path of a place in memory. Its folder exists afterwards.
     pub(super) fn in_memory(&self, place: &Place) -> io::Result<PathBuf> {
-        let path = self.memory_folder()?.join(relative(place));
+        self.in_memory_as(place, &[])
+    }
+
+    /// The same, but the one of `mounted` that is this place: a container keeps its paths when a
+    /// reboot has emptied the memory.
+    pub(super) fn in_memory_as(&self, place: &Place, mounted: &[PathBuf]) -> io::Result<PathBuf> {
+        let within = relative(place);
+        let folders = mounted.iter().filter(|path| path.ends_with(&within));
+        let mut folders = folders.filter_map(|path| path.ancestors().nth(within.components().count()));
+        let path = match folders.find(|folder| self.is_own_name(folder)) {
+            Some(folder) => make_private(folder).map(|()| folder.join(within))?,
+            None => self.memory_folder()?.join(within),
+        };
         fs::create_dir_all(path.parent().unwrap_or(&path)).map(|()| path)
     }
 
@@ -290,6 +305,19 @@ mod tests {
         assert!(earlier.exists());
         files.collect(&BTreeMap::new()).unwrap();
         assert!(files.memory.iter().all(|memory| fs::read_dir(memory).unwrap().count() == 0));
+    }
+
+    #[test]
+    fn secret_returns_to_the_path_of_its_container_after_a_reboot() {
+        let folder = tempfile::tempdir_in("/dev/shm").unwrap();
+        let files = files_in(folder.path());
+        let of_earlier_release = files.memory[1].join("node").join(relative(&of(1)));
+        let foreign = folder.path().join("node").join(relative(&of(1)));
+        for mounted in [files.in_memory(&of(1)).unwrap(), of_earlier_release] {
+            files.memory.iter().for_each(|memory| drop(fs::remove_dir_all(memory)));
+            assert_eq!(files.in_memory_as(&of(1), &[foreign.clone(), mounted.clone()]).unwrap(), mounted);
+            assert!(mounted.parent().unwrap().exists());
+        }
     }
 
     #[test]

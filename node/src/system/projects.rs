@@ -152,6 +152,24 @@ impl ProjectHost for LocalHost {
         })
     }
 
+    fn renew_secret<'a>(
+        &'a self,
+        container: &'a str,
+        place: &'a Place,
+        mount: &'a SecretMount,
+        value: &'a [u8],
+    ) -> HostResult<'a, String> {
+        let (place, value) = (place.clone(), Zeroizing::new(value.to_vec()));
+        Box::pin(async move {
+            let (mounts, userns) = self.engine()?.mounts_of(container).await?;
+            let confinement = self.confinement().await?;
+            let mount = confinement.secret_on_host(mount, userns.as_deref());
+            let write = move |path| project_secrets::write(path, &mount, &value, confinement);
+            let sources: Vec<PathBuf> = mounts.into_iter().map(|it| it.source.into()).collect();
+            self.with_files(move |files| files.in_memory_as(&place, &sources).and_then(write).map(text)).await
+        })
+    }
+
     fn collect<'a>(&'a self, in_use: &'a BTreeMap<String, InUse>) -> HostResult<'a, ()> {
         Box::pin(async move {
             let (Some(engine), used) = (&self.engine, in_use.clone()) else { return Ok(()) };

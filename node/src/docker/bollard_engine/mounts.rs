@@ -48,6 +48,16 @@ impl BollardEngine {
         Ok(found.and_then(|found| found.config?.volumes).into_iter().flatten().collect())
     }
 
+    /// The mounts of a container, and its option `userns`.
+    pub(crate) async fn mounts_of(
+        &self,
+        container: &str,
+    ) -> Result<(Vec<Mounted>, Option<String>), EngineError> {
+        let found = self.find(&self.connect().await?, container).await?.unwrap_or_default();
+        let mounts = found.mounts.into_iter().flatten().filter_map(mounted).collect();
+        Ok((mounts, found.host_config.and_then(|config| config.userns_mode)))
+    }
+
     pub(crate) async fn restart_policy(&self, container: &str) -> Result<String, EngineError> {
         let found = self.find(&self.connect().await?, container).await?;
         let policy = found.and_then(|found| found.host_config?.restart_policy).unwrap_or_default();
