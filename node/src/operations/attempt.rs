@@ -297,7 +297,7 @@ async fn perform(
                 worker: &worker,
                 is_pinned,
             };
-            return attempt.run(name, *container, kept).await;
+            return Box::pin(attempt.run(name, *container, kept)).await;
         }
         Work::Stop { container, grace_s } => {
             let grace = grace_s.map(|s| Duration::from_secs(s.into()));
