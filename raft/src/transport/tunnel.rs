@@ -1,10 +1,13 @@
 //! Carries TCP connections between the proxies of a fleet, as QUIC streams.
 //!
 //! A proxy dials each of its peers, and opens streams only on connections that it has dialled. A
-//! stream starts with an *opening*, which this module does not interpret. The peer accepts or
-//! refuses it before any data is sent. See `docs/design/proxy.md`.
+//! stream starts with an *opening*, which is the user's unless it begins with a zero byte. The
+//! peer accepts or refuses it before any data is sent. See `docs/design/proxy.md`.
 
 mod config;
+mod detours;
+mod diversions;
+mod probes;
 mod socket;
 mod stream;
 
@@ -15,7 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
-use longshore_core::{FleetId, NodeId, Runtime};
+use longshore_core::{FleetId, Instant, NodeId, Runtime};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -75,6 +78,8 @@ pub struct Tunnel {
     directory: Mutex<Directory>,
     stop: CancellationToken,
     stopped: CancellationToken,
+    /// Ends all detours: the newest process must get the packets of new connections.
+    retired: CancellationToken,
 }
 
 impl fmt::Debug for Tunnel {
@@ -98,11 +103,17 @@ struct Peer {
     link: Mutex<Option<Arc<Link>>>,
     connected: Notify,
     left: CancellationToken,
+    /// When it was last connected on the direct way, or else became a peer.
+    reached: Mutex<Instant>,
 }
 
 impl Peer {
     fn usable_link(&self) -> Option<Arc<Link>> {
         self.link.lock().clone().filter(|link| link.takes_streams())
+    }
+
+    fn is_responsive(&self) -> bool {
+        self.usable_link().is_some_and(|link| !link.is_silent())
     }
 }
 
@@ -117,7 +128,8 @@ impl Tunnel {
         let socket = SharedSocket::new(socket, predecessor, stop.clone())?;
         let endpoint = config::endpoint(&identity, &socket)?;
         let (fleet, directory, stopped) = (identity.fleet(), Mutex::default(), CancellationToken::new());
-        let tunnel = Arc::new(Self { fleet, endpoint, socket, handler, directory, stop, stopped });
+        let retired = stop.child_token();
+        let tunnel = Arc::new(Self { fleet, endpoint, socket, handler, directory, stop, stopped, retired });
         Runtime::run_worker("tunnel", tunnel.clone().run());
         Ok(tunnel)
     }
@@ -136,9 +148,9 @@ impl Tunnel {
         for (node, &address) in peers.keys().filter_map(|&node| Some((NodeId(node), wanted(node)?))) {
             directory.peers.entry(node).or_insert_with(|| {
                 let (link, connected, left) = (Mutex::default(), Notify::new(), self.stop.child_token());
-                let peer = Arc::new(Peer { node, address, link, connected, left: left.clone() });
-                let dial = left.run_until_cancelled_owned(self.clone().keep_connected(peer.clone()));
-                Runtime::run_worker("dial a proxy", async { dial.await.unwrap_or(()) });
+                let reached = Mutex::new(Runtime::now());
+                let peer = Arc::new(Peer { node, address, link, connected, left, reached });
+                Runtime::run_worker("dial a proxy", self.clone().attend(peer.clone()));
                 peer
             });
         }
@@ -147,7 +159,7 @@ impl Tunnel {
 
     /// Whether `node` is a connected peer that has sent a packet in the last 1.5 s.
     pub fn is_responsive(&self, node: u64) -> bool {
-        self.peer(node).and_then(|peer| peer.usable_link()).is_some_and(|link| !link.is_silent())
+        self.peer(node).is_some_and(|peer| peer.is_responsive())
     }
 
     /// Opens a stream to `node`. Returns `None` if it refuses, is no peer or the connection is
@@ -174,6 +186,7 @@ impl Tunnel {
     /// # Errors
     /// If `successor` cannot be registered with the runtime.
     pub fn retire(&self, successor: UnixDatagram) -> io::Result<()> {
+        self.retired.cancel();
         self.socket.retire(successor)
     }
 
@@ -207,9 +220,14 @@ impl Tunnel {
         self.socket.release();
     }
 
-    async fn keep_connected(self: Arc<Self>, peer: Arc<Peer>) {
+    async fn attend(self: Arc<Self>, peer: Arc<Peer>) {
+        let watch = self.retired.run_until_cancelled(self.watch(&peer));
+        peer.left.run_until_cancelled(futures_util::future::join(self.keep_connected(&peer), watch)).await;
+    }
+
+    async fn keep_connected(&self, peer: &Peer) {
         loop {
-            let pause = match Runtime::timeout(DIAL_TIMEOUT, self.dial(&peer)).await {
+            let pause = match Runtime::timeout(DIAL_TIMEOUT, self.dial(peer.node, peer.address)).await {
                 Ok(Ok(link)) => {
                     *peer.link.lock() = Some(link.clone());
                     peer.connected.notify_waiters();
@@ -235,10 +253,10 @@ impl Tunnel {
         }
     }
 
-    async fn dial(&self, peer: &Peer) -> io::Result<Arc<Link>> {
-        let connecting = self.endpoint.connect(peer.address, &dns_name(peer.node, self.fleet));
+    async fn dial(&self, node: NodeId, address: SocketAddr) -> io::Result<Arc<Link>> {
+        let connecting = self.endpoint.connect(address, &dns_name(node, self.fleet));
         let link = self.admit(connecting.map_err(io::Error::other)?.await?);
-        link.filter(|link| link.node == peer.node).ok_or_else(|| io::Error::other("another node answered"))
+        link.filter(|link| link.node == node).ok_or_else(|| io::Error::other("another node answered"))
     }
 
     /// Registers a connection, or closes it if its node is refused.

@@ -20,6 +20,9 @@ use quinn::{AsyncUdpSocket, ConnectionId, Runtime as _, UdpPoller};
 use tokio::io::ReadBuf;
 use tokio_util::sync::CancellationToken;
 
+use super::diversions::Diversions;
+use super::probes::{Probes, answered_id};
+
 const TAG_BYTES: usize = 4;
 const ID_BYTES: usize = 12;
 /// Most bytes of a copied batch of packets with its [`Envelope`].
@@ -40,6 +43,8 @@ pub(super) struct SharedSocket {
     reader: AtomicWaker,
     /// Cancelled when the successor is gone.
     orphaned: CancellationToken,
+    pub(super) diversions: Diversions,
+    pub(super) probes: Probes,
 }
 
 impl SharedSocket {
@@ -52,6 +57,8 @@ impl SharedSocket {
         let mut tag = [0; TAG_BYTES];
         Runtime::entropy(&mut tag);
         Ok(Arc::new(Self {
+            diversions: Diversions::new(udp.local_addr()?),
+            probes: Probes::default(),
             udp: RwLock::new(Some(quinn::TokioRuntime.wrap_udp_socket(udp)?)),
             tag,
             predecessor: Mutex::new(predecessor),
@@ -74,6 +81,13 @@ impl SharedSocket {
         *self.predecessor.lock() = None;
     }
 
+    /// Sends a packet past any detour. With a full buffer it is lost.
+    pub(super) fn send_directly(&self, to: SocketAddr, contents: &[u8]) {
+        let destination = self.diversions.on_socket(to);
+        let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
+        let _ = self.udp().map(|udp| udp.try_send(&transmit));
+    }
+
     fn udp(&self) -> Option<Arc<dyn AsyncUdpSocket>> {
         self.udp.read().clone()
     }
@@ -85,6 +99,10 @@ impl SharedSocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         self.reader.register(cx.waker());
+        if let Poll::Ready(arrival) = self.diversions.poll_arrival(cx, &mut bufs[0]) {
+            meta[0] = arrival;
+            return Poll::Ready(Ok(1));
+        }
         let Some((successor, buffer)) = self.successor.get() else {
             return self.udp().map_or(Poll::Pending, |udp| udp.poll_recv(cx, bufs, meta));
         };
@@ -134,6 +152,9 @@ impl AsyncUdpSocket for SharedSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        if answered_id(transmit.contents).is_none() && self.diversions.divert(transmit) {
+            return Ok(());
+        }
         self.udp().map_or(Ok(()), |udp| udp.try_send(transmit))
     }
 
@@ -145,6 +166,7 @@ impl AsyncUdpSocket for SharedSocket {
     ) -> Poll<io::Result<usize>> {
         let count = ready!(self.poll_packets(cx, bufs, meta))?;
         for (buf, meta) in bufs.iter().zip(&meta[..count]) {
+            buf[..meta.len].chunks(meta.stride.max(1)).for_each(|packet| self.probes.hear(packet));
             self.copy_to_predecessor(&buf[..meta.len], meta);
         }
         Poll::Ready(Ok(count))

@@ -6,6 +6,7 @@
 //! as the error page of a server that closes without reading the request.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most bytes that one [`Reader::read`] returns.
 const READ_BYTES_MAX: usize = 64 << 10;
 /// A peer that has sent nothing for this long has missed two keep-alive packets.
-const SILENCE: Duration = Duration::from_millis(1500);
+pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 
 const ACCEPTED: u8 = 1;
 const REFUSED: u8 = 2;
@@ -90,17 +91,12 @@ impl Incoming {
     /// # Errors
     /// If it has more than [`OPENING_BYTES_MAX`] bytes, or does not arrive within 5 s.
     pub async fn opening(&mut self) -> io::Result<Vec<u8>> {
-        let recv = &mut self.0.reader.recv;
-        let read = async {
-            let len = recv.read_u32().await? as usize;
-            if len > OPENING_BYTES_MAX {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
-            let mut opening = vec![0; len];
-            recv.read_exact(&mut opening).await.map_err(io::Error::other)?;
-            Ok(opening)
-        };
-        Runtime::timeout(OPENING_TIMEOUT, read).await?
+        Runtime::timeout(OPENING_TIMEOUT, self.0.reader.frame(OPENING_BYTES_MAX)).await?
+    }
+
+    /// The peer, and the address that its packets come from.
+    pub(super) fn origin(&self) -> (NodeId, SocketAddr) {
+        (self.0.link.node, self.0.link.connection.remote_address())
     }
 
     /// Lets the peer send data. If the stream is lost, its first use fails.
@@ -129,12 +125,12 @@ impl Incoming {
 pub struct Stream {
     pub reader: Reader,
     pub writer: Writer,
-    _link: Arc<Link>,
+    link: Arc<Link>,
 }
 
 impl Stream {
     fn new(link: Arc<Link>, (send, recv): Halves) -> Self {
-        Self { reader: Reader { recv, left_in_frame: 0 }, writer: Writer(send), _link: link }
+        Self { reader: Reader { recv, left_in_frame: 0 }, writer: Writer(send), link }
     }
 
     /// Waits until the peer has all data, or is lost. Dropping a stream may lose its last data.
@@ -169,6 +165,17 @@ impl Reader {
         }
         self.left_in_frame -= data.len();
         Ok(data)
+    }
+
+    /// A whole frame of 1 to `bytes_max` bytes. Not safe to cancel.
+    pub(super) async fn frame(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let len = self.recv.read_u32().await? as usize;
+        if !(1..=bytes_max).contains(&len) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut frame = vec![0; len];
+        self.recv.read_exact(&mut frame).await.map_err(io::Error::other)?;
+        Ok(frame)
     }
 
     /// After the end of this direction, resolves when the peer closes the stream or is lost.
