@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
-use longshore_core::Runtime;
+use longshore_core::{Instant, Runtime};
 use rustix::io::Errno;
 use rustix::net::netdevice::name_to_index;
 
+use crate::host_routes::host_routes;
 use crate::netlink::{self, *};
+use crate::subnet::Subnet;
+use crate::table::DNS_ADDRESS;
 
 const INTERFACE: &str = "longshore0";
 /// Has the addresses if the kernel has no dummy interfaces.
@@ -15,10 +19,13 @@ const FALLBACK: &str = "lo";
 
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
+const RTM_GETADDR: u16 = 22;
+const ADDRESS_HEADER_BYTES: usize = 8;
 const IFA_LOCAL: u16 = 2;
-const AF_INET: u8 = 2;
 /// With this scope, the kernel never uses the address as the source of a packet to another host.
 const RT_SCOPE_HOST: u8 = 254;
+/// A router can have a million routes.
+const ROUTES_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The addresses that this proxy has given to the host. It touches no others.
 #[derive(Debug)]
@@ -27,12 +34,39 @@ pub(crate) struct Addresses {
     owned: BTreeSet<Ipv4Addr>,
     /// Whether they are known to exist.
     is_settled: bool,
+    /// The host's routes near the service addresses, and when they were read.
+    routes: Option<(Instant, BTreeSet<(Ipv4Addr, u8)>)>,
 }
 
 impl Addresses {
     /// `inherited`: those of the process before this one.
     pub(crate) fn new(inherited: BTreeSet<Ipv4Addr>) -> Self {
-        Self { is_settled: inherited.is_empty(), owned: inherited }
+        Self { is_settled: inherited.is_empty(), owned: inherited, routes: None }
+    }
+
+    /// Lets the next [`Self::set`] add again what another program has removed.
+    pub(crate) async fn verify(&mut self) {
+        if self.is_settled && !self.owned.is_empty() {
+            let present = Runtime::blocking(present).await.ok().and_then(Result::ok);
+            self.is_settled = present.is_none_or(|present| self.owned.is_subset(&present));
+        }
+    }
+
+    /// A sentence for the operator if the host has a route to one of these service addresses.
+    pub(crate) async fn collision(&mut self, addresses: &BTreeSet<Ipv4Addr>) -> Option<String> {
+        addresses.first()?;
+        if self.routes.as_ref().is_none_or(|(read, _)| read.elapsed() >= ROUTES_INTERVAL) {
+            let routes = Runtime::blocking(|| host_routes(DNS_ADDRESS.octets()[0])).await.flatten();
+            self.routes = Some((Runtime::now(), routes.unwrap_or_default()));
+        }
+        self.routes.iter().flat_map(|(_, routes)| routes).find_map(|&(base, prefix)| {
+            let route = Subnet { base: base.into(), prefix: prefix.into() };
+            let hidden = addresses.iter().find(|ip| route.contains((**ip).into()))?;
+            Some(format!(
+                "the service address {hidden} hides a part of the host's route to {base}/{prefix}: \
+                 give that network or VPN a range outside 198.18.0.0/15"
+            ))
+        })
     }
 
     /// Adds and removes addresses. The error is a sentence for the operator.
@@ -54,6 +88,16 @@ impl Addresses {
             _ => format!("the addresses of services cannot be set: {errno}"),
         })
     }
+}
+
+fn present() -> Result<BTreeSet<Ipv4Addr>, Errno> {
+    let mut all = BTreeSet::new();
+    dump(&netlink::open()?, RTM_GETADDR, &[AF_INET, 0, 0, 0, 0, 0, 0, 0], |entry| {
+        let local = entry.get(ADDRESS_HEADER_BYTES..).and_then(|attributes| find(attributes, &[IFA_LOCAL]));
+        all.extend(local.and_then(|it| <[u8; 4]>::try_from(it).ok()).map(Ipv4Addr::from));
+        Ok(())
+    })?;
+    Ok(all)
 }
 
 fn change(old: &BTreeSet<Ipv4Addr>, wanted: &BTreeSet<Ipv4Addr>) -> Result<(), Errno> {

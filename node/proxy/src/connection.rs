@@ -16,7 +16,7 @@ use crate::firewall::Firewall;
 use crate::header::{self, Ends, Parsed};
 use crate::relay;
 use crate::router::{Opening, Router, Upstream};
-use crate::table::Purpose;
+use crate::table::{Purpose, SERVICE_ADDRESSES, SIDE_PORT};
 
 /// Most connections at a time. Further ones are reset.
 const CONNECTIONS_MAX: u64 = 100_000;
@@ -72,9 +72,13 @@ impl Shared {
     ) -> Option<()> {
         let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         let mut ends = Ends { client: plain(client), destination: plain(stream.local_addr().ok()?) };
+        if ends.destination.port() == SIDE_PORT && SERVICE_ADDRESSES.contains(ends.destination.ip()) {
+            ends.destination.set_port(rustix::net::sockopt::ip_original_dst(&stream).ok()?.port());
+        }
         let (table, client) = (self.router.table(), ends.client.ip());
-        let (purpose, is_balancer) =
-            (table.purpose(client, ends.destination)?.clone(), table.is_balancer(client));
+        let (bind, purpose) = table.purpose(client, ends.destination)?;
+        let is_public = bind.is_wildcard() && !client.is_loopback();
+        let (purpose, is_balancer) = (purpose.clone(), table.is_balancer(client));
         drop(table);
         let mut first = Vec::new();
         let target = match purpose {
@@ -85,7 +89,7 @@ impl Shared {
             }
             Purpose::Published(target) | Purpose::Exposed(target) => target,
         };
-        let opening = Opening { target, ends };
+        let opening = Opening { target, ends, is_public };
         match self.router.connect(&opening).await? {
             Upstream::Local(backend, _counted) => {
                 relay::local(stream, backend, [header_for(&opening), first].concat()).await;
@@ -95,14 +99,16 @@ impl Shared {
         Some(())
     }
 
-    /// Serves a stream of another proxy. It is never forwarded again.
+    /// Serves a stream of another proxy. A connection is never forwarded again.
     pub(crate) async fn serve_peer(self: Arc<Self>, mut incoming: Incoming) -> Option<()> {
         let opening = incoming.opening().await.ok()?;
         if self.connections.is_closed() {
             incoming.redirect().await;
             return None;
         }
-        let opening: Opening = serde_json::from_slice(&opening).ok()?;
+        let Ok(opening) = serde_json::from_slice::<Opening>(&opening) else {
+            return self.router.tunnel()?.serve_detour(incoming, &opening).await;
+        };
         let Some(Upstream::Local(backend, _counted)) = self.router.connect_forwarded(&opening).await else {
             incoming.refuse().await;
             return None;

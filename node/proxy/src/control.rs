@@ -32,6 +32,9 @@ const CALL_ATTEMPTS: usize = 3;
 pub struct Setup {
     /// The UDP address for other proxies, normally with port 7403.
     pub listen: SocketAddr,
+    /// Bound instead if the host does not have the address of `listen`.
+    #[serde(default)]
+    pub behind_nat: Option<SocketAddr>,
     /// The node's private key.
     pub key_pem: String,
     pub certificate_pem: String,
@@ -66,10 +69,12 @@ pub(crate) enum Request {
     Apply(Box<List>),
     /// Answered with `null`.
     ShutDown,
-    /// Starts a handover.
+    /// Starts a handover to a process that may not know [`Routes::frees_ports`].
     TakeOver,
     /// Answered with a name, or `null`. Since release 0.14.1.
     PortUser(u16),
+    /// Starts a handover. Since release 0.16.0.
+    Succeed,
 }
 
 /// Gives the proxy in `folder` its routes, and returns its state. If nothing has changed, the proxy
@@ -168,6 +173,7 @@ mod tests {
     fn request(name: &str) -> Request {
         let setup = Setup {
             listen: ([127, 0, 0, 1], 7403).into(),
+            behind_nat: None,
             key_pem: "SECRET".into(),
             certificate_pem: String::new(),
             authority_pem: String::new(),

@@ -1,6 +1,6 @@
 //! Passes the sockets of a running proxy to a new one.
 //!
-//! 1. The new process sends [`Request::TakeOver`].
+//! 1. The new process sends [`Request::Succeed`], or [`Request::TakeOver`] if that is unknown.
 //! 2. The old one answers with an [`Offer`] and the file descriptors, and keeps serving.
 //! 3. The new one confirms. The old one stops accepting, and confirms that.
 //! 4. The new one starts accepting. Meanwhile connections wait in the listeners' queues.
@@ -88,7 +88,12 @@ pub(crate) async fn offer(
 /// The new process's steps.
 pub(crate) async fn take_over(folder: &Path) -> Result<Inheritance, Error> {
     let mut stream = control::connect(folder).await?;
-    let Offer { list, roles } = control::exchange(&mut stream, &Request::TakeOver).await?;
+    let mut offer = control::exchange(&mut stream, &Request::Succeed).await;
+    if offer.is_err() {
+        stream = control::connect(folder).await?;
+        offer = control::exchange(&mut stream, &Request::TakeOver).await;
+    }
+    let Offer { list, roles } = offer?;
     let mut files = Vec::new();
     for batch in roles.chunks(FILES_PER_MESSAGE) {
         files.extend(stream.async_io(Interest::READABLE, || receive_files(&stream, batch.len())).await?);

@@ -5,13 +5,14 @@
 //! The modules, from the top:
 //! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
 //! - `listeners`, `udp` and `addresses` keep sockets and addresses as the routes need them;
-//! - `forwarder` lets the kernel forward stable addresses;
+//! - `forwarder` lets the kernel forward stable addresses, `redirects` the ports of service
+//!   addresses, and `replies` what containers send to their clients;
 //! - `flows` resets the flows that would miss a new container;
 //! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket;
-//! - `table`, `subnet` and `header` are pure;
-//! - `sockets`, `netlink`, `nftables` and `port_users` wrap the kernel.
+//! - `table`, `sources`, `subnet` and `header` are pure;
+//! - `sockets`, `netlink`, `nftables`, `host_routes` and `port_users` wrap the kernel.
 
 mod addresses;
 mod connection;
@@ -24,15 +25,19 @@ mod folder;
 mod forwarder;
 mod handover;
 mod header;
+mod host_routes;
 mod listeners;
 mod netlink;
 mod nftables;
 mod port_users;
+mod redirects;
 mod relay;
+mod replies;
 mod router;
 mod routes;
 mod server;
 mod sockets;
+mod sources;
 mod subnet;
 mod table;
 #[cfg(test)]
@@ -41,6 +46,7 @@ mod udp;
 
 pub use control::{Setup, apply, port_user, shut_down};
 pub use error::Error;
+pub use host_routes::host_routes;
 pub use routes::*;
 pub use server::{Options, serve};
 pub use table::DNS_ADDRESS;

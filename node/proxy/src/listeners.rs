@@ -1,6 +1,6 @@
 //! Keeps the TCP listeners that the routes need, and knows why some are missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -74,12 +74,12 @@ impl Listeners {
         self.open.iter().map(|(bind, served)| (*bind, served.socket.as_fd()))
     }
 
-    /// Opens and closes listeners. Unless `has_addresses`, it serves published ports only.
-    pub(crate) async fn update(&mut self, table: &Table, has_addresses: bool, shared: &Arc<Shared>) {
+    /// Opens those of `wanted` that are missing.
+    pub(crate) async fn open(&mut self, wanted: &BTreeSet<Bind>, table: &Table, shared: &Arc<Shared>) {
         let mut errors = Vec::new();
-        for (&bind, purpose) in &table.listeners {
-            let is_published = matches!(purpose, Purpose::Published(_));
-            if self.open.contains_key(&bind) || !(is_published || has_addresses) {
+        for &bind in wanted {
+            let is_published = matches!(table.listeners.get(&bind), Some(Purpose::Published(_)));
+            if self.open.contains_key(&bind) {
                 continue;
             }
             match self.listen(bind, is_published) {
@@ -88,13 +88,21 @@ impl Listeners {
                 Err(error) => errors.push((bind, error)),
             }
         }
-        let unwanted: Vec<_> =
-            self.open.extract_if(.., |bind, _| !table.listeners.contains_key(bind)).collect();
+        self.failed.retain(|bind, _| !self.open.contains_key(bind));
+        self.note(errors).await;
+    }
+
+    /// Closes all others.
+    pub(crate) async fn retain(&mut self, wanted: &BTreeSet<Bind>) {
+        let unwanted: Vec<_> = self.open.extract_if(.., |bind, _| !wanted.contains(bind)).collect();
         for (_, served) in unwanted {
             served.close().await;
         }
-        self.failed.retain(|bind, _| table.listeners.contains_key(bind) && !self.open.contains_key(bind));
-        self.note(errors).await;
+        self.failed.retain(|bind, _| wanted.contains(bind));
+    }
+
+    pub(crate) fn has_all(&self, wanted: &BTreeSet<Bind>) -> bool {
+        wanted.iter().all(|bind| self.open.contains_key(bind))
     }
 
     /// `None` during [`RESTART_GRACE`].
@@ -106,8 +114,7 @@ impl Listeners {
         // Only SO_REUSEPORT lets a wildcard and an address have one port. It would also hide a
         // conflict with another program that uses it, so the loopback address is tried without.
         if bind.is_wildcard() && !overlapped.is_empty() {
-            let is_on_loopback =
-                |other: &Bind| other.is_wildcard() || other.ip.is_some_and(|ip| ip.is_loopback());
+            let is_on_loopback = |other: &Bind| other.is_wildcard() || other.is_loopback();
             if !overlapped.iter().any(|(other, _)| is_on_loopback(other)) {
                 sockets::bind(Bind { ip: Some(Ipv4Addr::LOCALHOST.into()), ..bind }, false)?;
             }

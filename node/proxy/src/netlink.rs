@@ -1,10 +1,12 @@
-//! Requests to the kernel about interfaces, addresses and flows; see netlink(7). All calls block.
+//! Requests to the kernel about interfaces, routes and flows; see netlink(7). All calls block.
 
 use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
+pub(crate) const AF_INET: u8 = 2;
+pub(crate) const AF_INET6: u8 = 10;
 pub(crate) const RTM_NEWLINK: u16 = 16;
 pub(crate) const RTM_DELLINK: u16 = 17;
 pub(crate) const NLM_F_CREATE_EXCL: u16 = 0x600;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use longshore_core::Runtime;
+use longshore_core::{Instant, Runtime};
 use longshore_raft::transport::tunnel::{Stream, Tunnel};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::header::Ends;
 use crate::sockets;
+use crate::sources::{Way, ways};
 use crate::table::{Table, Target};
 
 /// How long a connection waits for a container. A failover takes up to 5 s, and a connection from
@@ -33,12 +34,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_PER_WAITING: Duration = Duration::from_micros(200);
 /// Allows for one lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a lack of ports is reported: until the closed connections have freed theirs.
+const SHORTAGE_REPORTED: Duration = Duration::from_secs(60);
 
 /// What a connection is for. As JSON, it opens a stream to another proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Opening {
     pub(crate) target: Target,
     pub(crate) ends: Ends,
+    /// It has come from another machine to a listener on all addresses.
+    #[serde(default)]
+    pub(crate) is_public: bool,
 }
 
 /// A way to a container, on which nothing has been sent.
@@ -81,6 +87,8 @@ struct State {
     table: Arc<Table>,
     tunnel: Option<Arc<Tunnel>>,
     connections: BTreeMap<String, u32>,
+    /// When a connection last found no free port, and to where.
+    shortage: Option<(Instant, SocketAddr)>,
 }
 
 /// The attempts of one connection.
@@ -137,6 +145,32 @@ impl Router {
     pub(crate) fn set_tunnel(&self, tunnel: Option<Arc<Tunnel>>) {
         self.state.lock().tunnel = tunnel;
         self.changed.notify_waiters();
+    }
+
+    pub(crate) fn tunnel(&self) -> Option<Arc<Tunnel>> {
+        self.state.lock().tunnel.clone()
+    }
+
+    /// A sentence for the operator if connections have failed for lack of ports.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        let (_, address) = self.state.lock().shortage.filter(|(at, _)| at.elapsed() < SHORTAGE_REPORTED)?;
+        Some(format!(
+            "connections to the container at {address} find no free port: add replicas, or set \
+             `sysctl net.ipv4.tcp_timestamps=1` if that is 0"
+        ))
+    }
+
+    async fn connect_container(&self, ways: Vec<Way>) -> Option<TcpStream> {
+        for (source, address) in ways {
+            match Runtime::timeout(CONNECT_TIMEOUT, sockets::connect(source, address)).await {
+                Ok(Ok(stream)) => return Some(stream),
+                Ok(Err(error)) if sockets::lacks_port(&error) => {
+                    self.state.lock().shortage = Some((Runtime::now(), address));
+                }
+                _ => {}
+            }
+        }
+        None
     }
 
     /// Open connections and running attempts, by container.
@@ -197,17 +231,19 @@ impl Router {
         let mut state = self.state.lock();
         let table = state.table.clone();
         let service = table.service(&opening.target)?;
+        if opening.is_public && service.private_ports.contains(&opening.target.port) {
+            return None;
+        }
         let turn = *attempts.turn.get_or_insert_with(|| service.turn.fetch_add(1, Relaxed));
         let mut backends =
             rotated(&service.backends, turn).map(|it| (it, Candidate::Container(it.id.clone())));
         if let Some((backend, candidate)) = backends.find(|(_, candidate)| attempts.is_new(candidate)) {
             *state.connections.entry(backend.id.clone()).or_default() += 1;
             drop(state);
-            let (counted, port) = (Counted(self, backend.id.clone()), opening.target.port);
-            let address = backend.ports.get(&port).copied().unwrap_or(SocketAddr::new(backend.ip, port));
+            let counted = Counted(self, backend.id.clone());
+            let ways = ways(&table, backend, &opening.target, opening.ends);
             attempts.start(candidate, async move {
-                let connected = Runtime::timeout(CONNECT_TIMEOUT, sockets::connect(address)).await;
-                Some(Upstream::Local(connected.ok()?.ok()?, counted))
+                Some(Upstream::Local(self.connect_container(ways).await?, counted))
             });
             return Some(());
         }
@@ -238,7 +274,7 @@ mod tests {
     fn opening(service: &str, port: u16) -> Opening {
         let target = Target { project: "shop".into(), service: service.into(), port, proxy_protocol: true };
         let client = "[2001:db8::1]:4000".parse().unwrap();
-        Opening { target, ends: Ends { client, destination: ([192, 0, 2, 1], 80).into() } }
+        Opening { target, ends: Ends { client, destination: ([192, 0, 2, 1], 80).into() }, is_public: true }
     }
 
     #[tokio::test]

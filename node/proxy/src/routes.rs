@@ -1,7 +1,7 @@
 //! What a node tells its proxy, and what the proxy answers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Routes {
-    /// The proxies of the other living nodes that `services` name, by node id.
+    /// The proxies of the other nodes that `services` name, and a few more for detours, by node id.
     pub peers: BTreeMap<u64, SocketAddr>,
     pub services: Vec<ServiceRoutes>,
     /// The Docker networks on this host. Only their containers may use names and service addresses.
@@ -19,8 +19,15 @@ pub struct Routes {
     /// The UDP ports that the engine publishes, each with the start of its container in Unix ms.
     pub udp_ports: BTreeMap<u16, u64>,
     pub forwarding: Forwarding,
-    /// The node does not know its containers yet, so the last `forwarding` still applies.
+    /// The node does not know its containers yet, so the last `forwarding` and `default_ip` still
+    /// apply.
     pub keeps_forwarding: bool,
+    /// Where the engine publishes ports without an address.
+    pub default_ip: Option<IpAddr>,
+    /// Containers with a [`Backend::way_back`] see the addresses of their clients.
+    pub is_transparent: bool,
+    /// The proxy may lead the ports of service addresses to another one, so that they stay free.
+    pub frees_ports: bool,
 }
 
 /// The stable addresses of names on the bridges of this host. The kernel forwards them, with all
@@ -53,6 +60,8 @@ pub struct ServiceRoutes {
     /// Further names within the project.
     pub aliases: Vec<String>,
     pub published: Vec<Published>,
+    /// Replaces [`Routes::default_ip`]: the setting of its containers' network.
+    pub default_ip: Option<IpAddr>,
     /// What its names resolve to, in 198.18.0.0/15.
     pub address: Option<Ipv4Addr>,
     /// The TCP ports of its containers that are served on `address`.
@@ -66,7 +75,7 @@ pub struct ServiceRoutes {
 /// A TCP port that every host listens on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Published {
-    /// `None`: all addresses, of IPv4 and IPv6.
+    /// `None`: [`Routes::default_ip`], or else all addresses, of IPv4 and IPv6.
     pub ip: Option<IpAddr>,
     pub port: u16,
     /// The port of the container.
@@ -85,6 +94,19 @@ pub struct Backend {
     /// Where its ports are reached instead, if the bridge cannot be reached.
     #[serde(default)]
     pub ports: BTreeMap<u16, SocketAddr>,
+    /// `None`: its replies to other machines do not pass through this host.
+    #[serde(default)]
+    pub way_back: Option<WayBack>,
+}
+
+/// Of a container whose default route leads to this host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WayBack {
+    /// What it reaches without that route, in CIDR notation.
+    pub subnets: Vec<String>,
+    /// Its other address on the same bridge.
+    pub ipv6: Option<Ipv6Addr>,
 }
 
 /// A Docker network of a project.
@@ -116,6 +138,32 @@ pub struct Status {
     pub name_problems: Vec<String>,
     /// The kernel has the rules of [`Routes::forwarding`].
     pub forwards: bool,
+    /// The peers that it has not reached directly for 3 s, each with whether a detour works.
+    pub broken_ways: BTreeMap<u64, bool>,
+    pub caveats: Vec<PortCaveat>,
+}
+
+/// A published port that a host serves, but not as its user may expect.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PortCaveat {
+    pub project: String,
+    pub caveat: Caveat,
+    pub port: u16,
+}
+
+/// See [`PortCaveat`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Caveat {
+    /// The host's firewall drops all connections from other machines: in iptables, or in this chain
+    /// of nftables, such as `inet filter input`.
+    Dropped(Option<String>),
+    /// The chain DOCKER-USER would drop connections that the host's firewall lets pass.
+    Unfiltered,
+    /// The engine's settings keep it on this address.
+    Private(IpAddr),
+    /// A container sees the bridge's gateway as its client, for this reason.
+    HidesClients(String),
 }
 
 /// The [`Conflict::why`] of a port that is published on the address of another host.

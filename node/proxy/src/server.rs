@@ -17,14 +17,17 @@ use crate::addresses::Addresses;
 use crate::connection::Shared;
 use crate::control::{self, List, Request, in_time};
 use crate::error::Error;
+use crate::firewall::PortRules;
 use crate::flows::Flows;
 use crate::forwarder::Forwarder;
 use crate::handover::{self, Inheritance, Predecessor, Role};
 use crate::listeners::{ACCEPT_PAUSE, Listeners};
 use crate::port_users::port_user;
-use crate::routes::{Forwarding, Status};
-use crate::table::Table;
-use crate::udp::{DnsSocket, TunnelSocket};
+use crate::redirects::{self, Redirects};
+use crate::replies::Replies;
+use crate::routes::{Forwarding, Routes, Status};
+use crate::table::{Bind, DNS_PORT, SIDE_PORT, Table};
+use crate::udp::{DnsSockets, TunnelSocket};
 use crate::{folder, sockets};
 
 /// How often a proxy retries what has failed, and reads `resolv.conf`, if the node does not call.
@@ -55,7 +58,7 @@ pub async fn serve(options: Options, stop: CancellationToken) -> Result<(), Erro
     let _abort = abort.clone().drop_guard();
     let shared = Shared::new(sockets::raise_file_limit(), abort);
     let Some(inheritance) = stop.run_until_cancelled(acquire(&options.folder)).await else { return Ok(()) };
-    let (mut server, claim) = Server::new(options.folder, shared.clone(), inheritance?)?;
+    let (mut server, claim) = Server::new(options.folder, shared.clone(), inheritance?).await?;
     let tasks = Runtime::tasks();
     let result = tokio::select! {
         biased;
@@ -103,8 +106,13 @@ struct Server {
     addresses: Addresses,
     flows: Flows,
     forwarder: Forwarder,
+    redirects: Redirects,
+    replies: Replies,
+    /// Why no container sees its clients.
+    hides_clients: Option<String>,
+    port_rules: PortRules,
     listeners: Listeners,
-    dns: DnsSocket,
+    dns: DnsSockets,
     tunnel: TunnelSocket,
     predecessor: Option<Predecessor>,
     /// Those of the last [`Server::reconcile`].
@@ -113,52 +121,52 @@ struct Server {
 }
 
 impl Server {
-    fn new(folder: PathBuf, shared: Arc<Shared>, inheritance: Inheritance) -> Result<(Self, Claim), Error> {
+    async fn new(
+        folder: PathBuf,
+        shared: Arc<Shared>,
+        inheritance: Inheritance,
+    ) -> Result<(Self, Claim), Error> {
         let Inheritance { list, mut files, predecessor } = inheritance;
         let mut take =
             |role| files.remove(&role).ok_or_else(|| io::Error::other(format!("{role:?} is missing")));
         let claim =
             Claim { control: UnixListener::from_std(take(Role::Control)?.into())?, lock: take(Role::Lock)? };
-        let (mut listeners, mut dns, mut tunnel) = <(Listeners, DnsSocket, TunnelSocket)>::default();
+        let routes = list.as_ref().map(|list| list.routes.clone()).unwrap_or_default();
+        let addresses = Table::new(&routes).addresses.into_iter().chain(routes.forwarding.served());
+        let mut server = Self {
+            addresses: Addresses::new(addresses.collect()),
+            flows: Flows::default(),
+            forwarder: Forwarder::new(&folder, routes.forwarding.clone()),
+            redirects: Redirects::new(&folder, routes.frees_ports),
+            replies: Replies::new(&folder),
+            hides_clients: None,
+            port_rules: PortRules::default(),
+            listeners: Listeners::default(),
+            dns: DnsSockets::default(),
+            tunnel: TunnelSocket::default(),
+            predecessor: predecessor.map(|stream| Predecessor::new(stream, &shared.abort)),
+            problems: Vec::new(),
+            name_problems: Vec::new(),
+            is_saved: false,
+            folder,
+            shared,
+            list,
+        };
         if let (Ok(socket), Ok(packets)) = (take(Role::Tunnel), take(Role::Packets)) {
-            tunnel.adopt(socket, packets);
+            server.tunnel.adopt(socket, packets);
         }
-        if let Some(list) = &list {
-            shared.router.set_table(Table::new(&list.routes));
-            shared.resolver.set_upstreams(&list.setup.upstreams);
+        server.set_table(&routes).await;
+        if let Some(list) = &server.list {
+            let _ = server.shared.resolver.set_upstreams(&list.setup.upstreams);
         }
         for (role, file) in files {
             match role {
-                Role::Listener(bind) => listeners.adopt(bind, file, &shared),
-                Role::Dns => dns.adopt(file, &shared),
+                Role::Listener(bind) => server.listeners.adopt(bind, file, &server.shared),
+                Role::Dns => server.dns.adopt(file, &server.shared),
                 _ => {}
             }
         }
-        let forwarding = list.as_ref().map(|list| list.routes.forwarding.clone()).unwrap_or_default();
-        let addresses = Addresses::new(
-            shared.router.table().addresses.iter().copied().chain(forwarding.served()).collect(),
-        );
-        let forwarder = Forwarder::new(&folder, forwarding);
-        let predecessor = predecessor.map(|stream| Predecessor::new(stream, &shared.abort));
-        let (is_saved, problems, name_problems) = (false, Vec::new(), Vec::new());
-        Ok((
-            Self {
-                folder,
-                shared,
-                list,
-                is_saved,
-                addresses,
-                flows: Flows::default(),
-                forwarder,
-                listeners,
-                dns,
-                tunnel,
-                predecessor,
-                problems,
-                name_problems,
-            },
-            claim,
-        ))
+        Ok((server, claim))
     }
 
     async fn run(&mut self, claim: Claim) {
@@ -176,6 +184,7 @@ impl Server {
             }
             connections.wait().await;
         };
+        let is_last = successor.is_none();
         let follow = async {
             if let Some(successor) = successor {
                 let _ = self.follow_successor(successor).await;
@@ -187,17 +196,21 @@ impl Server {
             () = follow => {}
             () = ended => {}
         }
+        // A proxy that has started meanwhile needs the rules.
+        if is_last && control::connect(&self.folder).await.is_err() {
+            self.replies.remove().await;
+        }
     }
 
     /// Serves until it is shut down or has handed over. Returns the connection to its successor.
     async fn follow_calls(&mut self, claim: Claim) -> Option<UnixStream> {
-        self.reconcile().await;
+        self.reconcile(false).await;
         let (mut calls, mut retry_at) = (FuturesUnordered::new(), Runtime::now() + RETRY_INTERVAL);
         loop {
             let (request, mut stream) = tokio::select! {
                 biased;
                 () = Runtime::sleep_until(retry_at) => {
-                    self.reconcile().await;
+                    self.reconcile(true).await;
                     retry_at = Runtime::now() + RETRY_INTERVAL;
                     continue;
                 }
@@ -224,17 +237,25 @@ impl Server {
                     let _ = in_time(control::send(&mut stream, &())).await;
                     return None;
                 }
-                Request::TakeOver => match self.hand_over(&claim, &mut stream).await {
-                    Ok(()) => return Some(stream),
-                    Err(error) => tracing::warn!(%error, "a new proxy did not take over; this one goes on"),
-                },
+                Request::TakeOver | Request::Succeed => {
+                    if let Some(list) = self.list.as_mut().filter(|_| request == Request::TakeOver) {
+                        list.routes.frees_ports = false;
+                        self.reconcile(false).await;
+                    }
+                    match self.hand_over(&claim, &mut stream).await {
+                        Ok(()) => return Some(stream),
+                        Err(error) => {
+                            tracing::warn!(%error, "a new proxy did not take over; this one goes on")
+                        }
+                    }
+                }
             }
         }
     }
 
     async fn apply(&mut self, list: List, mut caller: UnixStream) {
-        self.set_list(list);
-        self.reconcile().await;
+        self.set_list(list).await;
+        self.reconcile(false).await;
         let status = self.status().await;
         Runtime::run_task("answer the node", async move {
             let _ = in_time(control::send(&mut caller, &status)).await;
@@ -245,49 +266,76 @@ impl Server {
     async fn follow_successor(&mut self, mut stream: UnixStream) -> Result<(), Error> {
         control::send(&mut stream, &()).await?;
         while let Request::Apply(list) = control::receive(&mut stream).await? {
-            self.set_list(*list);
+            self.set_list(*list).await;
             control::send(&mut stream, &self.status().await).await?;
         }
         Ok(())
     }
 
-    fn set_list(&mut self, mut list: List) {
+    async fn set_list(&mut self, mut list: List) {
         if let Some(last) = self.list.as_ref().filter(|_| list.routes.keeps_forwarding) {
             list.routes.forwarding.clone_from(&last.routes.forwarding);
+            list.routes.default_ip = last.routes.default_ip;
         }
         if self.list.as_ref() != Some(&list) {
             // Peers first: the new table wakes connections that ask for them.
             self.tunnel.set_peers(&list);
-            self.shared.router.set_table(Table::new(&list.routes));
+            self.set_table(&list.routes).await;
             (self.list, self.is_saved) = (Some(list), false);
         }
     }
 
-    /// Makes sockets, addresses and the saved list match the list.
-    async fn reconcile(&mut self) {
-        let Some(list) = &self.list else { return };
-        let (shared, table) = (&self.shared, self.shared.router.table());
-        let mut problems = Vec::from_iter(self.tunnel.update(list, shared).await.err());
-        problems.extend(self.forwarder.set(&list.routes.forwarding).await.err());
+    /// The rules for the replies come first, so that no connection hides its client meanwhile.
+    async fn set_table(&mut self, routes: &Routes) {
+        let mut table = Table::new(routes);
+        let failure = self.replies.keep(table.is_transparent, false).await.err();
+        table.is_transparent &= failure.is_none();
+        let is_off = || (!routes.is_transparent).then(|| "the setting `proxy.transparent` is off".to_owned());
+        self.hides_clients = failure.or_else(is_off);
+        self.shared.router.set_table(table);
+    }
+
+    /// Makes sockets, addresses and the saved list match the list. `verifies`: also looks whether
+    /// another program has removed rules or addresses.
+    async fn reconcile(&mut self, verifies: bool) {
+        let Some(list) = self.list.clone() else { return };
+        let (shared, table) = (self.shared.clone(), self.shared.router.table());
+        if verifies {
+            self.addresses.verify().await;
+            let is_wanted =
+                table.is_transparent || (list.routes.is_transparent && self.hides_clients.is_some());
+            let works = self.replies.keep(is_wanted, true).await.is_ok() && is_wanted;
+            if works != table.is_transparent {
+                self.set_table(&list.routes).await;
+            }
+        }
+        let mut problems = Vec::from_iter(self.tunnel.update(&list, &shared).await.err());
+        problems.extend(self.forwarder.set(&list.routes.forwarding, verifies).await.err());
         // Without its rules, a stable address would lead to the host's own programs.
         let stable = list.routes.forwarding.served().filter(|_| self.forwarder.works());
         let wanted = table.addresses.iter().copied().chain(stable).collect();
         let addresses = self.addresses.set(&wanted).await;
+        problems.extend(self.addresses.collision(&table.addresses).await);
         let has_addresses = addresses.is_ok() && !table.addresses.is_empty();
         let mut name_problems = Vec::from_iter(addresses.err());
+        let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
+        self.listeners.open(&binds, &table, &shared).await;
         if has_addresses {
-            shared.resolver.set_upstreams(&list.setup.upstreams);
-            name_problems.extend(match self.dns.open(shared).await {
-                Ok(()) => shared.firewall.review(&table),
-                Err(problem) => Some(problem),
-            });
+            name_problems.extend(shared.resolver.set_upstreams(&list.setup.upstreams).err());
+            let (inner, dns) = self.serve_names(&list.routes, &table, verifies).await;
+            name_problems.extend(dns.err().or_else(|| shared.firewall.review(&table)));
+            binds.extend(inner);
         } else if table.addresses.is_empty() {
-            self.dns.close().await;
+            self.redirects.set(Vec::new(), false).await;
+            self.dns.retain(None).await;
+        } else {
+            // The addresses that exist are still served.
+            binds.extend(table.inner_listeners().flat_map(|bind| [bind, Bind { port: SIDE_PORT, ..bind }]));
         }
+        self.listeners.retain(&binds).await;
         self.flows.update(&list.routes.udp_ports);
-        self.listeners.update(&table, has_addresses, shared).await;
         if !self.is_saved {
-            let (path, list) = (self.folder.clone(), list.clone());
+            let path = self.folder.clone();
             // An older list would name containers that are gone.
             let save = move || folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path));
             let saved = Runtime::blocking(save).await.flatten();
@@ -303,16 +351,47 @@ impl Server {
         (self.problems, self.name_problems) = (problems, name_problems);
     }
 
+    /// Listens on the service addresses: on the side port if the kernel can lead connections there,
+    /// else on the ports themselves. Returns these listeners, and whether DNS is served.
+    async fn serve_names(
+        &mut self,
+        routes: &Routes,
+        table: &Table,
+        verifies: bool,
+    ) -> (BTreeSet<Bind>, Result<(), String>) {
+        if routes.frees_ports && !self.redirects.has_failed() {
+            let binds = table.inner_listeners().map(|bind| Bind { port: SIDE_PORT, ..bind }).collect();
+            self.listeners.open(&binds, table, &self.shared).await;
+            if self.listeners.has_all(&binds) && self.dns.open(SIDE_PORT, &self.shared).await.is_ok() {
+                self.redirects.set(redirects::rules(table, &routes.forwarding), verifies).await;
+                if !self.redirects.has_failed() {
+                    self.dns.retain(Some(SIDE_PORT)).await;
+                    return (binds, Ok(()));
+                }
+            }
+        }
+        let binds = table.inner_listeners().collect();
+        self.listeners.open(&binds, table, &self.shared).await;
+        let dns = self.dns.open(DNS_PORT, &self.shared).await;
+        self.redirects.set(Vec::new(), false).await;
+        self.dns.retain(Some(DNS_PORT)).await;
+        (binds, dns)
+    }
+
     async fn status(&mut self) -> Status {
         let table = self.shared.router.table();
         let mut status = Status {
             version: env!("CARGO_PKG_VERSION").into(),
             conflicts: table.conflicts.clone(),
             connections: self.shared.router.connections(),
-            problems: [&table.problems[..], &self.problems, self.shared.overload().as_slice()].concat(),
+            problems: [&table.problems[..], &self.problems].concat(),
             name_problems: self.name_problems.clone(),
             forwards: self.forwarder.works(),
+            broken_ways: self.shared.router.tunnel().map(|it| it.broken_ways()).unwrap_or_default(),
+            caveats: [self.port_rules.review(&table), table.caveats.clone()].concat(),
         };
+        status.problems.extend(self.shared.overload().into_iter().chain(self.shared.router.shortage()));
+        status.caveats.extend(table.hidden_clients(self.hides_clients.as_deref()));
         self.forwarder.count(&mut status.connections).await;
         self.listeners.report(&table, &mut status);
         self.predecessor.take_if(|predecessor| predecessor.gone.is_cancelled());
@@ -336,7 +415,8 @@ impl Server {
     async fn shut_down(&mut self, claim: Claim) {
         self.stop_listening().await;
         let addresses = self.addresses.set(&BTreeSet::new()).await;
-        if let Err(problem) = addresses.and(self.forwarder.set(&Forwarding::default()).await) {
+        self.redirects.set(Vec::new(), false).await;
+        if let Err(problem) = addresses.and(self.forwarder.set(&Forwarding::default(), false).await) {
             tracing::warn!("{problem}");
         }
         folder::forget_list(&self.folder);
@@ -346,7 +426,7 @@ impl Server {
 
     async fn stop_listening(&mut self) {
         self.listeners.close().await;
-        self.dns.close().await;
+        self.dns.retain(None).await;
         self.shared.connections.close();
     }
 }

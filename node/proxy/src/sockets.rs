@@ -2,15 +2,19 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::{IpBindAddressNoPort, IpTransparent, Mark};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::table::Bind;
+use crate::table::{Bind, SIDE_PORT};
 
 /// A dead client or container is noticed after two minutes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -22,6 +26,12 @@ const BACKLOG: i32 = 4096;
 const FILES_WANTED: u64 = 1 << 20;
 /// The default buffers of UDP overflow at a few hundred Mbit/s.
 const PACKET_BUFFER_BYTES: usize = 4 << 20;
+/// The mark of connections with a client's address, and the number of their routing table. It has
+/// none of the bits that Kubernetes, Calico, Cilium and Tailscale test.
+pub(crate) const MARK: u32 = 0x3093;
+/// Above those that Linux gives out, since it gives out no port that a socket is bound to.
+const SOURCE_PORTS: RangeInclusive<u16> = SIDE_PORT + 1..=u16::MAX;
+const SOURCE_PORT_TRIES: usize = 4;
 
 /// Raises the limit of open files as far as permitted, and returns it.
 pub(crate) fn raise_file_limit() -> u64 {
@@ -54,8 +64,42 @@ pub(crate) fn close(stream: TcpStream) {
     let _ = sockopt::set_socket_linger(&stream, None);
 }
 
-pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    TcpSocket::from_std_stream(tcp_socket(address.ip())?.into()).connect(address).await
+/// Connects to a container, from any address if the proxy has `CAP_NET_ADMIN`.
+///
+/// A closed connection holds its port for 60 s. Linux reuses it sooner only on loopback, or for a
+/// socket that asks for this very port (`tcp_twsk_unique`). So the proxy chooses its ports itself.
+pub(crate) async fn connect(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+    static TURN: AtomicUsize = AtomicUsize::new(0);
+    let tries = if address.ip().is_loopback() { 0 } else { SOURCE_PORT_TRIES };
+    for _ in 0..tries {
+        let port = SOURCE_PORTS.start() + (TURN.fetch_add(1, Relaxed) % SOURCE_PORTS.len()) as u16;
+        match connect_from(source, port, address).await {
+            Err(error) if lacks_port(&error) => {}
+            result => return result,
+        }
+    }
+    connect_from(source, 0, address).await
+}
+
+pub(crate) fn lacks_port(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable)
+}
+
+async fn connect_from(source: Option<IpAddr>, port: u16, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = tcp_socket(address.ip())?;
+    if source.is_some() {
+        setsockopt(&socket, IpTransparent, &true)?;
+        setsockopt(&socket, Mark, &MARK)?;
+    }
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    setsockopt(&socket, IpBindAddressNoPort, &true)?;
+    rustix::net::bind(&socket, &SocketAddr::new(source.unwrap_or(any_like(address)), port))?;
+    TcpSocket::from_std_stream(socket.into()).connect(address).await
+}
+
+/// The unspecified address of the same family.
+pub(crate) fn any_like(address: SocketAddr) -> IpAddr {
+    if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
 /// Binds a TCP socket. If `is_shared`, it may overlap other shared listeners of this user.
@@ -106,7 +150,7 @@ mod tests {
     async fn both_ends_have_nodelay_and_keepalive() {
         let listener =
             listen(bind(Bind { port: 0, ip: Some(Ipv4Addr::LOCALHOST.into()) }, false).unwrap()).unwrap();
-        let outgoing = connect(listener.local_addr().unwrap()).await.unwrap();
+        let outgoing = connect(None, listener.local_addr().unwrap()).await.unwrap();
         for stream in [listener.accept().await.unwrap().0, outgoing] {
             assert!(stream.nodelay().unwrap() && sockopt::socket_keepalive(&stream).unwrap());
             assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), KEEPALIVE_IDLE);

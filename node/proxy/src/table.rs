@@ -7,13 +7,16 @@ use std::sync::atomic::AtomicUsize;
 
 use serde::{Deserialize, Serialize};
 
-use crate::routes::{Backend, Conflict, Routes, ServiceRoutes};
+use crate::routes::{Backend, Caveat, Conflict, PortCaveat, Routes, ServiceRoutes};
 use crate::subnet::Subnet;
 
 /// The DNS server of containers, on every host. It exists while any service has an address.
 pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 19, 255, 254);
 pub(crate) const DNS_PORT: u16 = 53;
-const SERVICE_ADDRESSES: Subnet = Subnet { base: IpAddr::V4(Ipv4Addr::new(198, 18, 0, 0)), prefix: 15 };
+/// Where the kernel leads the ports of service addresses. Linux gives out only lower ones.
+pub(crate) const SIDE_PORT: u16 = 61_000;
+pub(crate) const SERVICE_ADDRESSES: Subnet =
+    Subnet { base: IpAddr::V4(Ipv4Addr::new(198, 18, 0, 0)), prefix: 15 };
 
 /// What a TCP listener is bound to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,6 +29,10 @@ pub(crate) struct Bind {
 impl Bind {
     pub(crate) fn is_wildcard(self) -> bool {
         self.ip.is_none_or(|ip| ip.is_unspecified())
+    }
+
+    pub(crate) fn is_loopback(self) -> bool {
+        self.ip.is_some_and(|ip| ip.is_loopback())
     }
 }
 
@@ -48,6 +55,10 @@ impl Target {
     pub(crate) fn conflict(&self, port: u16, why: String) -> Conflict {
         Conflict { project: self.project.clone(), service: self.service.clone(), port, why }
     }
+
+    pub(crate) fn caveat(&self, port: u16, caveat: Caveat) -> PortCaveat {
+        PortCaveat { project: self.project.clone(), port, caveat }
+    }
 }
 
 /// What a listener serves.
@@ -62,6 +73,8 @@ pub(crate) enum Purpose {
 pub(crate) struct Service {
     /// The ports that other proxies may ask for.
     ports: BTreeSet<u16>,
+    /// Those that the engine's settings keep from a listener on all addresses, of any host.
+    pub(crate) private_ports: BTreeSet<u16>,
     pub(crate) backends: Vec<Backend>,
     pub(crate) nodes: Vec<u64>,
     /// Counts connections, for round robin.
@@ -75,6 +88,9 @@ pub(crate) struct Table {
     pub(crate) addresses: BTreeSet<Ipv4Addr>,
     /// The bridges whose containers ask for names, by their gateways.
     pub(crate) asking: BTreeMap<Ipv4Addr, Subnet>,
+    /// Connections to containers come from their clients' addresses.
+    pub(crate) is_transparent: bool,
+    pub(crate) caveats: Vec<PortCaveat>,
     /// Mistakes in the routes.
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) problems: Vec<String>,
@@ -82,6 +98,8 @@ pub(crate) struct Table {
     services: BTreeMap<String, BTreeMap<String, Service>>,
     /// By `name.project`, in lower case.
     names: BTreeMap<String, Ipv4Addr>,
+    /// `PROJECT.internal`, in lower case.
+    zones: BTreeSet<String>,
     bridges: Vec<(Subnet, String)>,
     balancers: Vec<Subnet>,
 }
@@ -90,7 +108,10 @@ impl Table {
     pub(crate) fn new(routes: &Routes) -> Self {
         let mut table = Self::default();
         for service in &routes.services {
-            table.add_ports(service);
+            table.add_ports(
+                service,
+                service.default_ip.or(routes.default_ip).filter(|ip| !ip.is_unspecified()),
+            );
             table.add_address(service);
         }
         let mut subnet = |text: &str| {
@@ -107,13 +128,48 @@ impl Table {
                 table.asking.insert(gateway, subnet);
             }
         }
+        table.is_transparent = routes.is_transparent && table.outer_listeners().next().is_some();
         table
     }
 
-    fn add_ports(&mut self, routes: &ServiceRoutes) {
+    /// The published ports whose clients can be other machines.
+    fn outer_listeners(&self) -> impl Iterator<Item = (Bind, &Target)> {
+        self.published().filter(|(bind, _)| !bind.is_loopback() || !self.balancers.is_empty())
+    }
+
+    pub(crate) fn published(&self) -> impl Iterator<Item = (Bind, &Target)> {
+        self.listeners.iter().filter_map(|(bind, purpose)| match purpose {
+            Purpose::Published(target) => Some((*bind, target)),
+            Purpose::Exposed(_) | Purpose::Dns => None,
+        })
+    }
+
+    /// The ports of service addresses, and that of DNS.
+    pub(crate) fn inner_listeners(&self) -> impl Iterator<Item = Bind> {
+        self.listeners.iter().filter(|(_, it)| !matches!(it, Purpose::Published(_))).map(|(bind, _)| *bind)
+    }
+
+    /// The ports at which a container of this host does not see its clients. `general`: why none does.
+    pub(crate) fn hidden_clients(&self, general: Option<&str>) -> impl Iterator<Item = PortCaveat> {
+        self.outer_listeners().filter(|(_, it)| !it.proxy_protocol).filter_map(move |(bind, target)| {
+            let why = self.service(target)?.backends.iter().find_map(|backend| match backend.way_back {
+                None if !backend.ports.is_empty() => Some("the engine is rootless"),
+                None => Some("the container has no default route through a bridge"),
+                Some(_) => general,
+            });
+            Some(target.caveat(bind.port, Caveat::HidesClients(why?.to_owned())))
+        })
+    }
+
+    fn add_ports(&mut self, routes: &ServiceRoutes, default_ip: Option<IpAddr>) {
+        let mut private_ports = BTreeSet::new();
         for published in &routes.published {
             let target = target_of(routes, published.target, published.proxy_protocol);
-            match self.listeners.entry(Bind { port: published.port, ip: published.ip }) {
+            if let (None, Some(ip)) = (published.ip, default_ip) {
+                private_ports.insert(published.target);
+                self.caveats.push(target.caveat(published.port, Caveat::Private(ip)));
+            }
+            match self.listeners.entry(Bind { port: published.port, ip: published.ip.or(default_ip) }) {
                 btree_map::Entry::Vacant(free) => drop(free.insert(Purpose::Published(target))),
                 btree_map::Entry::Occupied(taken) => {
                     if let Purpose::Published(other) = taken.get()
@@ -126,9 +182,12 @@ impl Table {
                 }
             }
         }
+        for open in routes.published.iter().filter(|it| it.ip.is_some_and(|ip| ip.is_unspecified())) {
+            private_ports.remove(&open.target);
+        }
         let ports = routes.published.iter().map(|port| port.target).chain(routes.exposed.clone()).collect();
         let (backends, nodes) = (routes.backends.clone(), routes.nodes.clone());
-        let service = Service { ports, backends, nodes, turn: AtomicUsize::new(0) };
+        let service = Service { ports, private_ports, backends, nodes, turn: AtomicUsize::new(0) };
         self.services.entry(routes.project.clone()).or_default().insert(routes.name.clone(), service);
     }
 
@@ -143,6 +202,7 @@ impl Table {
             let purpose = Purpose::Exposed(target_of(routes, port, false));
             self.listeners.insert(Bind { port, ip: Some((*address).into()) }, purpose);
         }
+        self.zones.insert(format!("{project}.internal").to_lowercase());
         // A service's own name wins over another one's alias.
         self.names.insert(format!("{name}.{project}").to_lowercase(), *address);
         for alias in &routes.aliases {
@@ -151,8 +211,8 @@ impl Table {
     }
 
     /// What a connection is for, whichever listener has accepted it. `None` if it is not served.
-    pub(crate) fn purpose(&self, client: IpAddr, destination: SocketAddr) -> Option<&Purpose> {
-        let at = |ip| self.listeners.get(&Bind { port: destination.port(), ip });
+    pub(crate) fn purpose(&self, client: IpAddr, destination: SocketAddr) -> Option<(&Bind, &Purpose)> {
+        let at = |ip| self.listeners.get_key_value(&Bind { port: destination.port(), ip });
         let any = match destination.ip() {
             IpAddr::V4(ip) if self.addresses.contains(&ip) => {
                 return at(Some(ip.into())).filter(|_| self.is_inside(client));
@@ -186,6 +246,11 @@ impl Table {
             self.project_of(client).and_then(|project| self.names.get(&format!("{name}.{project}")));
         let qualified = || self.names.get(name).or_else(|| self.names.get(name.strip_suffix(".internal")?));
         in_project.or_else(qualified).copied()
+    }
+
+    /// Whether `name` ends with `.PROJECT.internal`, so that no other server knows it.
+    pub(crate) fn is_own_name(&self, name: &str) -> bool {
+        name.match_indices('.').any(|(dot, _)| self.zones.contains(&name[dot + 1..]))
     }
 
     fn project_of(&self, client: IpAddr) -> Option<&str> {

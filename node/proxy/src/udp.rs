@@ -1,5 +1,6 @@
-//! Keeps the two UDP sockets: that of the tunnel, and that of DNS.
+//! Keeps the UDP sockets: that of the tunnel, and that of DNS.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::UdpSocket;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -16,7 +17,7 @@ use crate::dns::{DATAGRAM_BYTES_MAX, Transport};
 use crate::listeners::{ACCEPT_PAUSE, Served};
 use crate::port_users::{self, Protocol};
 use crate::sockets;
-use crate::table::{DNS_ADDRESS, DNS_PORT};
+use crate::table::DNS_ADDRESS;
 
 /// Why a socket cannot be bound. The reason is looked up once for each kind of error.
 #[derive(Debug, Default)]
@@ -65,7 +66,8 @@ impl TunnelSocket {
 
     /// Starts the tunnel unless it runs with this setup. The error is a sentence for the operator.
     pub(crate) async fn update(&mut self, list: &List, shared: &Arc<Shared>) -> Result<(), String> {
-        let essence = |it: &Setup| Setup { removed: Vec::new(), upstreams: Vec::new(), ..it.clone() };
+        let essence =
+            |it: &Setup| Setup { removed: Vec::new(), upstreams: Vec::new(), behind_nat: None, ..it.clone() };
         if self.running.as_ref().is_some_and(|(_, setup)| *setup == essence(&list.setup)) {
             return Ok(());
         }
@@ -85,7 +87,12 @@ impl TunnelSocket {
         let [key, certificate, authority] =
             [&setup.key_pem, &setup.certificate_pem, &setup.authority_pem].map(String::as_bytes);
         let identity = Identity::from_pem(key, certificate, authority).map_err(|error| error.to_string())?;
-        let bound = socket.map_or_else(|| UdpSocket::bind(setup.listen), Ok);
+        let bound = match (socket.map_or_else(|| UdpSocket::bind(setup.listen), Ok), setup.behind_nat) {
+            (Err(error), Some(inner)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                UdpSocket::bind(inner)
+            }
+            (bound, _) => bound,
+        };
         let socket = self.failure.explain(setup.listen.port(), bound).await?;
         sockets::enlarge_buffers(&socket);
         let duplicate = socket.try_clone().map_err(|error| error.to_string())?;
@@ -118,37 +125,41 @@ impl TunnelSocket {
     }
 }
 
+/// There are two only while the queries move from one port to the other.
 #[derive(Debug, Default)]
-pub(crate) struct DnsSocket {
-    served: Option<Served<tokio::net::UdpSocket>>,
+pub(crate) struct DnsSockets {
+    by_port: BTreeMap<u16, Served<tokio::net::UdpSocket>>,
     failure: Failure,
 }
 
-impl DnsSocket {
+impl DnsSockets {
     pub(crate) fn adopt(&mut self, socket: OwnedFd, shared: &Arc<Shared>) {
-        let socket = tokio::net::UdpSocket::from_std(socket.into());
-        self.served = socket.ok().map(|socket| Served::start(socket, shared, answer_queries));
+        if let Ok(socket) = tokio::net::UdpSocket::from_std(socket.into())
+            && let Ok(address) = socket.local_addr()
+        {
+            self.by_port.insert(address.port(), Served::start(socket, shared, answer_queries));
+        }
     }
 
     pub(crate) fn socket(&self) -> Option<BorrowedFd<'_>> {
-        self.served.as_ref().map(|served| served.socket.as_fd())
+        self.by_port.values().next().map(|served| served.socket.as_fd())
     }
 
     /// The error is a sentence for the operator.
-    pub(crate) async fn open(&mut self, shared: &Arc<Shared>) -> Result<(), String> {
-        if self.served.is_none() {
-            let bound = sockets::bind_beside_wildcard((DNS_ADDRESS, DNS_PORT).into());
-            let socket = self.failure.explain(DNS_PORT, bound).await;
-            self.adopt(
-                socket.map_err(|why| format!("DNS is not served on UDP port 53: {why}"))?.into(),
-                shared,
-            );
+    pub(crate) async fn open(&mut self, port: u16, shared: &Arc<Shared>) -> Result<(), String> {
+        if !self.by_port.contains_key(&port) {
+            let bound = sockets::bind_beside_wildcard((DNS_ADDRESS, port).into());
+            let socket = self.failure.explain(port, bound).await;
+            let socket = socket.map_err(|why| format!("DNS is not served on UDP port {port}: {why}"))?;
+            self.adopt(socket.into(), shared);
         }
         Ok(())
     }
 
-    pub(crate) async fn close(&mut self) {
-        if let Some(served) = self.served.take() {
+    /// Closes all others.
+    pub(crate) async fn retain(&mut self, port: Option<u16>) {
+        let unwanted: Vec<_> = self.by_port.extract_if(.., |it, _| Some(*it) != port).collect();
+        for (_, served) in unwanted {
             served.close().await;
         }
     }

@@ -280,6 +280,10 @@ pub struct HealthCheck {
 pub struct ContainerDetails {
     /// Where the host reaches it. `None`: it has no network, or does not run.
     pub address: Option<IpAddr>,
+    /// `None`: it has no default route, or that does not lead to the host from `address`.
+    pub way_back: Option<longshore_proxy::WayBack>,
+    /// Where its network publishes ports without an address, if it has such a setting.
+    pub default_ip: Option<IpAddr>,
     /// Its networks: the gateway, and the subnet in CIDR notation.
     pub bridges: Vec<(IpAddr, String)>,
     /// By network, while it runs: its address there, and its aliases and host name in lower case.

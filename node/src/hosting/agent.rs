@@ -8,12 +8,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use longshore_core::{Instant, NodeId, Runtime};
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_model::added::Added;
 use longshore_model::container::{ContainerSpec, ServiceSetup};
 use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 
 use super::containers::Hosted;
-use super::{Hosting, PROJECT_LABEL, VERSION_LABEL, stable};
+use super::remarks::{BrokenWay, PortRemark, port_remarks};
+use super::{Hosting, PROJECT_LABEL, SERVICE_LABEL, VERSION_LABEL, stable};
 use crate::docker::{Container, EngineError};
 use crate::ports::{InUse, proxy};
 
@@ -28,6 +30,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
 /// A proxy listens on the UDP port of its node plus this: 7403 by default.
 const PORT_OFFSET: u16 = 3;
+/// A proxy is connected to those of this many following nodes, whatever runs there. So it has some
+/// for a detour, and a closed port shows before a project moves.
+const NEIGHBOURS: usize = 3;
 
 /// What does not work at the proxy of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -35,6 +40,8 @@ pub(crate) struct ProxyState {
     /// Project, port, and the reason.
     pub(crate) conflicts: Vec<(String, u16, String)>,
     pub(crate) problems: Vec<String>,
+    /// Other nodes get them once all know release 0.16.0.
+    pub(crate) remarks: Added<Vec<PortRemark>, 2>,
     /// It serves no port.
     pub(crate) is_down: bool,
 }
@@ -48,12 +55,12 @@ impl ProxyState {
     /// `uses_names`: a container of this host asks the proxy for names.
     fn of(status: Result<proxy::Status, String>, uses_names: bool) -> Self {
         match status {
-            Ok(proxy::Status { conflicts, mut problems, name_problems, .. }) => {
+            Ok(proxy::Status { conflicts, mut problems, name_problems, caveats, .. }) => {
                 problems.extend(name_problems.into_iter().filter(|_| uses_names));
                 let conflicts = conflicts.into_iter().map(|it| (it.project, it.port, it.why)).collect();
-                Self { conflicts, problems, is_down: false }
+                Self { conflicts, problems, remarks: port_remarks(caveats).into(), is_down: false }
             }
-            Err(problem) => Self { conflicts: Vec::new(), problems: vec![problem], is_down: true },
+            Err(problem) => Self { problems: vec![problem], is_down: true, ..Self::default() },
         }
     }
 }
@@ -199,8 +206,36 @@ impl Hosting {
         let (setup, mut routes) = self.routes(&projects, &hosted);
         routes.keeps_forwarding = !has_listed;
         let status = host.route(&setup, &routes).await;
-        *self.proxy.lock() = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
+        let mut state = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
+        state.problems.extend(status.iter().flat_map(|status| self.way_problems(status)));
+        *self.proxy.lock() = state;
         status
+    }
+
+    /// A node that does not respond is a problem of its own.
+    fn way_problems(&self, status: &proxy::Status) -> Vec<String> {
+        let core = &self.parts.core;
+        let profile = |node| core.group.with_state(|state| Some(state.membership.get(node)?.profile.clone()));
+        let ways = status.broken_ways.iter().filter_map(|(node, &has_detour)| {
+            let node = Some(NodeId(*node)).filter(|node| core.is_alive(*node))?;
+            profile(node).map(|it| BrokenWay {
+                node,
+                name: it.name,
+                address: proxy_of(it.address),
+                has_detour,
+            })
+        });
+        let (ways, own) = (ways.collect(), profile(core.me).map(|it| it.name).unwrap_or_default());
+        self.broken_ways.lock().review(&own, ways)
+    }
+
+    /// See [`NEIGHBOURS`].
+    fn following_nodes(&self) -> Vec<NodeId> {
+        let core = &self.parts.core;
+        let mut all: Vec<NodeId> =
+            core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+        all.sort_by_key(|node| (*node < core.me, *node));
+        all.into_iter().filter(|node| *node != core.me && core.is_alive(*node)).take(NEIGHBOURS).collect()
     }
 
     /// A node that does not answer stays in the routes: its proxy may serve while it restarts.
@@ -211,8 +246,11 @@ impl Hosting {
                 .iter()
                 .flat_map(|project| project.services.iter().map(move |service| (*project, service)))
         };
-        let nodes: BTreeSet<NodeId> =
-            all().flat_map(|(_, service)| &service.admitted).map(|(node, _)| *node).collect();
+        let nodes: BTreeSet<NodeId> = all()
+            .flat_map(|(_, service)| &service.admitted)
+            .map(|(node, _)| *node)
+            .chain(self.following_nodes())
+            .collect();
         let own = self.parts.address;
         let (peers, removed) = core.group.with_state(|state| {
             let member =
@@ -234,16 +272,17 @@ impl Hosting {
         });
         // Nodes that share a host also share the address of the DNS server, so a test would fail.
         let bridges = bridges(hosted, default_ip.is_none());
-        let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.balancers.clone());
+        let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.proxy.balancers.clone());
         let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
         let identity = &self.parts.identity;
         let setup = proxy::Setup {
             listen: proxy_of(own),
+            behind_nat: Some(proxy_of(self.parts.listen)),
             key_pem: identity.key().to_pem().to_string(),
             certificate_pem: identity.certificate_pem(),
             authority_pem: identity.authority_pem(),
             removed,
-            upstreams: Vec::new(),
+            upstreams: self.parts.proxy.upstreams.clone(),
         };
         let udp_ports = hosted.iter().flat_map(Hosted::udp_ports).collect();
         (
@@ -256,6 +295,10 @@ impl Hosting {
                 udp_ports,
                 forwarding,
                 keeps_forwarding: false,
+                default_ip: *self.local.default_ip.lock(),
+                is_transparent: self.parts.proxy.is_transparent,
+                // The rules of nodes that share a host would lead to each other's listeners.
+                frees_ports: default_ip.is_none(),
             },
         )
     }
@@ -268,7 +311,7 @@ impl Hosting {
     ) -> proxy::ServiceRoutes {
         let (me, withdrawn) = (self.parts.core.me, self.withdrawn.lock());
         let serves = |it: &&Hosted| {
-            longshore_core::mutant!("route-to-any-container" => if it.label(super::SERVICE_LABEL) == service.name && it.label(PROJECT_LABEL) == project {
+            longshore_core::mutant!("route-to-any-container" => if it.label(SERVICE_LABEL) == service.name && it.label(PROJECT_LABEL) == project {
                 return it.is_healthy();
             });
             service.admitted.contains(&(me, it.origin.sub)) && !withdrawn.contains(&it.container.id)
@@ -281,7 +324,11 @@ impl Hosting {
             target: it.target,
             proxy_protocol: it.proxy_protocol,
         });
+        let mut own = hosted.iter().filter(|it| {
+            [PROJECT_LABEL, SERVICE_LABEL].map(|name| it.label(name)) == [project, &service.name]
+        });
         proxy::ServiceRoutes {
+            default_ip: own.find_map(|it| it.details.default_ip),
             project: project.to_owned(),
             name: service.name.clone(),
             aliases: service.aliases.iter().cloned().collect(),
@@ -320,10 +367,14 @@ impl Hosting {
         self.wake.notify_one();
     }
 
-    /// The state of the proxy, with the present routes.
+    /// The state of the proxy with the present routes, for any node.
     pub(crate) async fn proxy_state(&self) -> ProxyState {
         let _ = self.route().await;
-        self.last_proxy_state()
+        let mut state = self.last_proxy_state();
+        if self.parts.core.formats.agreed() < FormatLevel::V0_16 {
+            state.remarks.clear();
+        }
+        state
     }
 
     /// The same as of a second ago.

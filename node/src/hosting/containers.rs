@@ -2,7 +2,7 @@
 //! with the containerd store, a listing looks up the image of each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub(super) struct Local {
     /// Ids of changed containers. `None`: anything may have changed.
     changed: Mutex<Option<BTreeSet<String>>>,
     reading: tokio::sync::Mutex<()>,
+    /// See [`proxy::Routes::default_ip`]. As of the last complete reading.
+    pub(super) default_ip: Mutex<Option<IpAddr>>,
     /// The last exit codes of restarted containers. The engine forgets them at a start.
     exits: Mutex<BTreeMap<String, i64>>,
 }
@@ -81,10 +83,11 @@ impl Hosted {
 
     /// How the proxy reaches it.
     pub(super) fn backend(&self) -> Option<proxy::Backend> {
-        let on_loopback =
-            self.details.loopback_ports.iter().filter(|_| !self.label(LOOPBACK_LABEL).is_empty());
+        let is_rootless = !self.label(LOOPBACK_LABEL).is_empty();
+        let on_loopback = self.details.loopback_ports.iter().filter(|_| is_rootless);
         let ports = on_loopback.map(|(port, there)| (*port, (Ipv4Addr::LOCALHOST, *there).into())).collect();
-        Some(proxy::Backend { id: self.container.id.clone(), ip: self.details.address?, ports })
+        let way_back = self.details.way_back.clone().filter(|_| !is_rootless);
+        Some(proxy::Backend { id: self.container.id.clone(), ip: self.details.address?, ports, way_back })
     }
 
     pub(super) fn awaited_name(&self) -> Option<&str> {
@@ -185,6 +188,8 @@ impl Hosting {
                 }
             }
             None => {
+                let default_ip = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.default_ip()).await;
+                *self.local.default_ip.lock() = default_ip.map_err(silent)??;
                 found =
                     Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
             }

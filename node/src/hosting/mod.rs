@@ -12,6 +12,7 @@
 //! | [`namespaces`] | whether the owner of a shared namespace has restarted |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
+//! | [`remarks`] | what the proxy has found, in words |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
 //! Must never: create or start a container of the fleet, or remove data.
@@ -25,6 +26,7 @@ mod health;
 mod namespaces;
 mod options;
 mod preparation;
+mod remarks;
 mod setup;
 mod stable;
 
@@ -43,6 +45,7 @@ use tokio::sync::{Notify, Semaphore};
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::{Survey, VolumeOwner};
 pub(crate) use self::namespaces::Namespaces;
+pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::table::GroupRoutes;
 use crate::builds::BuildRunner;
 use crate::core::Core;
@@ -74,9 +77,10 @@ pub(crate) struct HostingParts {
     pub(crate) reconcile: Box<dyn Fn() + Send + Sync>,
     /// Where peers reach this node.
     pub(crate) address: std::net::SocketAddr,
+    /// Where it listens for them. That differs behind NAT.
+    pub(crate) listen: std::net::SocketAddr,
     pub(crate) identity: Identity,
-    /// See [`crate::ports::proxy::Routes::balancers`].
-    pub(crate) balancers: Vec<String>,
+    pub(crate) proxy: longshore_client::config::ProxyConfig,
 }
 
 /// See the module's docs. One per node.
@@ -93,6 +97,7 @@ pub(crate) struct Hosting {
     routing: tokio::sync::Mutex<()>,
     /// As of the proxy's last answer.
     proxy: Mutex<ProxyState>,
+    broken_ways: Mutex<remarks::BrokenWays>,
     /// Held while something is set up, and exclusively while something is removed.
     changing: tokio::sync::RwLock<()>,
     /// What containers have needed a moment ago, by project. They may not exist yet.
@@ -118,6 +123,7 @@ impl Hosting {
             withdrawn: Mutex::default(),
             routing: Default::default(),
             proxy: Mutex::default(),
+            broken_ways: Mutex::default(),
             changing: Default::default(),
             recently_used: Mutex::default(),
             promised: Mutex::default(),

@@ -22,6 +22,8 @@ pub struct NodeOptions {
     pub version: String,
     /// Where peers reach this node.
     pub advertise: SocketAddr,
+    /// Where it listens for them.
+    pub listen: SocketAddr,
     pub profile: ProfileConfig,
     pub ring: RingConfig,
     pub history: HistoryConfig,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
@@ -108,6 +108,10 @@ pub trait ProjectHost: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<proxy::Status, String>>;
     /// The engine's last start, on its own clock. `None`: it cannot tell.
     fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>>;
+    /// The address on which the engine publishes ports by default. `None`: all.
+    fn default_ip(&self) -> HostResult<'_, Option<IpAddr>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Whether the engine is rootless. Then the host cannot reach the bridges of its containers.
     fn is_rootless(&self) -> HostResult<'_, bool>;
     /// The host adapts the places that it creates to this, and the labels of secrets.

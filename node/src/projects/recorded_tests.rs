@@ -7,7 +7,7 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
-use crate::hosting::{GroupRoutes, ProxyState};
+use crate::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind};
 use crate::recorded::{Records, each};
 use crate::wire;
 
@@ -77,8 +77,14 @@ fn requests_and_replies_are_encoded_as_recorded() {
     let proxy = ProxyState {
         conflicts: vec![("shop".into(), 820, "why".into())],
         problems: vec!["what".into()],
+        remarks: Default::default(),
         is_down: true,
     };
+    let remark =
+        |kind| PortRemark { project: "shop".into(), kind, what: "what".into(), remedy: "how".into() };
+    let remarks = [RemarkKind::Note, RemarkKind::Closed, RemarkKind::Exposed].map(remark).to_vec().into();
+    let with_remarks = vec![("proxy-with-remarks", ProxyState { remarks, ..proxy.clone() })];
+    records.check(with_remarks, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     let resolved = Resolved { digest: Ok("sha256:8".into()), local_id: Some("sha256:9".into()) };
     let replies = vec![("replies", (seen(), proxy, resolved))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);

@@ -61,8 +61,9 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
     let mut by_code: BTreeMap<_, Finding> = BTreeMap::new();
     for mut finding in all {
         let nodes = std::mem::take(&mut finding.nodes);
-        let is_of_proxy =
-            [Code::PortUnserved, Code::ProxyFails].iter().any(|code| code.name() == finding.code);
+        let is_of_proxy = [Code::PortUnserved, Code::PortClosed, Code::PortExposed, Code::ProxyFails]
+            .iter()
+            .any(|code| code.name() == finding.code);
         // The same program has another process id on each host.
         let cause = is_of_proxy.then(|| finding.what.split(" (process ").next().map(str::to_owned));
         let key = (finding.muted, std::cmp::Reverse(finding.severity), finding.code.clone(), cause);

@@ -53,6 +53,8 @@ codes! {
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";
     PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
+    PortClosed "port-closed" Work Warning "The firewall of a host drops connections to a published port.";
+    PortExposed "port-exposed" Work Warning "Rules in DOCKER-USER do not protect a published port.";
     ProxyFails "proxy-fails" Work Warning "A part of a host's proxy does not work.";
     ForeignWriter "foreign-writer" Work Error "Another container can write to the data of a project.";
     WorkWaits "work-waits" Work Warning "Work has not started for a long time.";

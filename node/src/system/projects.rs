@@ -197,6 +197,10 @@ impl ProjectHost for LocalHost {
         Box::pin(async move { self.engine()?.started_unix_ms().await })
     }
 
+    fn default_ip(&self) -> HostResult<'_, Option<std::net::IpAddr>> {
+        Box::pin(async move { self.engine()?.default_ip().await })
+    }
+
     fn is_rootless(&self) -> HostResult<'_, bool> {
         Box::pin(async move {
             let engine = self.engine()?;

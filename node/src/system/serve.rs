@@ -200,6 +200,7 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
     NodeOptions {
         version: version(),
         advertise,
+        listen: advertised(config.host.listen, advertise),
         profile: config.profile.clone(),
         ring: config.ring.clone(),
         history: config.history.clone(),

@@ -161,6 +161,7 @@ impl World {
         let options = NodeOptions {
             version: host.version.clone(),
             advertise: self.fabric.address_of(id),
+            listen: self.fabric.address_of(id),
             profile: ProfileConfig {
                 name: host.node_name(),
                 zone: host.shape.zone.clone(),
@@ -177,7 +178,11 @@ impl World {
             history: HistoryConfig::default(),
             metrics: MetricsConfig::default(),
             traces: TracesConfig::default(),
-            proxy: longshore_client::config::ProxyConfig { balancers: Vec::new() },
+            proxy: longshore_client::config::ProxyConfig {
+                balancers: Vec::new(),
+                is_transparent: true,
+                upstreams: Vec::new(),
+            },
             api_limits: ApiLimits::default(),
             work_limits: WorkLimits {
                 build_context: 1 << 20,

@@ -183,7 +183,7 @@ volumes: {{data: {{labels: [l={label}]}}}}"
         ));
     };
     file("1");
-    assert!(project.deploy("").stderr.contains("all clients reach b from the address of Docker's bridge"));
+    project.deploy("");
     project.exec("b", "busybox ping -c1 seen-a-1 && busybox ping -c1 seen-a-2");
     assert!(project.docker(&["inspect", "-f", "{{.Config.ExposedPorts}}", "seen-b"]).contains("80/tcp"));
     for (kind, key) in [("volume", "data"), ("network", "default")] {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use longshore_tests::hosts::Hosts;
@@ -155,6 +156,35 @@ fn serves_ranges_and_single_addresses(hosts: &Hosts) {
     assert!(!hosts.run(1, "health").stdout.contains("port-unserved"));
 }
 
+fn shows_clients_and_names_what_keeps_them_out(hosts: &Hosts) {
+    let networks = "networks: {a: {internal: true}, \
+        own: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}}";
+    let services = [
+        server("web", "ports: ['8300:8000'], networks: [a, default]"),
+        server("admin", "ports: ['8301:8000'], networks: [own]"),
+    ];
+    hosts.deploy(1, &project(hosts, "seen", &services, networks)).arg("--on=p2").run().ok();
+    let [a, b, c, _] = hosts.engines.address(0).octets();
+    for host in 0..3 {
+        let url = format!("http://{}:8300/cgi-bin/client", hosts.engines.address(host));
+        let seen =
+            Command::new("busybox").args(["wget", "-Y", "off", "-qO-", &url]).output().expect("it runs");
+        assert_eq!(String::from_utf8_lossy(&seen.stdout).trim(), format!("{a}.{b}.{c}.1"));
+        assert!(hosts.get(host, 8301, "/").is_err_and(|why| why.contains("refused")));
+    }
+    on_host(hosts, 2, "busybox", "wget -Y off -qO- http://127.0.0.1:8301/");
+    assert!(exec(hosts, "seen-web", "ip route").contains("/22 dev"), "its subnets are small");
+
+    on_host(hosts, 2, "iptables", "-I INPUT -p tcp --dport 8300 -j DROP");
+    on_host(hosts, 0, "iptables", "-I DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport 8300 -j DROP");
+    let findings = [(2, "port-closed on p3"), (0, "port-exposed on p1")];
+    for (host, finding) in findings {
+        eventually(finding, WAIT, || hosts.run(host, "health").stdout.contains(finding));
+    }
+    let problems = hosts.project(1, "seen").problems.concat();
+    assert!(problems.contains("on p3, the firewall drops connections to port 8300"), "{problems}");
+}
+
 #[test]
 fn clients_keep_reaching_their_services() {
     if !have(Tool::Docker) {
@@ -166,6 +196,7 @@ fn clients_keep_reaching_their_services() {
         survives_updates_in_another_project,
         finds_what_only_one_host_knows,
         serves_ranges_and_single_addresses,
+        shows_clients_and_names_what_keeps_them_out,
     ];
     std::thread::scope(|scope| {
         for case in cases {

@@ -275,6 +275,18 @@ settings! {
         balancers: Vec<String> = list("proxy.balancers", parse_subnets)
             .example("[\"10.0.0.0/24\"]")
             .kept(),
+
+        /// on: containers see the addresses of their clients. off: they see their bridge's, and
+        /// the proxy adds no rules to the host's routing.
+        is_transparent: bool = required("proxy.transparent", parse_switch)
+            .default("on")
+            .kept(),
+
+        /// Name servers for containers that ask the proxy, instead of those in /etc/resolv.conf.
+        /// Repeat here what `dns` in the engine's daemon.json has.
+        upstreams: Vec<SocketAddr> = list("proxy.upstreams", parse_name_servers)
+            .example("[\"10.0.0.2\"]")
+            .kept(),
     }
 
     /// Limits of one API listener. Each listener counts on its own, so that a flood on TCP leaves
@@ -373,6 +385,22 @@ fn parse_program(text: &str) -> Result<PathBuf, String> {
     is_path
         .then(|| text.into())
         .ok_or(format!("{text:?} is not the absolute path of a program, without options"))
+}
+
+fn parse_switch(text: &str) -> Result<bool, String> {
+    match text {
+        "on" | "off" => Ok(text == "on"),
+        _ => Err(format!("{text:?} is neither on nor off")),
+    }
+}
+
+fn parse_name_servers(items: &[String]) -> Result<Vec<SocketAddr>, String> {
+    const DNS_PORT: u16 = 53;
+    let server = |text: &String| {
+        let server = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT)));
+        server.map_err(|_| format!("{text:?} is not an address such as 10.0.0.2 or 10.0.0.2:5353"))
+    };
+    items.iter().map(server).collect()
 }
 
 fn parse_subnets(items: &[String]) -> Result<Vec<String>, String> {

@@ -14,6 +14,8 @@ use crate::operations::{CopyId, CopyState, Kept, Operations, SubOperationId};
 
 /// The range for benchmarks (RFC 2544), which no real host has. Each partition has 512 addresses.
 const ADDRESSES: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
+/// Where a network publishes the ports that have no address.
+const BINDING_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
 const SSH: u16 = 22;
 /// Most other nodes to which one node forwards the connections of a service.
 const NODES_MAX: usize = 8;
@@ -90,12 +92,19 @@ impl Project {
         let first = ADDRESSES.to_bits() + u32::from(self.name.partition().0) * 512;
         let aliases =
             service.setup().networks.iter().flat_map(|it| &it.aliases).filter(|alias| *alias != name);
+        let mut bindings =
+            service.setup().networks.iter().filter_map(|it| it.network.options.get(BINDING_OPTION));
+        let binding = bindings.find_map(|ip| ip.parse().ok());
         Some(ServiceRoutes {
             name: name.to_owned(),
             aliases: aliases.cloned().collect(),
             site: Some(site_of(service)).into(),
             address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
-            published: service.published.clone(),
+            published: service
+                .published
+                .iter()
+                .map(|it| Published { ip: it.ip.or(binding), ..*it })
+                .collect(),
             exposed: exposed.into_iter().take(EXPOSED_MAX).collect(),
             admitted,
         })

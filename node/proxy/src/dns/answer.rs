@@ -38,7 +38,12 @@ fn try_decide(table: &Table, client: IpAddr, query: &[u8]) -> Option<Decision> {
     };
     reply.add_query(question.clone());
     let labels: Vec<_> = question.name.iter().map(String::from_utf8_lossy).collect();
-    let Some(address) = table.resolve(&labels.join(".").to_ascii_lowercase(), client) else {
+    let name = labels.join(".").to_ascii_lowercase();
+    let Some(address) = table.resolve(&name, client) else {
+        if table.is_own_name(&name) {
+            (reply.metadata.authoritative, reply.metadata.response_code) = (true, ResponseCode::NXDomain);
+            return reply.to_vec().ok().map(Decision::Reply);
+        }
         reply.metadata.response_code = ResponseCode::ServFail;
         return Some(Decision::Forward { failure: reply.to_vec().ok()? });
     };
@@ -117,6 +122,16 @@ mod tests {
             for kind in [RecordType::AAAA, RecordType::MX] {
                 assert_eq!(answers(client, name, kind), host.map(|_| vec![]), "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn unknown_names_of_a_project_do_not_leave_the_host() {
+        let decision = |name| decide(&table(), IN_SHOP.into(), &query(name, RecordType::A));
+        let Decision::Reply(reply) = decision("gone.Shop.internal") else { panic!("it was forwarded") };
+        assert_eq!(Message::from_vec(&reply).unwrap().metadata.response_code, ResponseCode::NXDomain);
+        for name in ["db.corp.internal", "gone.workshop.internal", "example.shop"] {
+            assert!(matches!(decision(name), Decision::Forward { .. }), "{name}");
         }
     }
 

@@ -3,11 +3,12 @@
 mod answer;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use hickory_proto::op::ResponseCode;
 use longshore_core::Runtime;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -55,16 +56,20 @@ impl Resolver {
         Self { upstreams: Mutex::default(), forwards, strangers }
     }
 
-    /// Uses `configured`, or else the servers in `/etc/resolv.conf`.
-    pub(crate) fn set_upstreams(&self, configured: &[SocketAddr]) {
-        let mut upstreams = configured.to_vec();
-        if upstreams.is_empty() {
-            let Ok(file) = std::fs::read_to_string("/etc/resolv.conf") else { return };
-            upstreams = name_servers(&file);
+    /// Uses `configured`, or else the servers in `/etc/resolv.conf`. The error is a sentence for the
+    /// operator.
+    pub(crate) fn set_upstreams(&self, configured: &[SocketAddr]) -> Result<(), String> {
+        let listed = match configured {
+            [] => std::fs::read_to_string("/etc/resolv.conf").ok().map(|file| name_servers(&file)),
+            _ => Some(configured.to_vec()),
+        };
+        let mut upstreams = self.upstreams.lock();
+        if let Some(listed) = listed {
+            *upstreams = listed.into_iter().filter(|it| it.ip() != DNS_ADDRESS).take(UPSTREAMS_MAX).collect();
         }
-        upstreams.retain(|upstream| upstream.ip() != DNS_ADDRESS);
-        upstreams.truncate(UPSTREAMS_MAX);
-        *self.upstreams.lock() = upstreams;
+        let problem = "containers cannot resolve names outside the fleet: /etc/resolv.conf has no usable \
+                       name server; add one there, or to the setting `proxy.upstreams`";
+        if upstreams.is_empty() { Err(problem.to_owned()) } else { Ok(()) }
     }
 
     /// The reply to `query`. `None` for a client outside this host, and for what is no query.
@@ -119,11 +124,18 @@ impl Resolver {
             asked.extend(upstreams.next().map(|upstream| ask(upstream, query, over)));
             if let Ok(answer) = Runtime::timeout(NEXT_UPSTREAM_AFTER, asked.next()).await
                 && let Ok(reply) = answer?
+                && !is_failure(&reply)
             {
                 return Some(reply);
             }
         }
     }
+}
+
+/// Whether the next server may know better. Docker and the C library ask it too.
+fn is_failure(reply: &[u8]) -> bool {
+    let code = reply.get(3).map(|flags| ResponseCode::from_low(flags & 0x0f));
+    matches!(code, None | Some(ResponseCode::ServFail | ResponseCode::Refused))
 }
 
 async fn ask(upstream: SocketAddr, query: &[u8], over: Transport) -> io::Result<Vec<u8>> {
@@ -133,9 +145,7 @@ async fn ask(upstream: SocketAddr, query: &[u8], over: Transport) -> io::Result<
         return read_message(&mut stream).await;
     }
     // A socket for each query has a random port, which makes replies hard to forge.
-    let any: IpAddr =
-        if upstream.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind((sockets::any_like(upstream), 0)).await?;
     socket.connect(upstream).await?;
     socket.send(query).await?;
     loop {
@@ -160,8 +170,40 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
 
 fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
     let server = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["nameserver", ip, ..] => Some(SocketAddr::new(ip.parse().ok()?, DNS_PORT)),
+        ["nameserver", ip, ..] => match ip.split_once('%') {
+            None => Some(SocketAddr::new(ip.parse().ok()?, DNS_PORT)),
+            Some((ip, zone)) => {
+                let index = zone.parse().ok().or_else(|| nix::net::if_::if_nametoindex(zone).ok())?;
+                Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, index).into())
+            }
+        },
         _ => None,
     };
     resolv_conf.lines().filter_map(server).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::test_cases::{damaged, seeded};
+
+    const FILE: &str =
+        "nameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\nnameserver 192.0.2.1 # a";
+
+    #[test]
+    fn name_servers_keep_their_zones() {
+        let expected = ["[fe80::1%1]:53", "[fe80::2%7]:53", "192.0.2.1:53"];
+        assert_eq!(name_servers(FILE), expected.map(|it| it.parse().unwrap()));
+    }
+
+    proptest! {
+        #![proptest_config(seeded())]
+
+        #[test]
+        fn damaged_files_cause_no_panic(bytes in damaged(FILE.into())) {
+            name_servers(&String::from_utf8_lossy(&bytes));
+        }
+    }
 }

@@ -1,9 +1,14 @@
 //! Finds out whether the host's firewall lets containers reach the proxy's DNS server.
 //!
 //! A bridge is open once a datagram from it has arrived. The proxy sends some itself, so that a
-//! deploy can name the problem before an application runs into it.
+//! deploy can name the problem before an application runs into it. [`ports`] is about the
+//! published ports.
 
+mod iptables;
+mod nft;
+mod ports;
 mod probe;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,6 +18,7 @@ use std::time::Duration;
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
 
+pub(crate) use self::ports::PortRules;
 use self::probe::Probe;
 use crate::subnet::Subnet;
 use crate::table::Table;

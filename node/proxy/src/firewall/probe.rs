@@ -95,9 +95,10 @@ impl Probe {
         let [first, second] = [1, 2].map(|host| Ipv4Addr::from_bits(base.to_bits().wrapping_add(host)));
         let socket =
             rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
-        let (bridge, to) = link_of(&bridge_with(gateway)?)?;
-        let _pair = Pair::create(bridge.ifindex() as u32)?;
-        let (sender, from) = link_of(SENDER)?;
+        let bridge = bridge_with(gateway)?;
+        let _pair = Pair::create(link_of(&bridge)?.0.ifindex() as u32)?;
+        // A bridge without a fixed hardware address takes that of a new port.
+        let ((_, to), (sender, from)) = (link_of(&bridge)?, link_of(SENDER)?);
         let packet = packet(if first == gateway { second } else { first });
         Ok(Self { socket, sender, frame: [&to[..], &from, &ETHERTYPE_IPV4, &packet].concat(), _pair })
     }

@@ -99,6 +99,7 @@ impl Host {
             (own_ip(), tempfile::tempdir().unwrap(), fleet.issue(NodeId(node)).unwrap());
         let setup = Setup {
             listen: (ip, 17403).into(),
+            behind_nat: None,
             key_pem: identity.key().to_pem().to_string(),
             certificate_pem: identity.certificate_pem(),
             authority_pem: identity.authority_pem(),
@@ -124,6 +125,11 @@ impl Host {
         far.set_backends(&[backend]).await;
         near.forward_to(&[&far]).await;
         (near, far)
+    }
+
+    pub(crate) async fn three() -> [Self; 3] {
+        let fleet = fleet();
+        [Self::start(&fleet, 1).await, Self::start(&fleet, 2).await, Self::start(&fleet, 3).await]
     }
 
     /// Starts another process in the folder, and returns the one before.
@@ -177,7 +183,7 @@ fn serve(folder: &tempfile::TempDir) -> Process {
 /// A container whose connections the test accepts.
 pub(crate) async fn container(name: char) -> (Backend, TcpListener) {
     let ip = own_ip();
-    let backend = Backend { id: name.into(), ip, ports: Default::default() };
+    let backend = Backend { id: name.into(), ip, ports: Default::default(), way_back: None };
     (backend, TcpListener::bind((ip, TARGET)).await.unwrap())
 }
 

@@ -1,5 +1,7 @@
 //! Tests of whole proxies with real sockets, on loopback or in a network namespace of their own.
 
+mod clients;
+mod detours;
 mod fixtures;
 mod lifecycle;
 mod names;

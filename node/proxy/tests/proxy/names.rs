@@ -122,6 +122,14 @@ async fn other_queries_go_to_the_first_upstream_that_answers() {
     let _silent = UdpSocket::bind(silent).await.unwrap();
     upstream(first, ResponseCode::NXDomain).await;
     upstream(second, ResponseCode::NotZone).await;
+    let failing =
+        [ResponseCode::ServFail, ResponseCode::Refused].map(|it| (SocketAddr::new(own_ip(), 53), it));
+    for (address, failure) in failing {
+        upstream(address, failure).await;
+    }
+    host.setup.upstreams = vec![failing[0].0, failing[1].0, first];
+    host.apply().await;
+    assert_eq!(code().await, ResponseCode::NXDomain);
     host.setup.upstreams = vec![silent, first];
     host.apply().await;
     assert_eq!(code().await, ResponseCode::NXDomain);
@@ -139,6 +147,55 @@ async fn other_queries_go_to_the_first_upstream_that_answers() {
     assert_eq!(code().await, ResponseCode::NotZone);
     write(first);
     until(async || code().await == ResponseCode::NXDomain).await;
+    write(DNS);
+    assert!(host.apply().await.name_problems.concat().contains("`proxy.upstreams`"));
+}
+
+#[tokio::test]
+async fn services_leave_their_ports_to_the_host() {
+    if !is_isolated("") {
+        return;
+    }
+    add_clients();
+    let mut host = host().await;
+    let serves = async || {
+        for reply in [ask_udp(CONTAINER, "web").await, ask_tcp(CONTAINER, "web").await] {
+            assert_eq!(reply.answers[0].data, RData::A(WEB.into()));
+        }
+        assert_eq!((reach(CONTAINER, (WEB, 80)).await, reach(NEIGHBOUR, (WEB, 80)).await), (Some('a'), None));
+    };
+    host.apply().await;
+    let mut open = established(connect_from(CONTAINER, (WEB, 80).into()).await.unwrap()).await;
+    host.routes.frees_ports = true;
+    assert_eq!(host.apply().await.name_problems, [""; 0]);
+    assert_echoes(&mut open).await;
+    drop(open);
+    let others = (
+        [TcpListener::bind("0.0.0.0:80").await.unwrap(), TcpListener::bind("0.0.0.0:53").await.unwrap()],
+        UdpSocket::bind("0.0.0.0:53").await.unwrap(),
+    );
+    serves().await;
+    host.serve_again().ended().await;
+    serves().await;
+    drop(others);
+    host.routes.frees_ports = false;
+    host.apply().await;
+    serves().await;
+}
+
+#[tokio::test]
+async fn removed_addresses_return_and_routes_to_them_are_reported() {
+    if !is_isolated("") {
+        return;
+    }
+    shell(
+        "ip link add vpn up type bridge && ip route add 198.18.0.0/16 dev vpn && ip route add 128.0.0.0/1 dev vpn",
+    );
+    let host = host().await;
+    let problems = host.apply().await.problems;
+    assert!(problems.len() == 1 && problems[0].contains("route to 198.18.0.0/16"), "{problems:?}");
+    shell(&format!("ip address del {WEB}/32 dev lo || ip address del {WEB}/32 dev longshore0"));
+    until(async || shell("ip address").contains("198.18.0.1/32")).await;
 }
 
 #[tokio::test]

@@ -56,8 +56,7 @@ async fn a_connection_waits_for_a_container_here_or_there() {
 
 #[tokio::test]
 async fn a_forwarded_connection_is_not_forwarded_again() {
-    let fleet = fleet();
-    let [mut first, mut second, mut third] = three(&fleet).await;
+    let [mut first, mut second, mut third] = Host::three().await;
     third.set_backends(&[&echo('c').await]).await;
     second.forward_to(&[&third]).await;
     first.forward_to(&[&second]).await;
@@ -67,10 +66,6 @@ async fn a_forwarded_connection_is_not_forwarded_again() {
     first.forward_to(&[&second, &third]).await;
     assert_eq!(waiting.await.unwrap(), 'c');
     assert_eq!([first.served_by().await, first.served_by().await], ['c', 'c']);
-}
-
-async fn three(fleet: &longshore_raft::transport::pki::Authority) -> [Host; 3] {
-    [Host::start(fleet, 1).await, Host::start(fleet, 2).await, Host::start(fleet, 3).await]
 }
 
 #[tokio::test]
@@ -84,7 +79,7 @@ async fn a_peer_reaches_only_ports_that_the_far_routes_have() {
 
 #[tokio::test]
 async fn a_dead_peer_is_passed_over_and_its_streams_are_reset_when_it_has_left() {
-    let [mut near, mut dying, mut living] = three(&fleet()).await;
+    let [mut near, mut dying, mut living] = Host::three().await;
     dying.set_backends(&[&echo('a').await]).await;
     living.set_backends(&[&echo('b').await]).await;
     let (address, cut) = cable(dying.setup.listen).await;

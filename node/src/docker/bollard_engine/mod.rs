@@ -22,6 +22,8 @@ mod output;
 mod projects;
 #[cfg(test)]
 mod replies_tests;
+mod routing;
+mod subnets;
 mod talk;
 mod time;
 mod usage;
@@ -58,6 +60,7 @@ pub struct BollardEngine {
     containerd_root: Option<PathBuf>,
     /// Cached version replies.
     versions: VersionCache,
+    networks: routing::KnownNetworks,
 }
 
 /// When any pull or push on this engine last made progress.
@@ -90,6 +93,7 @@ impl BollardEngine {
             transfers,
             containerd_root: None,
             versions: VersionCache::default(),
+            networks: Default::default(),
         }
     }
 

@@ -20,6 +20,7 @@ use longshore_model::projects::Health;
 use super::super::classify::Subject;
 use super::super::{ContainerDetails, ContainerState, EngineError, HealthCheck};
 use super::containers::checked;
+use super::routing::{NO_ADDRESS_OPTION, Routing};
 use super::time::unix_time;
 use super::{BollardEngine, convert};
 
@@ -37,6 +38,8 @@ const SPARE_PREFIX_MAX: u32 = 24;
 const SPARE_MAX: usize = 4_096;
 /// The broadcast address, and those below it that people like to choose.
 const SPARE_SKIPPED: usize = 6;
+/// What Engine 20.10, and what Engine 28 says without a free subnet.
+const NO_POOL: [&str; 2] = ["non-overlapping IPv4 address pool", "address pools have been fully subnetted"];
 const INTERFACE_OPTION: &str = "com.docker.network.endpoint.ifname";
 
 fn missing(what: &str, name: &str) -> EngineError {
@@ -139,6 +142,8 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
         name_servers: name_servers.filter_map(|server| server.parse().ok()).collect(),
         address: networks.iter().find_map(|(_, endpoint)| endpoint.ip_address.as_ref()?.parse().ok()),
         bridges: networks.iter().filter_map(|(_, endpoint)| bridge(endpoint)).collect(),
+        way_back: None,
+        default_ip: None,
         started_unix_ms: started.map(|at| at.as_millis() as u64),
         last_start_unix_ms: last_start.map(|at| at.as_millis() as u64),
         joined: joined.unwrap_or_default(),
@@ -181,7 +186,7 @@ fn bounds(subnet: &str) -> Option<(u32, u32)> {
 /// The gateway of a bridge, and the addresses that nothing on it has or is about to get.
 fn spare_addresses(network: NetworkInspect) -> Option<(Ipv4Addr, Vec<Ipv4Addr>)> {
     // Such a bridge is made to lead to other machines, which have addresses of their own.
-    let is_open = network.options.is_some_and(|it| it.contains_key("com.docker.network.bridge.inhibit_ipv4"));
+    let is_open = network.options.is_some_and(|it| it.contains_key(NO_ADDRESS_OPTION));
     if network.driver? != "bridge" || is_open {
         return None;
     }
@@ -258,13 +263,23 @@ impl BollardEngine {
                 })?;
             }
         }
+        let mut spec = spec.clone();
+        spec.subnets.extend(self.small_subnet(&spec).await?);
         let request = network_request(
-            spec,
+            &spec,
             [(OWNER_LABEL, owner), (PROJECT_LABEL, project), (SETTINGS_LABEL, &settings)],
         );
-        self.request(Subject::of(name), self.limits.silence, connection.docker.create_network(request))
-            .await
-            .map(drop)
+        let create = connection.docker.create_network(request);
+        self.request(Subject::of(name), self.limits.silence, create).await.map(drop).map_err(|error| {
+            if !NO_POOL.iter().any(|words| error.to_string().contains(words)) {
+                return error;
+            }
+            let reason = format!(
+                "the engine has no subnet left for the network {name}; free some with `docker network prune`, \
+                 or add `default-address-pools` to its daemon.json"
+            );
+            EngineError::Host { reason }
+        })
     }
 
     /// The gateway of a network, and addresses for names. `None`: it is no bridge, or too small.
@@ -389,8 +404,12 @@ impl BollardEngine {
         &self,
         container: &str,
     ) -> Result<Option<ContainerDetails>, EngineError> {
-        let found = self.find(&self.connect().await?, container).await?;
-        Ok(found.map(|found| details_of(found, Duration::from_millis(Runtime::unix_time_ms()))))
+        let Some(found) = self.find(&self.connect().await?, container).await? else { return Ok(None) };
+        let endpoints = found.network_settings.as_ref().and_then(|it| it.networks.clone());
+        let details = details_of(found, Duration::from_millis(Runtime::unix_time_ms()));
+        let Routing { address, way_back, default_ip } =
+            self.routing(endpoints.into_iter().flatten().collect()).await?;
+        Ok(Some(ContainerDetails { address: address.or(details.address), way_back, default_ip, ..details }))
     }
 }
 

@@ -28,6 +28,8 @@ impl FakeEngine {
         Ok(Some(ContainerDetails {
             endpoints: Default::default(),
             address: is_up.then(|| [172, 17, 0, 2].into()),
+            way_back: is_up.then(Default::default),
+            default_ip: None,
             bridges: Vec::new(),
             running_ms: is_up.then(|| Runtime::unix_time_ms().saturating_sub(found.started_unix_ms)),
             started_unix_ms: is_up.then_some(found.started_unix_ms),

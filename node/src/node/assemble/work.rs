@@ -43,8 +43,9 @@ impl Base<'_> {
             disk: self.disk.clone(),
             reconcile: Box::new(move || expected.look()),
             address: self.options.advertise,
+            listen: self.options.listen,
             identity,
-            balancers: self.options.proxy.balancers.clone(),
+            proxy: self.options.proxy.clone(),
         });
         run_until_stopped("hosting", &self.tasks, hosting.clone().run());
         run_until_stopped("vanished volumes", &self.tasks, hosting.clone().watch_volumes());

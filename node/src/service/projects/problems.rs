@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use longshore_core::GroupId;
 use longshore_model::operations::Kept;
 
+use crate::hosting::{PortRemark, RemarkKind};
 use crate::ring::PartitionReplica;
 use crate::service::Service;
 use crate::service::problems::{Code, Problem};
@@ -29,12 +30,24 @@ impl Service {
             let what = format!("port {port} of the project {project} is not served: {why}{more}");
             Problem::new(Code::PortUnserved, what, "free the port, or publish another one")
         });
+        let of_firewall = [(RemarkKind::Closed, Code::PortClosed), (RemarkKind::Exposed, Code::PortExposed)];
+        let of_firewall = of_firewall.into_iter().filter_map(|(kind, code)| {
+            let mut alike = proxy.remarks.iter().filter(|it| it.kind == kind);
+            let PortRemark { project, what, remedy, .. } = alike.next()?;
+            let more = if alike.next().is_some() { " (`longshore deploy ls` names more)" } else { "" };
+            Some(Problem::new(code, format!("{what} of the project {project}{more}"), remedy))
+        });
         let others = (!proxy.problems.is_empty())
             .then(|| Problem::new(Code::ProxyFails, proxy.problems.join("; "), ""));
         let remedy = "remove it with `docker rm -f`, or deploy with --take-over if it is Compose's";
         let writers = self.work.projects.foreign_writers().into_iter();
         let writers = writers.map(|what| Problem::new(Code::ForeignWriter, what, remedy));
-        let own = ports.into_iter().chain(others).chain(writers).chain(self.container_problems());
+        let own = ports
+            .into_iter()
+            .chain(of_firewall)
+            .chain(others)
+            .chain(writers)
+            .chain(self.container_problems());
         own.map(|problem| problem.of([self.core.me])).collect()
     }
 

@@ -172,7 +172,9 @@ impl Service {
         for (node, proxy) in proxies {
             let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
             let general = proxy.problems.iter().filter(|_| uses_names || !ports.is_empty()).cloned();
-            for problem in ports::unserved(proxy, &view.name).into_iter().chain(general) {
+            let remarks = proxy.remarks.iter().filter(|it| it.project == view.name);
+            let remarks = remarks.map(|it| format!("{}; {}", it.what, it.remedy));
+            for problem in ports::unserved(proxy, &view.name).into_iter().chain(remarks).chain(general) {
                 problems.entry(problem).or_default().push(self.node_name(*node));
             }
             served.extend(

@@ -41,22 +41,7 @@ pub(super) async fn services(
         }
         all.push(request);
     }
-    addresses_note(&all).into_iter().for_each(|note| packer.note(note));
     Ok((all, packer.into_notes()))
-}
-
-/// Docker hides the clients of a port on a loopback address too.
-fn addresses_note(services: &[ServiceRequest]) -> Option<String> {
-    let hides_clients =
-        |port: &ServicePort| !port.proxy_protocol && !port.ip.is_some_and(|ip| ip.is_loopback());
-    let hiding = services.iter().filter(|service| service.published.iter().any(hides_clients));
-    let names = hiding.map(|service| service.name.as_str()).collect::<Vec<_>>().join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "all clients reach {names} from the address of Docker's bridge, so rules on addresses protect \
-             nothing; to keep theirs, give the port `mode: host` or `x-longshore: {{proxy_protocol: v2}}`"
-        )
-    })
 }
 
 /// After `--no-deps`. A dependency that runs stays, since it orders the starts after a failover.
