@@ -28,7 +28,7 @@ fi
 if [[ -n "${LONGSHORE_TEST_LINTERS:-}" ]]; then
     shellcheck --external-sources scripts/app-images scripts/lib/{debian,modern-engine}.sh scripts/images/*/{setup,entrypoint}
     typed=(scripts/lib/{applications,delay,faults,hosts,promises,promises_test,sites,unit,workload}.py
-        scripts/lib/{adoption,applications,chaos,jobs,links}-bench.py docs/examples/notes/app/notes.py)
+        scripts/lib/{adoption,applications,chaos,jobs,links,network}-bench.py docs/examples/notes/app/notes.py)
     python3 -B scripts/lib/promises_test.py
     "$LONGSHORE_TEST_LINTERS/ruff" check --no-cache --config scripts/ruff.toml "${typed[@]}"
     "$LONGSHORE_TEST_LINTERS/ruff" format --check --no-cache --config scripts/ruff.toml "${typed[@]}"
