@@ -26,6 +26,7 @@ NAMED_WITHIN_S = 15
 ANSWER_LIMIT_S = 10
 # The load asks for its ports, since Linux would hold each for 60 s.
 CLIENT_PORTS = range(10_000, 30_000)
+WAITING_MAX = 10_000
 # The deploys at each end whose median counts.
 COMPARED = 5
 NGINX = """worker_rlimit_nofile 20000;
@@ -193,7 +194,10 @@ def load(address: str, seconds: int, rate: int) -> Counter[str]:
     while opened < seconds * rate or requests:
         now = time.monotonic()
         while opened < min(now - began, seconds) * rate:
-            begin(CLIENT_PORTS[opened % len(CLIENT_PORTS)])
+            if len(requests) < WAITING_MAX:
+                begin(CLIENT_PORTS[opened % len(CLIENT_PORTS)])
+            else:
+                outcomes["not opened, since too many wait"] += 1
             opened += 1
         for file, _ in poll.poll(0.002):
             try:
