@@ -4,8 +4,8 @@
 //! The relay wraps a transport, its handler and its gatekeeper. Both ends greet each other through
 //! the helper, so the gatekeepers decide as they do for a connection. A helper never relays again.
 //!
-//! Invariant: when the way to a peer changes, all unanswered requests fail. So no request is
-//! acknowledged that a later one on its lane has overtaken.
+//! Invariant: when the way to a peer changes, unanswered requests fail, unless they are known to
+//! have arrived. So no request is acknowledged that a later one on its lane has overtaken.
 
 mod message;
 mod receiving;
@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ type Reply = Result<Bytes, TransportError>;
 /// Lists the living nodes that may help. Empty while the fleet has nodes without a relay.
 type Helpers = Box<dyn Fn() -> Vec<NodeId> + Send + Sync>;
 
+const CONNECTED_WITHIN: Duration = Duration::from_secs(2);
+
 /// A peer that is reached through a helper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Detour {
@@ -47,6 +50,18 @@ struct Way {
     starts: (u64, u64),
     /// Fails the requests that are under way on it.
     ended: CancellationToken,
+    calls: Arc<Calls>,
+}
+
+/// The lanes of requests that users wait for, and that nobody may repeat.
+const CALL_LANES: [Lane; 2] = [Lane::Control, Lane::Bulk];
+
+/// The requests of a way on the [`CALL_LANES`].
+#[derive(Default)]
+struct Calls {
+    sent: AtomicU64,
+    /// All had arrived when the way ended, so their replies still count.
+    have_arrived: AtomicBool,
 }
 
 #[derive(Default)]
@@ -67,7 +82,8 @@ pub struct Relay {
     gatekeeper: Arc<dyn Gatekeeper>,
     /// Weak, since the transport owns its handler.
     direct: OnceLock<Weak<dyn Transport>>,
-    helpers: OnceLock<Helpers>,
+    /// With the time at which they were set.
+    helpers: OnceLock<(Helpers, Instant)>,
     state: RwLock<State>,
     /// The start of each peer that the gatekeeper has let in last. It has a lock of its own, since
     /// the transport below asks its gatekeeper under locks that requests take after `state`.
@@ -110,12 +126,17 @@ impl Relay {
 
     /// Before this call, it looks for no detour.
     pub fn set_helpers(&self, helpers: impl Fn() -> Vec<NodeId> + Send + Sync + 'static) {
-        self.helpers.get_or_init(|| Box::new(helpers));
+        self.helpers.get_or_init(|| (Box::new(helpers), Instant::now()));
     }
 
     /// The peers without a direct link.
     pub fn detours(&self) -> Vec<Detour> {
         self.state.read().ways.values().map(|way| way.detour).collect()
+    }
+
+    /// A node that has just started may only be slow to connect, so it takes part in no detour.
+    fn is_connecting(&self) -> bool {
+        self.helpers.get().is_some_and(|(_, since)| since.elapsed() < CONNECTED_WITHIN)
     }
 
     fn is_admitted(&self, peer: NodeId, start: u64) -> bool {
@@ -148,11 +169,16 @@ impl Relay {
 
     fn request_by(&self, way: &Way, lane: Lane, body: &[u8], timeout: Duration) -> BoxFuture<Reply> {
         let (Detour { peer: to, helper, .. }, (from_start, to_start)) = (way.detour, way.starts);
-        let sent = self.forward((helper, to), lane, (Cargo::Request { from_start, to_start }, body), timeout);
-        let ended = way.ended.clone();
+        let mut sent =
+            self.forward((helper, to), lane, (Cargo::Request { from_start, to_start }, body), timeout);
+        let Way { ended, calls, .. } = way.clone();
         Box::pin(async move {
-            // A reply that has raced with the end may be from after a later request.
-            let reply = ended.run_until_cancelled(sent).await.filter(|_| !ended.is_cancelled());
+            let has_arrived = || CALL_LANES.contains(&lane) && calls.have_arrived.load(Ordering::SeqCst);
+            let reply = match ended.run_until_cancelled(&mut sent).await {
+                None if has_arrived() => Some(sent.await),
+                // A reply that has raced with the end may be from after a later request.
+                reply => reply.filter(|_| !ended.is_cancelled() || has_arrived()),
+            };
             reply.unwrap_or_else(|| {
                 Err(TransportError::NoReply { to, reason: "the way to it has changed".into() })
             })
@@ -167,7 +193,9 @@ impl Relay {
         }
         tracing::warn!(%peer, %helper, "the link to a peer is broken; using a third node");
         let detour = Detour { peer, helper, since: Instant::now() };
-        let earlier = state.ways.insert(peer, Way { detour, starts, ended: CancellationToken::new() });
+        let earlier = state
+            .ways
+            .insert(peer, Way { detour, starts, ended: CancellationToken::new(), calls: Arc::default() });
         earlier.iter().for_each(|way| way.ended.cancel());
         self.direct().iter().for_each(|direct| direct.cancel_pending(peer));
         drop(state);
@@ -192,7 +220,9 @@ impl Transport for Relayed {
                 let reason = "another start of it has connected".to_owned();
                 return Box::pin(std::future::ready(Err(TransportError::Unreachable { to, reason })));
             }
-            return self.relay.request_by(way, lane, &body, timeout);
+            let sent = self.relay.request_by(way, lane, &body, timeout);
+            way.calls.sent.fetch_add(CALL_LANES.contains(&lane).into(), Ordering::SeqCst);
+            return sent;
         }
         let (sent, relay) = (self.direct.request(to, lane, body, timeout), Arc::clone(&self.relay));
         Box::pin(async move {

@@ -31,6 +31,7 @@ impl Relay {
             return refuse(replier, "it is starting, or this node was removed");
         };
         match cargo {
+            Cargo::Hello(_) if self.is_connecting() => refuse(replier, "it has just started"),
             Cargo::Hello(shown) => {
                 let is_let_in = self.lets_in(from, Some(shown));
                 if is_let_in {

@@ -1,13 +1,14 @@
 //! Looks for a helper after a request has failed, and for the end of a detour.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{join, select_ok};
+use futures_util::future::{join, select_ok, try_join_all};
 use longshore_core::lineage::DataVersion;
 use longshore_core::{NodeId, Runtime};
 
 use super::message::{self, Cargo, Head};
-use super::{Relay, Way};
+use super::{CALL_LANES, Relay, Way};
 use crate::transport::Lane;
 use crate::transport::gatekeeper::Gatekeeper;
 
@@ -22,6 +23,7 @@ const HELPERS_TRIED: usize = 2;
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// Probes in a row that the direct link must answer to end a detour. One that flaps keeps it.
 const GOOD_PROBES: u32 = 3;
+const GENTLE_ATTEMPTS: u32 = 50;
 
 impl Relay {
     /// Returns at once.
@@ -73,14 +75,34 @@ impl Relay {
             good = if is_direct { good + 1 } else { 0 };
         }
         tracing::info!(%peer, "the link to a peer works again");
+        self.end_gently(way).await;
+    }
+
+    /// Ends a way at a moment at which all its calls have arrived, if one comes soon. A request that
+    /// follows them on their lanes proves that.
+    async fn end_gently(&self, way: &Way) {
+        for _ in 0..GENTLE_ATTEMPTS {
+            let before = way.calls.sent.load(Ordering::SeqCst);
+            if try_join_all(CALL_LANES.map(|lane| self.request_by(way, lane, &[], PROBE_TIME))).await.is_err()
+            {
+                return;
+            }
+            let mut state = self.state.write();
+            if way.calls.sent.load(Ordering::SeqCst) == before && !way.ended.is_cancelled() {
+                way.calls.have_arrived.store(true, Ordering::SeqCst);
+                state.ways.remove(&way.detour.peer);
+                way.ended.cancel();
+                return;
+            }
+        }
     }
 
     /// Returns whether a detour has begun.
     async fn find_helper(&self, peer: NodeId) -> bool {
-        let mut helpers = self.helpers.get().map(|list| list()).unwrap_or_default();
+        let mut helpers = self.helpers.get().map(|(list, _)| list()).unwrap_or_default();
         let detours = self.detours();
         helpers.retain(|helper| *helper != peer && detours.iter().all(|it| it.peer != *helper));
-        if helpers.is_empty() {
+        if helpers.is_empty() || self.is_connecting() {
             return false;
         }
         let first = Runtime::random_u64() as usize % helpers.len();

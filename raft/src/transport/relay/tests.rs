@@ -19,6 +19,8 @@ const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
 const TIMEOUT: Duration = Duration::from_millis(500);
+/// Longer than a detour outlasts its cause.
+const SLOW: Duration = Duration::from_secs(10);
 
 /// Replies with the sender's id and the request, and refuses `no`.
 #[derive(Default)]
@@ -30,6 +32,10 @@ impl Handler for Echo {
     fn on_request(&self, from: NodeId, _: Lane, body: Bytes, replier: Replier) {
         match &*body {
             b"no" => replier.refuse("unwanted"),
+            b"slow" => Runtime::run_task("reply late", async move {
+                Runtime::sleep(SLOW).await;
+                replier.reply(body);
+            }),
             _ => replier.reply([&[from.0 as u8], &*body].concat().into()),
         }
     }
@@ -57,7 +63,13 @@ struct Node {
     transport: TransportRef,
 }
 
-fn fleet() -> (MemoryNetwork, [Node; 3]) {
+async fn fleet() -> (MemoryNetwork, [Node; 3]) {
+    let fleet = new_fleet();
+    Runtime::sleep(super::CONNECTED_WITHIN).await;
+    fleet
+}
+
+fn new_fleet() -> (MemoryNetwork, [Node; 3]) {
     let network = MemoryNetwork::new(1);
     let nodes = [A, B, C].map(|id| {
         let echo = Arc::new(Echo::default());
@@ -85,7 +97,7 @@ impl Node {
 #[tokio::test(start_paused = true)]
 async fn link_that_is_cut_in_any_direction_is_bypassed_until_it_works_again() {
     for cuts in [&[(A, B)][..], &[(B, A)], &[(A, B), (B, A)]] {
-        let (network, [a, b, _c]) = fleet();
+        let (network, [a, b, _c]) = fleet().await;
         cuts.iter().for_each(|(from, to)| network.cut(*from, *to));
         assert_eq!(a.notice(B).await, [(B, C)]);
         assert_eq!(a.ask(B, "hello").await.unwrap(), "\x01hello");
@@ -101,24 +113,44 @@ async fn link_that_is_cut_in_any_direction_is_bypassed_until_it_works_again() {
 
 #[tokio::test(start_paused = true)]
 async fn peer_that_is_dead_or_refused_gets_no_detour() {
-    let (network, [a, b, _c]) = fleet();
+    let (network, [a, b, _c]) = fleet().await;
     network.cut(A, B);
     b.echo.is_shut.store(true, Ordering::Relaxed);
     assert_eq!(a.notice(B).await, []);
 
-    let (network, [a, _b, _c]) = fleet();
+    let (network, [a, _b, _c]) = fleet().await;
     network.detach(B);
     assert_eq!(a.notice(B).await, []);
 
-    let (network, [a, b, _c]) = fleet();
+    let (network, [a, b, _c]) = fleet().await;
     network.cut(A, B);
     b.transport.set_peers(Vec::new(), vec![A]);
     assert_eq!(a.notice(B).await, [], "a removed node stays out");
 }
 
 #[tokio::test(start_paused = true)]
+async fn call_on_a_detour_gets_its_reply_after_the_link_has_healed() {
+    let (network, [a, _b, _c]) = fleet().await;
+    network.cut(A, B);
+    assert_eq!(a.notice(B).await, [(B, C)]);
+    let call = a.transport.request(B, Lane::Control, "slow".into(), SLOW * 2);
+    network.heal();
+    assert_eq!(call.await.unwrap(), "slow");
+    assert_eq!(a.relay.detours(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_just_started_gets_time_to_connect() {
+    let (network, [a, _b, _c]) = new_fleet();
+    network.cut(A, B);
+    assert_eq!(a.notice(B).await, []);
+    Runtime::sleep(super::CONNECTED_WITHIN).await;
+    assert_eq!(a.notice(B).await, [(B, C)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn detour_ends_with_its_helper() {
-    let (network, [a, _b, _c]) = fleet();
+    let (network, [a, _b, _c]) = fleet().await;
     network.cut(A, B);
     assert_eq!(a.notice(B).await, [(B, C)]);
     network.detach(C);
