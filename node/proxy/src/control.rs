@@ -75,6 +75,8 @@ pub(crate) enum Request {
     PortUser(u16),
     /// Starts a handover. Since release 0.16.0.
     Succeed,
+    /// Answered with a boolean. Since release 0.16.0.
+    Probe(SocketAddr),
 }
 
 /// Gives the proxy in `folder` its routes, and returns its state. If nothing has changed, the proxy
@@ -103,6 +105,14 @@ pub async fn shut_down(folder: &Path) -> Result<(), Error> {
 /// As for [`apply`].
 pub async fn port_user(folder: &Path, port: u16) -> Result<Option<String>, Error> {
     call(folder, &Request::PortUser(port)).await
+}
+
+/// Asks the proxy in `folder` whether another host's proxy answers it at `address`.
+///
+/// # Errors
+/// As for [`apply`].
+pub async fn probe(folder: &Path, address: SocketAddr) -> Result<bool, Error> {
+    call(folder, &Request::Probe(address)).await
 }
 
 async fn call<T: DeserializeOwned>(folder: &Path, request: &Request) -> Result<T, Error> {

@@ -1,6 +1,6 @@
 //! The proxy of a host: published ports, and the names of services. See `docs/design/proxy.md`.
 //!
-//! The process runs [`serve`]. The node calls [`apply`], [`port_user`] and [`shut_down`].
+//! The process runs [`serve`]. The node calls [`apply`], [`port_user`], [`probe`] and [`shut_down`].
 //!
 //! The modules, from the top:
 //! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
@@ -44,7 +44,7 @@ mod table;
 mod test_cases;
 mod udp;
 
-pub use control::{Setup, apply, port_user, shut_down};
+pub use control::{Setup, apply, port_user, probe, shut_down};
 pub use error::Error;
 pub use host_routes::host_routes;
 pub use routes::*;

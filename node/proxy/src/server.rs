@@ -232,6 +232,16 @@ impl Server {
                     let user = Runtime::blocking(move || port_user(port)).await.unwrap_or_default();
                     let _ = in_time(control::send(&mut stream, &user)).await;
                 }),
+                Request::Probe(address) => {
+                    let tunnel = self.shared.router.tunnel();
+                    Runtime::run_task("probe a proxy", async move {
+                        let answers = match tunnel {
+                            Some(tunnel) => tunnel.answers(address).await,
+                            None => false,
+                        };
+                        let _ = in_time(control::send(&mut stream, &answers)).await;
+                    });
+                }
                 Request::ShutDown => {
                     self.shut_down(claim).await;
                     let _ = in_time(control::send(&mut stream, &())).await;

@@ -229,6 +229,13 @@ impl Hosting {
         self.broken_ways.lock().review(&own, ways)
     }
 
+    /// Whether the proxy of another node answers this host's.
+    pub(crate) async fn proxy_answers(&self, node: NodeId) -> bool {
+        let address = self.parts.core.group.with_state(|it| Some(it.membership.get(node)?.profile.address));
+        let Some(address) = address else { return false };
+        self.parts.host.proxy_answers(proxy_of(address)).await
+    }
+
     /// See [`NEIGHBOURS`].
     fn following_nodes(&self) -> Vec<NodeId> {
         let core = &self.parts.core;

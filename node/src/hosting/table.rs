@@ -105,10 +105,3 @@ impl Hosting {
             .is_ok()
     }
 }
-
-impl Hosting {
-    /// Whether the proxy of another node answers this host's. No proxy can be asked that yet.
-    pub(crate) async fn proxy_answers(&self, _: longshore_core::NodeId) -> bool {
-        false
-    }
-}

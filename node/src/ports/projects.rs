@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
@@ -120,6 +120,8 @@ pub trait ProjectHost: Send + Sync + 'static {
     }
     /// The process that has a port, such as `nginx (process 812)`, if the proxy can tell.
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>>;
+    /// Whether another host's proxy answers this host's. False if this host has none.
+    fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool>;
     /// Ends the proxy, if there is one.
     fn end_proxy(&self) -> BoxFuture<'_, ()>;
 }

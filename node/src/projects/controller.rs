@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::detector::PeerState;
-use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_core::{GroupId, Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyId, CopyState, SessionId};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::calls::Call;
 use super::publisher::Publisher;
 use super::{Outages, Projects};
-use crate::operations::{Offer, Pool};
+use crate::operations::{NodeOutage, Offer, Pool};
 use crate::ring::PartitionReplica;
 
 /// Intervals of the passes: while this node holds no project, while all run, and otherwise.
@@ -26,6 +26,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses of a project that waits for its containers, and of one whose steps were refused.
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// A majority that answers later may have been away when the plan was made.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
 /// What a plan was made from: the versions of the group's state, the control state and the routes,
 /// and the nodes that were not well.
@@ -64,8 +66,7 @@ impl Projects {
             members.into_iter().partition(|it| core.peer_state(*it) == PeerState::Alive);
         alive.sort_unstable();
         self.ask_proxies(&silent);
-        let is_undecided =
-            silent.iter().any(|node| outages.get(node) < Some(&crate::operations::NodeOutage::Gone));
+        let is_undecided = silent.iter().any(|node| outages.get(node) < Some(&NodeOutage::Gone));
         let (unwell, mut hosts, mut names) = (Arc::new((outages, silent)), None, BTreeSet::new());
         let mut led = self.parts.replicas.led();
         led.retain(|(_, replica)| replica.with_state(|state| state.projects().was_used()));
@@ -89,7 +90,7 @@ impl Projects {
                 let (this, replica, attention, basis) =
                     (Arc::clone(self), replica.clone(), Arc::clone(attention), basis.clone());
                 Runtime::run_task("advance a project", async move {
-                    match this.advance(&replica, &name, &hosts).await {
+                    match this.advance(&replica, &name, (&hosts, &basis.1.0)).await {
                         true => attention.lock().insert(name, Some(basis)),
                         false => attention.lock().remove(&name),
                     };
@@ -102,7 +103,12 @@ impl Projects {
     }
 
     /// Takes the next steps of a project. Returns whether it is idle.
-    async fn advance(&self, replica: &PartitionReplica, name: &SessionId, hosts: &Hosts) -> bool {
+    async fn advance(
+        &self,
+        replica: &PartitionReplica,
+        name: &SessionId,
+        (hosts, outages): (&Hosts, &Outages),
+    ) -> bool {
         let read = || {
             let now = replica.log_time();
             replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
@@ -120,7 +126,8 @@ impl Projects {
         for Renewal { node, container, older_than_ms } in std::mem::take(&mut plan.restarts) {
             self.ask::<()>(node, Call::Restart { container, older_than_ms }).await;
         }
-        if !self.are_tended(&info, hosts, &plan.steps).await {
+        let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
+        if is_outdated || !self.are_tended(&info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
             return false;
         }
@@ -146,6 +153,24 @@ impl Projects {
             }
         }
         false
+    }
+
+    /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a
+    /// leader that is cut off all seem gone, and its steps would reach its successor later.
+    async fn still_sees(&self, replica: &PartitionReplica, outages: &Outages) -> bool {
+        let core = &self.parts.core;
+        let is_member = |node| {
+            core.group.with_state(|it| it.membership.get(node).is_some_and(|it| it.standing.is_member()))
+        };
+        let mut gone = outages.clone();
+        gone.retain(|node, how| *how >= NodeOutage::Silent && is_member(*node));
+        if gone.is_empty() {
+            return true;
+        }
+        let asked = Instant::now();
+        let is_confirmed = replica.read_barrier().await.is_ok() && asked.elapsed() < CONFIRMATION_MAX;
+        let now = self.find_outages();
+        is_confirmed && gone.iter().all(|(node, how)| now.get(node) >= Some(how))
     }
 
     /// A deploy of the same services, if one of their secrets has a new value.

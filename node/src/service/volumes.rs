@@ -191,8 +191,9 @@ mod tests {
             ),
             (
                 Host::Gone,
-                "db is permanently down: volume \"data\" was lost with node birch; remove the run with \
-                 `longshore op rm`",
+                "db is permanently down: volume \"data\" was lost with node birch; `longshore status` says \
+                 how to restore a recovery point; without one, deploy with --move-without-data, or remove \
+                 the run with `op rm`",
             ),
         ];
         for (host, words) in cases {

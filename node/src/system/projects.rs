@@ -217,6 +217,10 @@ impl ProjectHost for LocalHost {
         Box::pin(self.proxy.port_user(port))
     }
 
+    fn proxy_answers(&self, address: std::net::SocketAddr) -> BoxFuture<'_, bool> {
+        Box::pin(self.proxy.probe(address))
+    }
+
     fn end_proxy(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.proxy.end())
     }

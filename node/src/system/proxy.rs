@@ -152,6 +152,10 @@ impl ProxyProcess {
         proxy::port_user(&self.data_dir.join(FOLDER), port).await.ok()?
     }
 
+    pub(super) async fn probe(&self, address: std::net::SocketAddr) -> bool {
+        proxy::probe(&self.data_dir.join(FOLDER), address).await.unwrap_or(false)
+    }
+
     pub(super) async fn end(&self) {
         match proxy::shut_down(&self.data_dir.join(FOLDER)).await {
             Err(error) if !error.is_absent() => tracing::debug!(%error, "cannot end the proxy"),

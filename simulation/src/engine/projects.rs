@@ -1,6 +1,7 @@
 //! A simulated host for projects. Its proxy only remembers its routes, and its files are empty.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
@@ -35,6 +36,11 @@ impl HostEngine {
         self.shared.routes.lock().clone()
     }
 
+    /// Whether it has [`Self::routes`].
+    pub fn has_proxy(&self) -> bool {
+        self.shared.routes.lock().is_some()
+    }
+
     /// Id, request, and ms since the start.
     pub fn running_requests(&self) -> Vec<(String, NewContainer, u64)> {
         self.shared.context.enter(|| self.shared.fake.running_requests())
@@ -57,12 +63,15 @@ impl HostEngine {
     }
 }
 
+/// Whether a host gets an answer from a proxy at an address.
+pub type Probe = Box<dyn Fn(SocketAddr) -> bool + Send + Sync>;
+
 /// The port of a host with this engine.
-pub fn project_host(engine: Option<HostEngine>) -> Arc<dyn ProjectHost> {
-    Arc::new(SimulatedHost(engine))
+pub fn project_host(engine: Option<HostEngine>, probe: Probe) -> Arc<dyn ProjectHost> {
+    Arc::new(SimulatedHost(engine, probe))
 }
 
-pub(super) struct SimulatedHost(pub(super) Option<HostEngine>);
+pub(super) struct SimulatedHost(pub(super) Option<HostEngine>, Probe);
 
 /// What a host has for projects.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,6 +179,11 @@ impl ProjectHost for SimulatedHost {
 
     fn port_user(&self, _: u16) -> BoxFuture<'_, Option<String>> {
         Box::pin(std::future::ready(None))
+    }
+
+    fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool> {
+        let has_proxy = self.0.as_ref().is_some_and(HostEngine::has_proxy);
+        Box::pin(std::future::ready(has_proxy && self.1(address)))
     }
 
     fn end_proxy(&self) -> BoxFuture<'_, ()> {

@@ -84,7 +84,7 @@ fn host_of_projects_conforms() {
         let (engine, _) = engine(&registry);
         let (image, missing) = (parse("registry.invalid/small:1"), parse("registry.invalid/none:1"));
         let fixture = ContainerFixture { image, foreign: None, missing, network: None, free_port: 0 };
-        let host = super::projects::project_host(Some(engine.clone()));
+        let host = super::projects::project_host(Some(engine.clone()), Box::new(|_| false));
         project_host_conforms(&*host, &*engine.for_process(1, 1), &fixture).await;
     });
 }

@@ -259,6 +259,12 @@ impl Fabric {
         rules.iter().all(|active| active.rule.cuts_off()).then(|| broken.collect())
     }
 
+    /// The host at this address, unless a rule stops all traffic to it or back.
+    pub fn reached_from(&self, from: HostId, address: SocketAddr) -> Option<HostId> {
+        let (to, state) = (self.host_at(address)?, self.state.lock());
+        (!is_cut(&state.rules, from, to) && !is_cut(&state.rules, to, from)).then_some(to)
+    }
+
     pub fn stats(&self) -> NetworkStats {
         self.state.lock().stats
     }

@@ -1,9 +1,8 @@
 //! What happens to the projects of the profile `applications`, and what their operator is told.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::HostId;
-use crate::plan::applications::Mishap;
 
 /// Labels of the containers: their project, their service, and the number of the deploy.
 pub const PROJECT_LABEL: &str = "app.project";
@@ -138,4 +137,19 @@ pub enum AppEvent {
     },
     /// The operator has typed a hint. `Err`: what was wrong with it.
     Followed(Result<String, String>),
+}
+
+/// What happens to a project's database, or else to its worker, wherever that runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mishap {
+    Crash,
+    /// `docker rm -f`.
+    Removal,
+    /// `docker stop`, and at once `docker system prune --volumes`.
+    Prune,
+    /// The host boots with an empty folder for Docker.
+    NewDisk,
+    /// Somebody stops the container, and runs another one on its volume for a while.
+    ForeignWriter,
 }

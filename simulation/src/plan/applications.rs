@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dice::Dice;
 use super::episodes::{Episode, EpisodeContext, Kind};
 use super::{Fault, HostId, Hosts, Plan, RingPlan, Rule, ScheduledFault, Verdict};
+use crate::observation::applications::Mishap;
 
 /// Default duration of the fault phase.
 pub(super) const FAULT_MS: u64 = 90_000;
@@ -87,21 +88,6 @@ pub enum Order {
     Failover,
     /// Of its host.
     Drain,
-}
-
-/// What happens to a project's database, or else to its worker, wherever that runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mishap {
-    Crash,
-    /// `docker rm -f`.
-    Removal,
-    /// `docker stop`, and at once `docker system prune --volumes`.
-    Prune,
-    /// The host boots with an empty folder for Docker.
-    NewDisk,
-    /// Somebody stops the container, and runs another one on its volume for a while.
-    ForeignWriter,
 }
 
 /// Commands that belong together.

@@ -519,7 +519,7 @@ pub enum Fault {
     },
     Mishap {
         project: String,
-        mishap: applications::Mishap,
+        mishap: crate::observation::applications::Mishap,
     },
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use super::World;
 use super::host::Host;
 use crate::engine::HostEngine;
+use crate::engine::projects::Probe;
 use crate::observation::Seen;
 use crate::observation::applications::*;
-use crate::plan::applications::Mishap;
+
 use crate::plan::{Fault, HostId};
 use crate::runtime;
 
@@ -82,6 +83,11 @@ impl World {
         let working: Vec<HostId> = hosts.values().filter(|it| known.has_node(it)).map(|it| it.id).collect();
         let links = self.fabric.broken_links();
         let is_steady = known.reshuffled_ns.is_none_or(|at| now > at + RESHUFFLE_NS);
+        let is_away = |(host, _): &(HostId, u32)| !working.contains(host) && !known.departed.contains(host);
+        // A group whose only replica is away cannot grow.
+        if !is_steady && members.iter().any(is_away) {
+            known.reshuffled_ns = Some(now);
+        }
         let majority =
             links.as_ref().filter(|_| is_steady).map(|broken| majority(members.len(), &working, broken));
         let condition = |host: &Host| HostCondition {
@@ -101,11 +107,27 @@ impl World {
         conditions
     }
 
+    pub(super) fn probe_from(self: &Arc<Self>, from: HostId) -> Probe {
+        let world = Arc::downgrade(self);
+        let has_proxy =
+            |host: &Host| host.has_power && host.engine.as_ref().is_some_and(HostEngine::has_proxy);
+        Box::new(move |address| {
+            let Some(world) = world.upgrade() else { return false };
+            let to = world.fabric.reached_from(from, address);
+            to.is_some_and(|to| world.hosts.lock().get(&to).is_some_and(has_proxy))
+        })
+    }
+
     /// Whether the plan takes volumes away from an engine.
     pub(crate) fn has_destroyed_volumes(&self) -> bool {
         let destroys =
             |fault: &Fault| matches!(fault, Fault::Mishap { mishap: Mishap::Prune | Mishap::NewDisk, .. });
         self.plan.faults.iter().any(|scheduled| destroys(&scheduled.fault))
+    }
+
+    /// Whether its node runs, as after a `leave` that a loss of power has cut short.
+    pub(crate) fn still_serves(&self, host: HostId) -> bool {
+        self.hosts.lock()[&host].is_up()
     }
 
     /// The host whose node has this name.

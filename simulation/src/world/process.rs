@@ -149,7 +149,7 @@ impl World {
             gateway: None,
             collector: None,
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
-            projects: crate::engine::projects::project_host(host.engine.clone()),
+            projects: crate::engine::projects::project_host(host.engine.clone(), self.probe_from(id)),
             fence: self.fence(),
             observer: Some(Arc::new(observer)),
         });

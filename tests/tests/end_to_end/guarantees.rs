@@ -1,6 +1,7 @@
 //! The promises of `docs/guarantees.md`, on real hosts.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -153,7 +154,7 @@ fn host_without_a_quorum_restarts_its_containers_also_after_a_reboot() {
     std::fs::remove_file(secret).expect("a reboot empties the memory");
     hosts.engines.restart(2).expect("the engine starts");
     let watch = longshore_tests::wait::Stopwatch::start();
-    hosts.fleet.peers[2].restart();
+    hosts.fleet.peers[2].respawn(&Start::Run);
     shop.await_answer(&hosts, 2, "1", "kept");
     println!("it serves {:?} after the engine's start", watch.elapsed());
     assert!(stopped.started(&hosts, 2).starts_with("exited"));
@@ -180,16 +181,12 @@ fn pruned_volume_is_named_on_every_node_and_nothing_starts_empty() {
     let refused = shop.update(&hosts, 0, "2").run();
     assert!(refused.code != 0 && refused.stderr.contains("has vanished"), "{refused}");
     assert!(hosts.run(0, "point create shop0").stderr.contains("has vanished"));
-    hosts.run(0, "point restore shop0 --force --yes").ok();
+    hosts.run(0, "point restore shop0 --force").ok();
     shop.await_answer(&hosts, 0, "1", "kept");
 
     prune(1);
     hosts.run(0, "deploy rm shop0").ok();
-    hosts.run(0, "point restore shop0 --force --yes").fails(
-        1,
-        &["is not deployed"],
-        &["deploy its compose file"],
-    );
+    hosts.run(0, "point restore shop0 --force").fails(1, &["is not deployed"], &["deploy its compose file"]);
     shop.update(&hosts, 0, "3").run().ok();
     assert!(hosts.get(0, shop.port, "/note").is_err(), "the user has asked for an empty volume");
     eventually("the problem to go", WAIT, || !hosts.run(1, "health").stdout.contains("vanished"));
@@ -270,6 +267,9 @@ fn fleet_that_is_lost_whole_returns_with_an_export_or_the_folders_of_a_holder() 
 
     let mut spec = hosts.fleet.peers[1].spec.clone();
     let old = std::mem::replace(&mut spec.data_dir, hosts.fleet.sandbox.path("fresh"));
+    let place = |folder: &Path| OsString::from(format!("/var/lib/longshore={}", folder.display()));
+    *spec.wrapper.iter_mut().find(|word| **word == place(&old)).expect("it runs as a service") =
+        place(&spec.data_dir);
     let words = format!("snapshot restore {snapshot} {secret}");
     Cli::new(words.split(' ').map(Into::into).chain(spec.args(&Start::Run).into_iter().skip(1)))
         .timeout(WAIT)

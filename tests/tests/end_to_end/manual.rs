@@ -27,7 +27,16 @@ const PAGES: [(&str, &[&str]); 6] = [
     ("docs/getting-started.md", &["longshore init"]),
     ("docs/keys.md", &[]),
     ("docs/redis.md", &["redis-cli"]),
-    ("docs/administration.md", &["longshore join", "longshore recover", "longshore snapshot save"]),
+    (
+        "docs/administration.md",
+        &[
+            "longshore join",
+            "longshore recover",
+            "longshore snapshot save",
+            "longshore point import",
+            "longshore session failover",
+        ],
+    ),
     ("docs/monitoring.md", &["longshore metrics config", "longshore metrics rules"]),
 ];
 

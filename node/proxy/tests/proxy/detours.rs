@@ -91,3 +91,15 @@ async fn a_proxy_behind_nat_binds_its_own_address() {
     near.apply().await;
     assert_eq!(near.served_by().await, 'a');
 }
+
+#[tokio::test]
+async fn proxy_that_is_no_peer_answers_a_probe_until_its_way_breaks() {
+    if !is_isolated("") {
+        return;
+    }
+    let [_near, far, third] = triangle().await;
+    let answers = async || longshore_proxy::probe(third.folder.path(), far.setup.listen).await.unwrap();
+    until(answers).await;
+    link("add", &far, &third);
+    assert!(!answers().await);
+}

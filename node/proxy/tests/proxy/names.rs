@@ -315,8 +315,9 @@ async fn firewall_is_reported_for_as_long_as_nothing_passes_it() {
          ip rule add pref 9 table local && ip rule del pref 0 && ip rule add pref 1 iif br-20 blackhole",
     );
     until(async || host.apply().await.name_problems.concat().contains("ufw allow to 198.18.0.0/15")).await;
-    // A bridge loses its carrier with its last port, so its test has ended.
-    until(async || shell("ip link show br-21").contains("NO-CARRIER")).await;
+    // A bridge has no carrier once it has had a port, and also while that port is not up yet.
+    let has_ended = |links: String| links.contains("br-21: <NO-CARRIER") && !links.contains("longshore-test");
+    until(async || has_ended(shell("ip link"))).await;
     ask_udp(CONTAINER, "web").await;
     assert_eq!(host.apply().await.name_problems, [""; 0]);
     assert!(!shell("ip link").contains("longshore-test"));

@@ -131,9 +131,18 @@ impl Tunnel {
 
     async fn answers_directly(&self, peer: &Peer) -> bool {
         let pause = peer.usable_link().map_or(PROBE_PAUSE, |link| link.connection.rtt().max(PROBE_PAUSE));
+        self.probe(peer.address, pause).await
+    }
+
+    /// Whether a proxy at `address` answers now. It need not be a peer.
+    pub async fn answers(&self, address: SocketAddr) -> bool {
+        self.probe(address, PROBE_PAUSE).await
+    }
+
+    async fn probe(&self, address: SocketAddr, pause: Duration) -> bool {
         let (packet, mut answered) = self.socket.probes.create();
         for _ in 0..PROBES {
-            self.socket.send_directly(peer.address, &packet);
+            self.socket.send_directly(address, &packet);
             if Runtime::timeout(pause, &mut answered).await.is_ok() {
                 return true;
             }

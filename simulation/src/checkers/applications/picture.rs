@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::applications::*;
-use crate::plan::applications::{Mishap, ProjectShape};
+use crate::plan::applications::ProjectShape;
 use crate::plan::{Fault, HostId, Plan};
 
 /// A host is healthy once its power, engine and node have worked for this long.

@@ -4,7 +4,7 @@ use crate::checkers::Checker;
 use crate::observation::applications::*;
 use crate::observation::{Observation, Seen};
 use crate::plan::HostId;
-use crate::plan::applications::{ApplicationLoad, Mishap, ProjectShape, Protection, VolumeKind};
+use crate::plan::applications::{ApplicationLoad, ProjectShape, Protection, VolumeKind};
 use crate::plan::expand::{Options, expand};
 use crate::plan::profile::Profile;
 

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, Start, is_healthy, is_sound};
 use crate::observation::Property;
-use crate::observation::applications::{AppEvent, HostCondition, JOB, SIDECAR, ServiceId, WEB, has_data};
+use crate::observation::applications::{
+    AppEvent, HostCondition, JOB, Mishap, SIDECAR, ServiceId, WEB, has_data,
+};
 use crate::plan::HostId;
-use crate::plan::applications::Mishap;
 
 const BACK_WITHIN_MS: u64 = 15_000;
 /// A host acts on what it has missed within this time of its return.

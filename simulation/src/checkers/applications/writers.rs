@@ -33,6 +33,13 @@ impl Promise for OneWriter {
             if old.host != new.host && (is_given_up(old.host) || is_given_up(new.host)) {
                 continue;
             }
+            // Nobody can know of a container that was started by hand on a host that is cut off.
+            if old.is_foreign
+                && old.host != new.host
+                && !picture.held(old.host, (old.at, picture.now), is_sound)
+            {
+                continue;
+            }
             if is_strict {
                 return Err(format!("{new} has started while {old} ran"));
             }

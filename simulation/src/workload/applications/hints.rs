@@ -61,7 +61,9 @@ impl Operator<'_> {
             down.clear();
             let conditions = self.world.report_conditions();
             let mut running = watch::running(&self.world.engines());
-            running.retain(|(_, host)| conditions[*host as usize - 1].has_node);
+            running.retain(|(_, host)| {
+                conditions[*host as usize - 1].has_node || self.world.still_serves(*host)
+            });
             for shape in &self.load.projects {
                 let wanted =
                     self.expected(shape).await.into_iter().map(|service| (shape.name.clone(), service));

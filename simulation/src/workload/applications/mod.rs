@@ -160,7 +160,11 @@ impl Operator<'_> {
     fn time_of(&self, point: &PointView) -> Option<u64> {
         let jumps =
             |it: &crate::plan::ScheduledFault| matches!(it.fault, crate::plan::Fault::StepWallClock { .. });
-        let age_ms = longshore_core::Runtime::unix_time_ms().saturating_sub(point.taken_at_ms);
+        // It is not known whose clock has dated the point.
+        let ahead_ms = self.world.plan.fleet.hosts.iter().map(|host| host.wall_ahead_ms).max().unwrap_or(0);
+        let age_ms = longshore_core::Runtime::unix_time_ms()
+            .saturating_add_signed(ahead_ms)
+            .saturating_sub(point.taken_at_ms);
         (!self.world.plan.faults.iter().any(jumps)).then(|| now_ms().saturating_sub(age_ms))
     }
 
