@@ -171,6 +171,7 @@ fn pruned_volume_is_named_on_every_node_and_nothing_starts_empty() {
     hosts.run(0, "point create shop0").ok();
     let prune = |through| {
         hosts.run(through, "op stop shop0-db").ok();
+        eventually("the container to stop", WAIT, || docker(&hosts, 2, &["ps", "--quiet"]).is_empty());
         docker(&hosts, 2, &["container", "prune", "--force"]);
         let volume = docker(&hosts, 2, &["volume", "ls", "--quiet", "--filter", "name=shop0_data"]);
         docker(&hosts, 2, &["volume", "rm"].into_iter().chain(volume.lines()).collect::<Vec<_>>());

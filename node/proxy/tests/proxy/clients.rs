@@ -25,8 +25,9 @@ fn within<T>(name: &str, work: impl FnOnce() -> T) -> T {
 
 /// A host that forwards to a second one, whose container has the listener.
 async fn hosts() -> (Host, Host, TcpListener) {
+    // A link finds no IPv6 neighbour for a foreign source until it has checked its own address.
     shell(
-        "mount -t tmpfs none /run && add() {
+        "echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad && mount -t tmpfs none /run && add() {
            ip netns add $1 && ip link add $1 type veth peer name eth0 netns $1 && ip link set $1 up &&
            ip address add $2.1/24 dev $1 && ip address add $3::1/64 dev $1 nodad && ip -n $1 link set eth0 up &&
            ip -n $1 address add $2.2/24 dev eth0 && ip -n $1 address add $3::2/64 dev eth0 nodad &&

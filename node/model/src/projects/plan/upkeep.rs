@@ -9,7 +9,7 @@ use super::{Health, HostState, Lineup, Placed, Planner};
 use crate::operations::CopyState;
 use crate::projects::command::Step;
 use crate::projects::record::Phase;
-use crate::projects::service::{Condition, Copies, Service};
+use crate::projects::service::{Condition, Copies, Pin, Service};
 
 impl<'a> Planner<'a> {
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
@@ -27,6 +27,10 @@ impl<'a> Planner<'a> {
             }
             // The pause before its next start ends without any change.
             self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
+            let node = placed.copy.node;
+            if self.project.is_exclusive() && self.hosts.away_ms.contains_key(&node) {
+                self.wait(service, self.absence(node, self.pin_of(service).filter(|_| !lineup.is_spread)));
+            }
             let is_held = self.info.is_held && !placed.run.volumes().is_empty();
             let Some(why) = self.reason_to_replace(lineup, placed).filter(|_| !is_held) else { continue };
             let node = match service.copies {
@@ -149,14 +153,25 @@ impl<'a> Planner<'a> {
         let (pin, node) = match elsewhere {
             Some((pin, node)) => (Some(pin), node),
             None if self.hosts.state(home).can_start() => return Ok(home),
-            None => (service.pins().into_iter().chain(self.project.pins().into_keys()).next(), home),
+            None => (self.pin_of(service), home),
         };
+        Err(self.absence(node, pin))
+    }
+
+    fn pin_of(&self, service: &Service) -> Option<Pin> {
+        service.pins().into_iter().chain(self.project.pins().into_keys()).next()
+    }
+
+    /// What a service says that waits for a host.
+    fn absence(&self, node: NodeId, pin: Option<Pin>) -> String {
         let name = self.hosts.name(node);
-        let alone = || match self.project.is_exclusive() {
-            true => format!("waits for {name}; if that is gone for good, run `longshore node rm {name}`"),
-            false => format!("waits for {name}"),
-        };
-        Err(pin.map_or_else(alone, |pin| format!("waits for {name}: {pin} is there")))
+        match pin {
+            Some(pin) => format!("waits for {name}: {pin} is there"),
+            None if self.project.is_exclusive() => {
+                format!("waits for {name}; if that is gone for good, run `longshore node rm {name}`")
+            }
+            None => format!("waits for {name}"),
+        }
     }
 
     /// Whether a deploy may add a container to a service. `replaces`: then the services that it

@@ -141,6 +141,8 @@ fn project_waits_for_its_host_as_long_as_it_has_asked() {
         fleet.adjust = |hosts| hosts.away_ms = [(NodeId(1), 60_000)].into();
         fleet.lose_home();
         assert_eq!(fleet.running(), [expected], "{patience:?}");
+        let has_hint = fleet.plan().waits.get("worker").is_some_and(|it| it.contains("longshore node rm h1"));
+        assert_eq!(has_hint, patience == Patience::Endless);
     }
 }
 
