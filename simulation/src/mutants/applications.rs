@@ -74,3 +74,12 @@ pub(super) const FORGET_THE_CATALOG: Mutant = Mutant {
     exposed_by: "The death of one of two hosts.",
     profiles: &[Profile::Applications],
 };
+
+pub(super) const KEEP_CONTAINERS_FROM_BEFORE_A_RECOVERY: Mutant = Mutant {
+    name: "keep-containers-from-before-a-recovery",
+    description: "the first update after a recovery leaves the old container running",
+    class: BugClass::WronglyDeployed,
+    plant: InjectionPoint::Hook(&["node/model/src/partition/machine.rs"]),
+    exposed_by: "The death of one of two hosts, and a deploy on the other.",
+    profiles: &[Profile::Applications],
+};

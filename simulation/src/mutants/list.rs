@@ -567,6 +567,7 @@ pub const MUTANTS: &[Mutant] = &[
     applications::REPLACE_COMPLETED_JOBS,
     applications::FAIL_OVER_TO_AN_OLD_DEPLOY,
     applications::FORGET_THE_CATALOG,
+    applications::KEEP_CONTAINERS_FROM_BEFORE_A_RECOVERY,
     Mutant {
         name: "switch-without-a-stop",
         description: "a restore or a move starts the new containers while the old ones run",

@@ -116,6 +116,7 @@ impl PartitionState {
             runs.into_iter()
                 .filter(|run| run.session == name)
                 .for_each(|run| self.operations.revive(run, now));
+            self.note_survivors();
         }
     }
 }

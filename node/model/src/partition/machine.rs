@@ -1,5 +1,7 @@
 //! The state, `apply` and reads.
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
 use longshore_core::ring::ChangeId;
@@ -33,6 +35,8 @@ pub struct PartitionState {
     pub(super) keys: Keys,
     /// The group was restarted after this log index, and may have lost entries before it. 0: never.
     pub(super) restarted_after: u64,
+    /// The runs from before that restart whose records have survived it. Since release 0.16.0.
+    pub(super) survivors: BTreeSet<OperationId>,
     /// Encoded since release 0.5.0. Older releases leave it empty.
     pub(super) audit: AuditChain,
     /// Until when long operations have their events.
@@ -77,6 +81,7 @@ impl PartitionState {
             operations: Operations::default(),
             keys: Keys::new(range),
             restarted_after: 0,
+            survivors: BTreeSet::new(),
             audit: AuditChain::new(group_with(range)),
             long_checked: LogTime(0),
             policy_revision: 0,
@@ -117,15 +122,21 @@ impl PartitionState {
     /// have lost the record of its run, nobody knows whether the run was removed, so the container
     /// stays.
     pub fn verdict(&self, origin: &Origin, node: NodeId) -> Verdict {
-        let record_may_be_lost =
-            |run: OperationId| run.index <= self.restarted_after && !self.operations.keeps(run);
+        let is_old = origin.sub.operation.index <= self.restarted_after;
+        let is_known = |run: OperationId| self.operations.keeps(run) || self.survivors.contains(&run);
         match origin.kept {
-            Some(copy) if record_may_be_lost(copy.run) => Verdict::Leave,
+            Some(copy) if is_old && !is_known(copy.run) => Verdict::Leave,
             _ => match self.operations.verdict(origin, node) {
                 Verdict::Keep if self.is_held(origin.kept) => Verdict::Wait,
                 verdict => verdict,
             },
         }
+    }
+
+    pub(super) fn note_survivors(&mut self) {
+        longshore_core::mutant!("keep-containers-from-before-a-recovery" => return);
+        let runs = self.operations.kept().map(|kept| kept.run);
+        self.survivors.extend(runs.filter(|run| run.index <= self.restarted_after));
     }
 
     /// Whether a job of its session keeps a copy stopped.
@@ -358,6 +369,7 @@ impl StateMachine for PartitionState {
 
     fn restarted(&mut self, index: u64) {
         self.restarted_after = index;
+        self.note_survivors();
         self.audit.restarted();
     }
 
@@ -388,6 +400,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_14 {
             self.projects.write(&mut blocks);
+        }
+        if level >= FormatLevel::V0_16 {
+            self.survivors.iter().for_each(|run| blocks.record(run));
         }
         blocks.finish()
     }
@@ -427,6 +442,13 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_14 {
             state.projects = Projects::read(range, &mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_16 {
+            while let Some(run) = blocks.record().map_err(|e| e.to_string())? {
+                state.survivors.insert(run);
+            }
+        } else if restarted_after > 0 {
+            state.note_survivors();
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

@@ -19,6 +19,7 @@ impl PartitionState {
             operations: self.operations.part(range),
             keys: self.keys.part(range)?,
             restarted_after: self.restarted_after,
+            survivors: self.survivors.iter().filter(|run| range.contains(run.partition)).copied().collect(),
             long_checked: self.long_checked,
             policy_revision: self.policy_revision,
             limits: self.limits.part(range),

@@ -1,8 +1,8 @@
 //! A project together with its session: failovers, restores, the loss of its group, and patience.
 
 use super::*;
-use crate::operations::RunPlan;
 use crate::operations::load::Load;
+use crate::operations::{CopyId, RunPlan, Verdict};
 use crate::sessions::recorded_tests::point;
 use crate::sessions::{
     self, Consistency, JobRequest, Point, PointReason, Report, Session, SessionError, SessionReply, Task,
@@ -127,6 +127,22 @@ fn group_that_starts_empty_gets_the_project_and_its_points_back_from_a_copy() {
     fleet.lose_home();
     fleet.run_job(FAILOVER, NodeId(2), &runs);
     assert_eq!(fleet.running(), ["db:1 h2"]);
+}
+
+#[test]
+fn update_after_a_recovery_removes_the_old_container() {
+    let (mut fleet, _) = Fleet::with_a_point();
+    let run = fleet.info().runs.remove(0);
+    let CopyState::Up { token, .. } = run.copies[0].state else { panic!() };
+    let old = Origin { sub: run.copies[0].part, token, kept: Some(CopyId { run: run.run, copy: 0 }) };
+    let mut empty = Fleet::new(3).state;
+    empty.restarted(fleet.at.index);
+    assert_eq!(empty.verdict(&old, NodeId(1)), Verdict::Leave, "nobody knows whether it was removed");
+
+    fleet.state.restarted(fleet.at.index);
+    assert_eq!(fleet.deploy(vec![database("db:2")]), Phase::Deployed);
+    let reopened = PartitionState::restore(&fleet.state.snapshot(FormatLevel::V0_16)).unwrap();
+    assert_eq!(reopened.verdict(&old, NodeId(1)), Verdict::Remove);
 }
 
 #[test]
