@@ -273,7 +273,11 @@ impl Service {
                 let info = self.known_session(name, false).await?;
                 let none = || conflict(format!("{name} has no intact recovery point"));
                 let newest = self.work.points.usual_point(&info.session).cloned();
-                (info, newest.ok_or_else(|| none().hint(format!("see `longshore point ls {name}`")))?)
+                let hint = match info.session.points.is_empty() {
+                    true => "it has none at all: only the disk of its host has its data".to_owned(),
+                    false => format!("see `longshore point ls {name}`"),
+                };
+                (info, newest.ok_or_else(|| none().hint(hint))?)
             }
         };
         self.permit_in(Permission::Admin, &info.session.name).await?;

@@ -222,7 +222,13 @@ impl Service {
         if let Some(lost) = self.nobody_answers(state) {
             return Some(lost);
         }
-        let failed = state.membership.members().filter(|n| self.core.peer_state(n.id) == PeerState::Failed);
+        let is_away = |node: NodeId| match self.core.peer_state(node) {
+            PeerState::Alive => false,
+            // It may have been off for long before this node has started.
+            PeerState::Suspect => self.core.monitor.last_heard_ms(node).is_none(),
+            PeerState::Failed => true,
+        };
+        let failed = state.membership.members().filter(|node| is_away(node.id));
         let (ids, names): (Vec<NodeId>, Vec<&str>) = failed.map(|n| (n.id, n.profile.name.as_str())).unzip();
         (!ids.is_empty()).then(|| {
             let what = format!("not responding: {}", names.join(", "));

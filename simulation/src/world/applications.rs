@@ -136,6 +136,10 @@ impl World {
         self.hosts.lock().contains_key(&number).then_some(number)
     }
 
+    pub(crate) fn wall_clocks_ms(&self) -> Vec<u64> {
+        self.hosts.lock().values().map(|host| host.clock.unix_ms(runtime::global_ns())).collect()
+    }
+
     /// Returns whether the project had a container to which it could happen.
     pub(super) fn befall(self: &Arc<Self>, project: &str, mishap: Mishap) -> bool {
         let needs_volume = matches!(mishap, Mishap::Prune | Mishap::ForeignWriter);

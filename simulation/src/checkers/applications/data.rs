@@ -22,6 +22,8 @@ struct Entry {
     parent: Option<u64>,
     host: HostId,
     at: u64,
+    /// How long its container has run since the entry before it.
+    after_ms: u64,
 }
 
 /// A command's consent to a loss.
@@ -79,7 +81,7 @@ impl Data {
         let lost: Vec<u64> = self.line(Some(head)).take_while(|entry| !kept.contains(entry)).collect();
         let Some(first) = lost.last().map(|entry| self.entries[entry].at) else { return Ok(()) };
         let (last, project) = (self.entries[&head], &picture.projects[&service.0]);
-        let span = last.at - first;
+        let span: u64 = lost.iter().rev().skip(1).map(|entry| self.entries[entry].after_ms).sum();
         let was_in_trouble =
             !picture.held(last.host, (last.at.saturating_sub(LEASE_MS), picture.now), is_sound);
         let has_failed_over = was_in_trouble && project.max_loss.is_some_and(|most| span <= most);
@@ -111,7 +113,10 @@ impl Promise for Data {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Wrote { host, service, entry, parent, is_first } => {
-                self.entries.insert(*entry, Entry { parent: *parent, host: *host, at: picture.now });
+                let before = parent.filter(|_| !*is_first).and_then(|parent| self.entries.get(&parent));
+                let after_ms = before.map_or(0, |before| picture.now - before.at);
+                self.entries
+                    .insert(*entry, Entry { parent: *parent, host: *host, at: picture.now, after_ms });
                 let head = self.heads.get(service).copied();
                 // The old copy on a host that was declared off writes to a line of its own.
                 if head == *parent || *is_first && !picture.is_unfenced(*host) {

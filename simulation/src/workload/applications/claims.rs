@@ -38,7 +38,7 @@ impl Operator<'_> {
             let is_protected = view.unprotected.is_none() && view.schedule.is_some() && !view.runs.is_empty();
             let Some(point) = view.newest.as_ref().filter(|_| is_protected) else { continue };
             let is_elsewhere = point.holders.iter().any(|holder| Some(&holder.node) != view.home.as_ref());
-            if let Some(taken_ms) = self.time_of(point) {
+            if let Some(taken_ms) = self.time_of(point).map(|times| *times.end()) {
                 tell(asked_ms, Claim::Protected { project, taken_ms, is_elsewhere });
             }
         }

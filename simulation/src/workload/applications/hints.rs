@@ -8,7 +8,7 @@ use longshore_client::api::client::Client;
 use super::{Operator, orders, shell, watch};
 use crate::observation::applications::*;
 use crate::plan::HostId;
-use crate::plan::applications::ProjectShape;
+use crate::plan::applications::{Order, ProjectShape};
 use crate::runtime::sleep_global;
 
 /// What an operator types without a hint.
@@ -51,6 +51,22 @@ impl Operator<'_> {
             self.tell(AppEvent::Followed(step.clone()));
             let Ok(line) = step else { return false };
             typed.insert((line, down));
+        }
+    }
+
+    /// Life goes on after a recovery.
+    pub(super) async fn deploy_again(&self) {
+        for shape in &self.load.projects {
+            if self.expected(shape).await.is_empty() {
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = self.carry_out(shape, Order::Deploy) => {}
+                () = sleep_global(Duration::from_secs(PATIENCE_S.into())) => {
+                    self.tell(AppEvent::Followed(Err(format!("the next deploy of {} does not end", shape.name))));
+                }
+            }
         }
     }
 
@@ -133,6 +149,12 @@ impl Operator<'_> {
         Err(format!("{down:?} do not run, and nothing is printed that was not tried: {seen:?}"))
     }
 
+    /// Whether a failover of all projects has left out only those that have no point.
+    fn only_lacks_points(&self, printed: &str) -> bool {
+        let left = printed.lines().find_map(|line| line.strip_prefix("error: still on ")?.split_once(": "));
+        left.is_some_and(|(_, names)| names.split(", ").all(|name| self.surviving_point(name).is_none()))
+    }
+
     /// Fails if the command is refused, unless that only asks for a confirmation.
     async fn type_hint(&self, client: &Client, mut line: String) -> Result<(), String> {
         for (host, _) in (1..).zip(self.world.report_conditions()).filter(|(_, it)| it.is_lost) {
@@ -149,7 +171,7 @@ impl Operator<'_> {
             let output = shell::run(client.clone(), &line).await?;
             let hint = output.text.lines().rfind(|it| it.starts_with("hint: ")).unwrap_or_default();
             match CONFIRMATIONS.iter().find(|option| hint.contains(**option) && !line.contains(**option)) {
-                _ if output.is_done => return Ok(()),
+                _ if output.is_done || self.only_lacks_points(&output.text) => return Ok(()),
                 Some(option) => line = format!("{line} {option}"),
                 None => {
                     return Err(format!("`{line}` was printed as a hint, and fails: {}", output.text.trim()));

@@ -10,6 +10,7 @@ mod watch;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,6 +90,7 @@ impl Operator<'_> {
             sleep_global(AFTERMATH).await;
             if self.follow_hints().await {
                 sleep_global(AFTERMATH).await;
+                self.deploy_again().await;
             }
         };
         tokio::select! {
@@ -156,16 +158,19 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// When a point was taken, on the simulator's clock. `None`: a wall clock may have jumped.
-    fn time_of(&self, point: &PointView) -> Option<u64> {
+    /// When a point was taken on the simulator's clock, depending on whose clock has dated it.
+    /// `None`: a wall clock may have jumped.
+    fn time_of(&self, point: &PointView) -> Option<RangeInclusive<u64>> {
         let jumps =
             |it: &crate::plan::ScheduledFault| matches!(it.fault, crate::plan::Fault::StepWallClock { .. });
-        // It is not known whose clock has dated the point.
-        let ahead_ms = self.world.plan.fleet.hosts.iter().map(|host| host.wall_ahead_ms).max().unwrap_or(0);
-        let age_ms = longshore_core::Runtime::unix_time_ms()
-            .saturating_add_signed(ahead_ms)
-            .saturating_sub(point.taken_at_ms);
-        (!self.world.plan.faults.iter().any(jumps)).then(|| now_ms().saturating_sub(age_ms))
+        let clocks = self.world.wall_clocks_ms();
+        let by = |clock: &u64| now_ms().saturating_sub(clock.saturating_sub(point.taken_at_ms));
+        let times = by(clocks.iter().max()?)..=by(clocks.iter().min()?);
+        (!self.world.plan.faults.iter().any(jumps)).then_some(times)
+    }
+
+    fn earliest_time_of(&self, point: &PointView) -> Option<u64> {
+        self.time_of(point).map(|times| *times.start())
     }
 
     /// Notes where a project's data and its newest point are.
@@ -174,7 +179,7 @@ impl Operator<'_> {
         let points = view.newest.iter().map(|point| {
             let complete = point.holders.iter().filter(|holder| holder.state != Holding::Copying);
             (
-                self.time_of(point).unwrap_or(0),
+                self.earliest_time_of(point).unwrap_or(0),
                 complete.filter_map(|it| self.world.host_named(&it.node)).collect(),
             )
         });

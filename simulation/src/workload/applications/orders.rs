@@ -57,7 +57,7 @@ impl Operator<'_> {
         }
     }
 
-    async fn carry_out(&self, shape: &ProjectShape, order: Order) {
+    pub(super) async fn carry_out(&self, shape: &ProjectShape, order: Order) {
         let Some((host, client)) = self.any_node() else { return };
         let all = self.load.projects.iter().filter(|it| order == Order::Drain || it.name == shape.name);
         let disturbed: Vec<&String> = all.filter(|_| order.disturbs()).map(|it| &it.name).collect();
@@ -154,7 +154,7 @@ impl Operator<'_> {
         job: JobSubmission,
         point: Option<&PointView>,
     ) -> Result<(), ClientError> {
-        let back_to_ms = point.and_then(|point| self.time_of(point));
+        let back_to_ms = point.and_then(|point| self.earliest_time_of(point));
         self.tell(AppEvent::Allowed { project: project.to_owned(), back_to_ms });
         let job = JobSubmission { point: point.map(|point| point.id.clone()), ..job };
         let outcome = self.follow_job(client, project, job).await;
