@@ -409,7 +409,11 @@ fn nodes_renew_certificates_that_have_ended_and_name_the_end_of_their_authority(
         peer.respawn(&Start::Run);
     }
     fleet.wait_settled();
-    let found = fleet.peers[0].cli(["doctor", "-q"]).run();
+    // The only voter is settled before the other node has renewed its certificate, and can connect.
+    let found = eventually_value("`doctor` to reach both nodes", Duration::from_secs(30), || {
+        let found = fleet.peers[0].cli(["doctor", "-q"]).run();
+        if found.code == 5 { Err(found.to_string()) } else { Ok(found) }
+    });
     assert!(found.ok().contains("authority-expires") && !found.ok().contains("certificate"), "{found}");
     eventually_value("the new certificate to be stored", Duration::from_secs(30), || {
         let stored = std::fs::read(&certificate).map_err(|error| error.to_string())?;
