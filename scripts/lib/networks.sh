@@ -31,6 +31,8 @@ make_network() {
     local name
     name="$(network_of "$1")"
     ! ip netns pids "$name" >/dev/null 2>&1 || return 0
+    # The link of a deleted namespace stays for as long as a socket in it does.
+    ip link delete "$name" 2>/dev/null || true
     ip netns add "$name"
     # A fixed hardware address, which the other hosts still know when this one returns after `kill`.
     ip link add "$name" type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#host-}")" netns "$name"
