@@ -137,7 +137,7 @@ fn update_after_a_recovery_removes_the_old_container() {
     let old = Origin { sub: run.copies[0].part, token, kept: Some(CopyId { run: run.run, copy: 0 }) };
     let mut empty = Fleet::new(3).state;
     empty.restarted(fleet.at.index);
-    assert_eq!(empty.verdict(&old, NodeId(1)), Verdict::Leave, "nobody knows whether it was removed");
+    assert_eq!(empty.verdict(&old, NodeId(1)), Verdict::Leave, "the record of the run may be lost");
 
     fleet.state.restarted(fleet.at.index);
     assert_eq!(fleet.deploy(vec![database("db:2")]), Phase::Deployed);
