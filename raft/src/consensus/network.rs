@@ -45,7 +45,7 @@ use super::router::Router;
 use super::snapshot_transfer;
 use super::state::State;
 use super::types::{Entry, LogId, Op, Payload, Snapshot, Types, Vote};
-use super::wire::{Append, GroupBody, Reply};
+use super::wire::{Append, GroupBody, Refusal, Reply};
 use crate::transport::{self, Lane, TransportRef};
 
 /// Groups with neighbouring ids share a stream for entries, so that these leave in the same
@@ -63,6 +63,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const MERGED_MAX: usize = 64;
 /// A peer that returns waits at most this long for its entries.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// How long a request is awaited once a later one has its reply. A replica answers in order, so
+/// either that reply has taken a faster way, or this request is lost.
+const OVERTAKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 type RpcError = RPCError<Types>;
 /// One result of a pipeline.
@@ -424,6 +427,23 @@ struct InFlightAppend {
     ends: Vec<Option<LogId>>,
     bytes: usize,
     reply: transport::BoxFuture<Result<Reply, LinkError>>,
+    is_overtaken: bool,
+}
+
+impl InFlightAppend {
+    /// Whether the replica has dealt with all earlier requests that it has got. Keeps the reply.
+    fn poll_is_answered(&mut self, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(reply) = self.reply.as_mut().poll(cx) else { return false };
+        let is_answered = matches!(reply, Ok(_) | Err(LinkError::Refused(Refusal::BrokenPipeline)));
+        self.reply = Box::pin(std::future::ready(reply));
+        is_answered
+    }
+
+    fn overtaken(self) -> Self {
+        let reply = Runtime::timeout(OVERTAKEN_TIMEOUT, self.reply);
+        let reply = Box::pin(async { reply.await.unwrap_or(Err(Refusal::BrokenPipeline.into())) });
+        Self { reply, is_overtaken: true, ..self }
+    }
 }
 
 impl<S> Pipeline<S>
@@ -461,6 +481,10 @@ where
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
         let Poll::Ready(reply) = oldest.reply.as_mut().poll(cx) else {
+            if !oldest.is_overtaken && self.in_flight.back_mut().is_some_and(|it| it.poll_is_answered(cx)) {
+                oldest = oldest.overtaken();
+                cx.waker().wake_by_ref();
+            }
             self.in_flight.push_front(oldest);
             return Poll::Pending;
         };
@@ -556,7 +580,7 @@ where
         self.sent = end;
         let mut ends = merged;
         ends.push(end);
-        self.in_flight.push_back(InFlightAppend { ends, bytes, reply });
+        self.in_flight.push_back(InFlightAppend { ends, bytes, reply, is_overtaken: false });
     }
 }
 
