@@ -55,8 +55,9 @@ impl Shared {
     /// Runs `work` as one connection, or drops it if there are too many.
     pub(crate) fn start(&self, work: impl Future + Send + 'static) {
         if self.connections.len() < self.connections_max {
-            let (token, work) =
-                (self.connections.token(), self.abort.clone().run_until_cancelled_owned(work));
+            // Each future around it would have room for two copies of it.
+            let work = self.abort.clone().run_until_cancelled_owned(Box::pin(work));
+            let token = self.connections.token();
             Runtime::run_task("connection", async move {
                 work.await;
                 drop(token);
