@@ -8,6 +8,7 @@ Usage: network-bench.py LONGSHORE network
 import contextlib
 import http.client
 import json
+import os
 import resource
 import select
 import socket
@@ -17,10 +18,11 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 from hosts import NUMBERS, SCRIPTS, CheckError, Hosts, require, running_hosts
 
-PORT = 8080
+PORT, ENGINE_PORT = 8080, 8079
 NAMED_WITHIN_S = 15
 # Longer than a proxy holds a connection.
 ANSWER_LIMIT_S = 10
@@ -49,10 +51,10 @@ def deploy(hosts: Hosts, name: str, content: dict[str, object], on: int = 1) -> 
     hosts.command("deploy", "-f", str(file), "--on", f"p{on}")
 
 
-def deploy_nginx(hosts: Hosts) -> None:
+def deploy_nginx(hosts: Hosts, *ports: object) -> None:
     image = hosts.run(SCRIPTS / "app-images", "push", hosts.registry, "nginx").stdout.strip()
     config = {"source": "nginx", "target": "/etc/nginx/nginx.conf"}
-    web = {"image": image, "restart": "always", "ports": [f"{PORT}:80"], "configs": [config], "deploy": QUICK}
+    web = {"image": image, "restart": "always", "ports": [f"{PORT}:80", *ports], "configs": [config], "deploy": QUICK}
     deploy(hosts, "site", {"services": {"web": web}, "configs": {"nginx": {"content": NGINX}}})
 
 
@@ -165,7 +167,7 @@ class Request:
     is_sent: bool = False
 
 
-def load(address: str, seconds: int, rate: int) -> Counter[str]:
+def load(address: str, server_port: int, seconds: int, rate: int) -> Counter[str]:
     """Opens connections at a fixed rate, whether earlier ones have ended or not. The client closes first."""
     outcomes: Counter[str] = Counter()
     requests: dict[int, Request] = {}
@@ -179,7 +181,7 @@ def load(address: str, seconds: int, rate: int) -> Counter[str]:
         client = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         client.bind((address.rpartition(".")[0] + ".1", port))
-        client.connect_ex((address, PORT))
+        client.connect_ex((address, server_port))
         requests[client.fileno()] = Request(client, time.monotonic() + ANSWER_LIMIT_S)
         poll.register(client, select.EPOLLOUT)
 
@@ -210,14 +212,28 @@ def load(address: str, seconds: int, rate: int) -> Counter[str]:
     return outcomes
 
 
+def busy_seconds() -> float:
+    """The processor time that this machine has used since its boot."""
+    user, nice, system, _, _, interrupts, soft_interrupts = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + interrupts + soft_interrupts) / os.sysconf("SC_CLK_TCK")
+
+
 def connections(hosts: Hosts, seconds: int = 120, rate: int = 5_000) -> None:
-    deploy_nginx(hosts)
+    """Client, proxies and nginx share the processors, so the engine's own port shows what the others leave to the proxies."""
+    deploy_nginx(hosts, {"target": 80, "published": str(ENGINE_PORT), "mode": "host"})
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    for number, which in [(1, "the container's host"), (2, "another host")]:
-        outcomes = load(hosts.addresses[number - 1], seconds, rate)
-        print(f"{rate} connections a second for {seconds} s to {which}: {dict(outcomes)}")
-        require(set(outcomes) == {"served"}, "connections have failed")
+
+    def serves_all(which: str, number: int, port: int, seconds: int) -> bool:
+        began, before = time.monotonic(), busy_seconds()
+        outcomes = load(hosts.addresses[number - 1], port, seconds, rate)
+        busy = f"{(busy_seconds() - before) / (time.monotonic() - began):.2f} of {os.cpu_count()} cores were busy"
+        print(f"{rate} connections a second for {seconds} s to {which}: {dict(outcomes)}; {busy}", flush=True)
+        return set(outcomes) == {"served"}
+
+    serves_all("the engine's own port", 1, ENGINE_PORT, min(seconds, 10))
+    results = [serves_all("the container's host", 1, PORT, seconds), serves_all("another host", 2, PORT, seconds)]
+    require(all(results), "connections have failed")
 
 
 def projects(hosts: Hosts, count: int = 200) -> None:

@@ -2,6 +2,7 @@
 
 import hashlib
 import http.client
+import itertools
 import json
 import os
 import xmlrpc.client
@@ -113,6 +114,8 @@ class Notes(Guestbook):
 
 class WordPress(Site):
     USER, PASSWORD = "admin", "only-for-this-benchmark"
+    # Posts in one answer. Thousands would not come within the time limit of a request.
+    PAGE = 250
 
     def call(self, method: str, *arguments: Any, address: str | None = None) -> Any:
         body = xmlrpc.client.dumps((0, self.USER, self.PASSWORD, *arguments), method).encode()
@@ -135,8 +138,15 @@ class WordPress(Site):
         self.call("wp.uploadFile", {"name": name, "type": "text/plain", "bits": xmlrpc.client.Binary(content)})
 
     def get_rows(self) -> list[str]:
-        titles = [post["post_title"] for post in self.call("wp.getPosts", {"number": 100_000}, ["post_title"])]
-        return [title for title in titles if title.startswith("row-")]
+        # By id, since a post that is committed late shifts the next page.
+        titles: dict[str, str] = {}
+        for offset in itertools.count(step=self.PAGE):
+            which = {"number": self.PAGE, "offset": offset, "orderby": "ID", "order": "ASC"}
+            page = self.call("wp.getPosts", which, ["post_title"])
+            titles |= {post["post_id"]: post["post_title"] for post in page}
+            if len(page) < self.PAGE:
+                break
+        return [title for title in titles.values() if title.startswith("row-")]
 
     def get_files(self) -> dict[str, bytes]:
         library = self.call("wp.getMediaLibrary", {"number": 100_000})
