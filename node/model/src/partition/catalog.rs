@@ -113,10 +113,11 @@ impl PartitionState {
             project.name == name && self.projects.revive(project, now)
         };
         if !is_known && project.is_none_or(revive) {
-            runs.into_iter()
-                .filter(|run| run.session == name)
-                .for_each(|run| self.operations.revive(run, now));
-            self.note_survivors();
+            for run in runs.into_iter().filter(|run| run.session == name) {
+                let id = run.run;
+                self.operations.revive(run, now);
+                self.note_survivor(id);
+            }
         }
     }
 }

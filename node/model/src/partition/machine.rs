@@ -133,10 +133,16 @@ impl PartitionState {
         }
     }
 
-    pub(super) fn note_survivors(&mut self) {
+    fn note_survivors(&mut self) {
+        let runs: Vec<OperationId> = self.operations.kept().map(|kept| kept.run).collect();
+        runs.into_iter().for_each(|run| self.note_survivor(run));
+    }
+
+    pub(super) fn note_survivor(&mut self, run: OperationId) {
         longshore_core::mutant!("keep-containers-from-before-a-recovery" => return);
-        let runs = self.operations.kept().map(|kept| kept.run);
-        self.survivors.extend(runs.filter(|run| run.index <= self.restarted_after));
+        if run.index <= self.restarted_after && self.operations.keeps(run) {
+            self.survivors.insert(run);
+        }
     }
 
     /// Whether a job of its session keeps a copy stopped.
@@ -402,6 +408,7 @@ impl StateMachine for PartitionState {
             self.projects.write(&mut blocks);
         }
         if level >= FormatLevel::V0_16 {
+            blocks.record(&(self.survivors.len() as u64));
             self.survivors.iter().for_each(|run| blocks.record(run));
         }
         blocks.finish()
@@ -444,8 +451,10 @@ impl StateMachine for PartitionState {
             state.projects = Projects::read(range, &mut blocks).map_err(|e| e.to_string())?;
         }
         if level >= FormatLevel::V0_16 {
-            while let Some(run) = blocks.record().map_err(|e| e.to_string())? {
-                state.survivors.insert(run);
+            let count = blocks.record::<u64>().map_err(|e| e.to_string())?;
+            for _ in 0..count.ok_or("the state is truncated")? {
+                let run = blocks.record().map_err(|e| e.to_string())?;
+                state.survivors.insert(run.ok_or("the state is truncated")?);
             }
         } else if restarted_after > 0 {
             state.note_survivors();

@@ -346,5 +346,13 @@ fn partition_formats_match_the_records() {
         |machine| machine.snapshot(FormatLevel::V0_10),
         PartitionState::restore,
     );
+    let mut recovered = with_session();
+    recovered.restarted(700);
+    assert!(!recovered.survivors.is_empty());
+    records.check(
+        vec![("state-0.16", recovered)],
+        |machine| machine.snapshot(FormatLevel::V0_16),
+        PartitionState::restore,
+    );
     records.finish();
 }
