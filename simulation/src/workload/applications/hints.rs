@@ -63,11 +63,28 @@ impl Operator<'_> {
             tokio::select! {
                 biased;
                 () = self.carry_out(shape, Order::Deploy) => {}
-                () = sleep_global(Duration::from_secs(PATIENCE_S.into())) => {
-                    self.tell(AppEvent::Followed(Err(format!("the next deploy of {} does not end", shape.name))));
-                }
+                why = self.lose_patience(shape) => self.tell(AppEvent::Followed(Err(why))),
             }
         }
+    }
+
+    /// Resolves when a deploy has taken too long. A project that never runs twice waits for the
+    /// operator's word that its hosts are gone, so it may need one hint for each.
+    async fn lose_patience(&self, shape: &ProjectShape) -> String {
+        let patience = Duration::from_secs(PATIENCE_S.into());
+        let lost = self.world.report_conditions().iter().filter(|it| it.is_lost).count();
+        sleep_global(patience).await;
+        for _ in (0..lost).filter(|_| shape.is_exclusive) {
+            let Some((_, client)) = self.any_node() else { break };
+            let shown = shell::run(client.clone(), &format!("longshore deploy ls {}", shape.name)).await;
+            let mut printed = shown.iter().flat_map(|it| shell::commands_in(&it.text));
+            let Some(line) = printed.find(|line| line.starts_with("longshore node rm ")) else { break };
+            if let Err(why) = self.type_hint(&client, line).await {
+                return why;
+            }
+            sleep_global(patience).await;
+        }
+        format!("the next deploy of {} does not end", shape.name)
     }
 
     /// The services that are still down after a while.

@@ -212,7 +212,11 @@ impl<'a> Planner<'a> {
     }
 
     fn is_over(&mut self) -> bool {
-        self.unvacated(None).is_none() && self.is_tidy() && self.is_handed_back()
+        let unvacated = self.unvacated(None);
+        if let Some((service, host)) = self.project.services.first().zip(unvacated) {
+            self.wait_until_vacated(service, host);
+        }
+        unvacated.is_none() && self.is_tidy() && self.is_handed_back()
     }
 
     /// Whether the old containers are gone, and the new ones have their names.

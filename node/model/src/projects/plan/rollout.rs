@@ -209,10 +209,7 @@ impl<'a> Planner<'a> {
                 }
             };
             if let Some(host) = self.unvacated(Some(node)) {
-                self.wait(
-                    service,
-                    format!("waits until {} has stopped its container", self.hosts.name(host)),
-                );
+                self.wait_until_vacated(service, host);
                 return false;
             }
             if let Some(old) = old.filter(|old| self.must_vacate(old, node)) {

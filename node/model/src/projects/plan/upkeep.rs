@@ -69,6 +69,16 @@ impl<'a> Planner<'a> {
         self.project.is_exclusive() && from != to && self.hosts.states.contains_key(&from)
     }
 
+    /// A host that is lost will not stop its container, so the operator must be told what to do.
+    pub(super) fn wait_until_vacated(&mut self, service: &Service, host: NodeId) {
+        match self.hosts.away_ms.contains_key(&host) {
+            true => self.block(service, self.absence(host, None)),
+            false => {
+                self.wait(service, format!("waits until {} has stopped its container", self.hosts.name(host)))
+            }
+        }
+    }
+
     /// Whether a copy of a job has begun its work, or may have.
     pub(super) fn is_running_job(&self, service: &Service, placed: &Placed<'_>) -> bool {
         let may_run = matches!(placed.copy.state, CopyState::Starting | CopyState::Up { .. });

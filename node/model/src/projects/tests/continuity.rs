@@ -163,6 +163,28 @@ fn project_waits_for_its_host_as_long_as_it_has_asked() {
 }
 
 #[test]
+fn deploy_that_cannot_stop_a_replica_on_a_lost_host_says_what_to_do() {
+    // With one replica it adds none, and only its end waits.
+    for replicas in [3, 1] {
+        let mut fleet = Fleet::new(3);
+        let deployment = |image, replicas| Deployment {
+            services: vec![service("web", image, replicas)],
+            patience: Some(Patience::Endless).into(),
+            home: Some(NodeId(1)),
+            ..Deployment::default()
+        };
+        fleet.begin_with(deployment("web:1", 3));
+        fleet.rounds(30);
+        fleet.adjust = |hosts| hosts.away_ms = [(NodeId(3), 60_000)].into();
+        fleet.states.insert(NodeId(3), HostState::Lost);
+        fleet.begin_with(deployment("web:2", replicas));
+        fleet.rounds(60);
+        let plan = fleet.plan();
+        assert!(plan.is_blocked && plan.waits["web"].contains("`longshore node rm h3`"), "{plan:?}");
+    }
+}
+
+#[test]
 fn project_that_never_runs_twice_stops_before_it_updates_or_leaves_a_drained_host() {
     let mut fleet = Fleet::new(2);
     fleet.deploy_worker(Patience::Endless);
