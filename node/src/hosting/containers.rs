@@ -194,7 +194,7 @@ impl Hosting {
                     Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
             }
         }
-        for container in found {
+        for mut container in found {
             let is_own = container.labels.contains_key(PROJECT_LABEL)
                 && Origin::made_by(&container.labels) == Some(core.me);
             let Some(origin) = Origin::of(&container.labels, &container.name, &fleet).filter(|_| is_own)
@@ -205,6 +205,8 @@ impl Hosting {
                 .await
                 .map_err(silent)??;
             let Some(mut details) = details else { continue };
+            // A job that has ended since the listing would have an exit without a code.
+            container.state = details.state;
             self.checks.complete(&container.id, &mut details);
             let same_start = known.iter().find(|it| {
                 it.container.id == container.id && it.details.started_unix_ms == details.started_unix_ms

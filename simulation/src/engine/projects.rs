@@ -10,6 +10,7 @@ use longshore_node::ports::{DataHost, HostResult, InUse, Place, ProjectHost, pro
 use longshore_storage::BlobReader;
 
 use super::HostEngine;
+use crate::observation::applications::CRASHED;
 
 /// A container whose variable `CRASH` has this value exits at once.
 pub const AT_ONCE: &str = "at-once";
@@ -25,7 +26,7 @@ pub fn variable<'a>(container: &'a NewContainer, name: &str) -> Option<&'a str> 
 pub(super) fn program(container: &NewContainer) -> Program {
     let completes = container.spec.labels.contains_key(JOB_LABEL).then_some(0);
     Program {
-        ends: (variable(container, "CRASH") == Some(AT_ONCE)).then_some(3).or(completes),
+        ends: (variable(container, "CRASH") == Some(AT_ONCE)).then_some(CRASHED).or(completes),
         ..Program::default()
     }
 }
@@ -43,7 +44,14 @@ impl HostEngine {
 
     /// Id, request, and ms since the start.
     pub fn running_requests(&self) -> Vec<(String, NewContainer, u64)> {
-        self.shared.context.enter(|| self.shared.fake.running_requests())
+        self.shared.context.enter(|| self.shared.fake.running_requests(|_| true))
+    }
+
+    /// Those of them to which their user has given this label.
+    pub fn running_with(&self, label: &str) -> Vec<(String, NewContainer, u64)> {
+        self.shared
+            .context
+            .enter(|| self.shared.fake.running_requests(|it| it.spec.labels.contains_key(label)))
     }
 
     /// The value of [`JOB_LABEL`] for each start of a container that has it.
@@ -54,7 +62,7 @@ impl HostEngine {
 
     /// Makes a running container exit with an error.
     pub fn crash_container(&self, id: &str) {
-        self.end_container(id, 3);
+        self.end_container(id, CRASHED);
     }
 
     /// The host that it belongs to.

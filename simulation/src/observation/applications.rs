@@ -11,6 +11,9 @@ pub const VERSION_LABEL: &str = "app.version";
 /// A container that the fleet has not created.
 pub const FOREIGN_LABEL: &str = "app.foreign";
 
+/// The exit code of a program that fails by itself. No stop or kill has it.
+pub const CRASHED: i64 = 3;
+
 /// The names of services. The first two write to a volume.
 pub const DATABASE: &str = "db";
 pub const SECOND_DATABASE: &str = "more";

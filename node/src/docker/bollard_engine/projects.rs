@@ -115,7 +115,8 @@ fn bridge(endpoint: &EndpointSettings) -> Option<(IpAddr, String)> {
 /// `now`: on the host's clock, since 1970.
 fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetails {
     let (state, config) = (found.state.unwrap_or_default(), found.config.unwrap_or_default());
-    let is_running = matches!(convert::state(&state), ContainerState::Running | ContainerState::Paused);
+    let present = convert::state(&state);
+    let is_running = matches!(present, ContainerState::Running | ContainerState::Paused);
     let last_start = state.started_at.as_deref().and_then(unix_time).filter(|at| !at.is_zero());
     let started = last_start.filter(|_| is_running);
     let (health_check, joined) = (health_check(&config), found.host_config.as_ref().map(joined));
@@ -135,6 +136,7 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
         Some((network.clone(), (it.ip_address.as_ref()?.parse().ok()?, names.collect())))
     };
     ContainerDetails {
+        state: present,
         endpoints: networks.iter().filter_map(endpoint).collect(),
         unhealthy_ms: failing.map(|(check, failures)| unhealthy_for(check, failures).as_millis() as u64),
         udp_ports: settings.ports.as_ref().map(udp_ports).unwrap_or_default(),

@@ -26,6 +26,7 @@ impl FakeEngine {
         let Ok(found) = state.containers.get(container) else { return Ok(None) };
         let is_up = found.state.is_up();
         Ok(Some(ContainerDetails {
+            state: found.state,
             endpoints: Default::default(),
             address: is_up.then(|| [172, 17, 0, 2].into()),
             way_back: is_up.then(Default::default),
@@ -101,9 +102,12 @@ impl FakeEngine {
     }
 
     /// The containers that run, also while the engine is down: id, request, and ms since the start.
-    pub fn running_requests(&self) -> Vec<(String, NewContainer, u64)> {
+    pub fn running_requests(
+        &self,
+        is_meant: impl Fn(&NewContainer) -> bool,
+    ) -> Vec<(String, NewContainer, u64)> {
         let (state, now_ms) = (self.state.lock(), Runtime::unix_time_ms());
-        let running = state.containers.all().filter(|it| it.state.is_up());
+        let running = state.containers.all().filter(|it| it.state.is_up() && is_meant(&it.request));
         running
             .map(|it| (it.id.clone(), it.request.clone(), now_ms.saturating_sub(it.started_unix_ms)))
             .collect()

@@ -26,7 +26,7 @@ pub(super) fn running(engines: &[HostEngine]) -> Vec<(ServiceId, HostId)> {
 }
 
 fn end_jobs(engine: &HostEngine) {
-    for (id, container, running_ms) in engine.running_requests() {
+    for (id, container, running_ms) in engine.running_with(ENDS_LABEL) {
         let ends = container.spec.labels.get(ENDS_LABEL).and_then(|text| {
             let (code, after_ms) = text.split_once(' ')?;
             (running_ms >= after_ms.parse().ok()?).then(|| code.parse().ok())?
