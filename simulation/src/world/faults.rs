@@ -35,6 +35,10 @@ impl World {
             let wait = at.saturating_sub(runtime::global_ns());
             runtime::sleep_global(Duration::from_nanos(wait)).await;
             let name = fault.name();
+            // It may end one that was too short for the regular reports.
+            if self.plan.load.applications.is_some() {
+                self.report_conditions();
+            }
             let done = self.apply_fault(fault);
             self.note_fault(Some(fault));
             event!("fault {name} {} {fault:?}", if done { "done" } else { "does not fit" });

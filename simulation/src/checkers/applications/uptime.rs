@@ -10,7 +10,7 @@ use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, Start, is_healthy, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{
-    AppEvent, HostCondition, JOB, Mishap, SIDECAR, ServiceId, WEB, has_data,
+    AppEvent, CRASHED, HostCondition, JOB, Mishap, SIDECAR, ServiceId, WEB, has_data,
 };
 use crate::plan::HostId;
 
@@ -149,9 +149,9 @@ impl Promise for Uptime {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "containers have ended for a reason, and were back in time";
 
-    fn ended(&mut self, picture: &Picture, start: &Start, _: i64) -> Result<bool, String> {
+    fn ended(&mut self, picture: &Picture, start: &Start, code: i64) -> Result<bool, String> {
         let counts = !start.is_foreign && start.service.1 != JOB;
-        self.suspects.extend(counts.then(|| (start.clone(), picture.now)));
+        self.suspects.extend((counts && code != CRASHED).then(|| (start.clone(), picture.now)));
         Ok(counts)
     }
 

@@ -53,8 +53,11 @@ impl Operator<'_> {
         });
         let is_running =
             view.state == ProjectState::Deployed && view.services.iter().all(|it| it.ready >= it.wanted);
-        let version = self.notes(&view.name, |notes| notes.versions.get(&view.revision).copied());
-        let running = Claim::Running { project: view.name.clone(), services: orders::wanted(view), version };
+        let file = self.notes(&view.name, |notes| notes.versions.get(&view.revision).copied());
+        let (mut services, version) = (orders::wanted(view), file.map(|file| file.number));
+        // Without --prune, a service that has left the file stays as it was.
+        services.retain(|name| name != SECOND_DATABASE || file.is_none_or(|file| file.has_second_volume));
+        let running = Claim::Running { project: view.name.clone(), services, version };
         containers.chain(is_running.then_some(running)).collect()
     }
 }

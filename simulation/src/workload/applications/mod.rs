@@ -44,7 +44,7 @@ struct Notes {
     file: Version,
     deploys: u32,
     /// The version of each revision that a deploy has replied.
-    versions: BTreeMap<u64, u32>,
+    versions: BTreeMap<u64, Version>,
     /// A command was meant to stop or remove it, or may have left it so.
     may_be_down: bool,
     /// The points that were listed last: when each was taken, and its holders.
@@ -154,7 +154,7 @@ impl Operator<'_> {
     ) -> Result<(), ClientError> {
         let request = DeployRequest { on: on.map(|host| format!("h{host}")), ..file.request(shape) };
         let begun = client.deploy(&shape.name, &request).await?;
-        self.notes(&shape.name, |notes| notes.versions.insert(begun.revision, file.number));
+        self.notes(&shape.name, |notes| notes.versions.insert(begun.revision, file));
         Ok(())
     }
 
