@@ -44,6 +44,7 @@ use tokio::sync::{Notify, Semaphore};
 
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::{Survey, VolumeOwner};
+pub(crate) use self::failed::ServiceNames;
 pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::table::GroupRoutes;

@@ -3,13 +3,13 @@
 //! A node stores them before it confirms them. So no leader has to repeat them, and a node that
 //! starts without a quorum still serves all ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
-use longshore_core::{GroupId, Runtime};
+use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::projects::{Neighbour, ProjectRoutes};
 use parking_lot::Mutex;
 
@@ -73,6 +73,20 @@ impl Hosting {
         let all = self.table.groups();
         let projects = all.iter().filter(|it| groups.contains(&it.group)).flat_map(|it| &it.projects);
         projects.filter(|it| !it.services.is_empty()).map(|it| it.name.clone()).collect()
+    }
+
+    /// The second host with all images of a project.
+    pub(crate) fn standby_of(&self, project: &str) -> Option<NodeId> {
+        let groups = self.table.groups();
+        let routes = groups.iter().flat_map(|it| &it.projects).find(|it| it.name == project)?;
+        routes.services.iter().find_map(|it| it.site.0.as_ref()?.standby)
+    }
+
+    /// The hosts of the containers in the routes.
+    pub(crate) fn routed_hosts(&self) -> BTreeSet<NodeId> {
+        let groups = self.table.groups();
+        let services = groups.iter().flat_map(|it| &it.projects).flat_map(|it| &it.services);
+        services.flat_map(|it| &it.admitted).map(|(node, _)| *node).collect()
     }
 
     /// Changes with [`Self::neighbours`].

@@ -42,6 +42,8 @@ pub(super) enum Call {
     HandOver(String),
     /// `()`, at once. The container restarts if it has run for longer than this.
     Restart { container: String, older_than_ms: u64 },
+    /// `Option<ServiceNames>`; none if the engine does not answer. Since release 0.16.0.
+    ServicesDown,
 }
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.

@@ -7,6 +7,7 @@
 //! | [`signs_of_life`] | nodes with a replica | whether the host of a silent node lives |
 //! | [`publisher`] | the same | sends all nodes their routes |
 //! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
+//! | [`returns`] | all nodes | what is down on hosts that have just returned |
 //! | [`peers`] | all nodes | the requests between them |
 //!
 //! Must never: write to a log, or ask a host, while all projects run as they should.
@@ -19,6 +20,7 @@ mod peers;
 mod publisher;
 #[cfg(test)]
 mod recorded_tests;
+mod returns;
 mod signs_of_life;
 
 use std::collections::BTreeMap;
@@ -66,6 +68,7 @@ pub(crate) struct Projects {
     router: PartitionRouter,
     outages: Mutex<OutageWatch>,
     signs: Mutex<signs_of_life::SignsOfLife>,
+    absences: Mutex<returns::Absences>,
 }
 
 type Outages = BTreeMap<NodeId, NodeOutage>;
@@ -75,7 +78,8 @@ impl Projects {
         let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
         let outages =
             OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
-        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs: Mutex::default() })
+        let (signs, absences) = Default::default();
+        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs, absences })
     }
 
     /// The proxy of this host, as of its last answer.

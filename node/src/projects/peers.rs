@@ -85,6 +85,7 @@ impl Projects {
             }
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
+            Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
             Call::Tend { project, stops } => {
                 let tended = self.tend_here(&project, stops).await;

@@ -1,4 +1,4 @@
-//! The bytes of requests about projects, as releases 0.14.0 and 0.15.0 encode them.
+//! The bytes of requests about projects, as releases 0.14.0 to 0.16.0 encode them.
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
@@ -7,7 +7,7 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
-use crate::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind};
+use crate::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind, ServiceNames};
 use crate::recorded::{Records, each};
 use crate::wire;
 
@@ -72,6 +72,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("locate", Call::Locate("shop/data/d".into())),
         ("hand-over", Call::HandOver("shop".into())),
         ("restart", Call::Restart { container: "id".into(), older_than_ms: 824 }),
+        ("services-down", Call::ServicesDown),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {
@@ -90,6 +91,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     let failing = vec![("failing-reply", Failing::from([(part(), 821)]))];
     records.check(failing, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let down = vec![("services-down-reply", Some(ServiceNames::from([("shop".into(), "db".into())])))];
+    records.check(down, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     let site = |hold| Site {
         names: [("net".to_owned(), ["www".to_owned()].into())].into(),
         hold,

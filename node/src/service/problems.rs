@@ -48,7 +48,7 @@ codes! {
     VolumeAway "volume-away" Work Warning "A container waits for the host that has its volume.";
     VolumeLost "volume-lost" Work Error "A container's volume was lost with its host.";
     VolumeGone "volume-gone" Work Error "A volume has vanished from its host, so its containers wait.";
-    ContainersDown "containers-down" Work Warning "Containers of projects have exited, or are unhealthy.";
+    ContainersDown "containers-down" Work Warning "Containers of projects are down or unhealthy.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use data_encoding::HEXLOWER;
+use futures_util::future::join;
 use longshore_client::api::service::StatusService;
 use longshore_client::api::types::*;
 use longshore_core::detector::PeerState;
@@ -148,11 +149,12 @@ impl Service {
     /// The same without sessions in groups that have no replica here.
     async fn problems_without_far_gaps(&self) -> Vec<Problem> {
         let mut problems = self.problems_here();
-        problems.extend(self.volume_problems().await);
+        let (of_volumes, of_returns) = join(self.volume_problems(), self.return_problems(&problems)).await;
+        problems.extend(of_volumes.into_iter().chain(of_returns));
         self.with_mutes(problems)
     }
 
-    /// The same without those of volumes: asks no other node.
+    /// The same without those of volumes and of hosts that have just returned: asks no other node.
     pub(crate) fn problems_here(&self) -> Vec<Problem> {
         let status = self.control_status();
         let ring = self.ring_problems();

@@ -67,6 +67,7 @@ impl Service {
     pub(crate) async fn publish_troubles(self: Arc<Self>) {
         loop {
             Runtime::sleep(PUBLISH_INTERVAL).await;
+            self.work.projects.note_absences();
             let (core, mut problems) = (&self.core, self.host_problems());
             problems.extend(self.broken_links().into_iter().chain(self.short_services(self.replicas.led())));
             problems.sort_by_key(|problem| std::cmp::Reverse(problem.code.severity()));

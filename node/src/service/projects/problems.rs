@@ -1,11 +1,11 @@
-//! What `health` says about projects and the proxy. It asks no other node.
+//! What `health` says about projects and the proxy.
 
 use std::collections::BTreeSet;
 
-use longshore_core::GroupId;
+use longshore_core::{GroupId, NodeId};
 use longshore_model::operations::Kept;
 
-use crate::hosting::{PortRemark, RemarkKind};
+use crate::hosting::{PortRemark, RemarkKind, ServiceNames};
 use crate::ring::PartitionReplica;
 use crate::service::Service;
 use crate::service::problems::{Code, Problem};
@@ -52,17 +52,33 @@ impl Service {
     }
 
     fn container_problems(&self) -> Vec<Problem> {
-        let (hosting, host) = (self.work.projects.hosting(), self.node_name(self.core.me));
-        let down = hosting.failed_services();
-        let lack = down.first().map(|(project, _)| {
-            let names: Vec<String> =
-                down.iter().map(|(project, service)| format!("{project}/{service}")).collect();
-            let names = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
-            let what = format!("containers on {host} have exited, or are unhealthy: {names}");
-            Problem::new(Code::ContainersDown, what, format!("see `longshore deploy ls {project}`"))
-        });
+        let hosting = self.work.projects.hosting();
+        let down = self.containers_down(self.core.me, &hosting.failed_services());
         let gone = hosting.vanished_volumes().into_iter();
-        gone.map(|(what, remedy)| Problem::new(Code::VolumeGone, what, remedy)).chain(lack).collect()
+        gone.map(|(what, remedy)| Problem::new(Code::VolumeGone, what, remedy)).chain(down).collect()
+    }
+
+    fn containers_down(&self, node: NodeId, down: &ServiceNames) -> Option<Problem> {
+        let remedy = format!("see `longshore deploy ls {}`", down.first()?.0);
+        let names: Vec<String> =
+            down.iter().map(|(project, service)| format!("{project}/{service}")).collect();
+        let names = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
+        let what = format!("containers on {} are down or unhealthy: {names}", self.node_name(node));
+        Some(Problem::new(Code::ContainersDown, what, remedy).of([node]))
+    }
+
+    /// Asks the hosts that have just returned for what is not among `known`.
+    pub(in crate::service) async fn return_problems(&self, known: &[Problem]) -> Vec<Problem> {
+        let is_known = |node| known.iter().any(|it| it.code == Code::ContainersDown && it.nodes == [node]);
+        let problem = |(node, down): (NodeId, Option<ServiceNames>)| match down {
+            _ if is_known(node) => None,
+            Some(down) => self.containers_down(node, &down),
+            None => {
+                let what = format!("{} has not confirmed that its containers run", self.node_name(node));
+                Some(Problem::new(Code::ContainersDown, what, "see `longshore deploy ls`").of([node]))
+            }
+        };
+        Box::pin(self.work.projects.down_after_returns()).await.into_iter().filter_map(problem).collect()
     }
 
     fn projects_apart(&self) -> Option<Problem> {
