@@ -80,7 +80,6 @@ pub(crate) struct PointsOptions {
     pub(crate) router: PartitionRouter,
     pub(crate) transport: TransportRef,
     pub(crate) expected: Arc<ExpectedContainers>,
-    pub(crate) neighbours: Neighbours,
     pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -90,16 +89,12 @@ pub(crate) struct PointsOptions {
     pub(crate) stop: CancellationToken,
 }
 
-/// Lists the projects of all groups.
-pub(crate) type Neighbours = Box<dyn Fn() -> Vec<longshore_model::projects::Neighbour> + Send + Sync>;
-
 /// See the module's docs. One per node.
 pub(crate) struct Points {
     core: Arc<Core>,
     router: PartitionRouter,
     transport: TransportRef,
     expected: Arc<ExpectedContainers>,
-    neighbours: Neighbours,
     volumes: Option<Arc<dyn VolumeHost>>,
     leases: Arc<Leases>,
     lifecycle: Arc<Lifecycle>,
@@ -126,7 +121,6 @@ impl Points {
             router,
             transport,
             expected,
-            neighbours,
             volumes,
             leases,
             lifecycle,
@@ -140,7 +134,6 @@ impl Points {
             router,
             transport,
             expected,
-            neighbours,
             volumes,
             leases,
             lifecycle,

@@ -15,8 +15,8 @@ use crate::operations::{candidate, unable};
 
 impl Points {
     /// The nodes that meet the requirements of all runs, the best first: those with enough memory,
-    /// then holders of the point, then those in another zone than the node to `avoid`, then by free
-    /// memory. Projects on one network rank them alike.
+    /// then holders of the point, then the project's standby, then those in another zone than the node
+    /// to `avoid`, then by free memory. Projects on one network rank them alike.
     ///
     /// # Errors
     /// Why there is none.
@@ -48,18 +48,23 @@ impl Points {
         }
         let needed =
             runs.iter().fold(0, |sum, run| run.spec.container.needed_memory_bytes().saturating_add(sum));
+        let hosting = &self.lifecycle.hosting;
+        let setup = runs.iter().find_map(|run| run.spec.container.service.as_ref());
+        // Another holder has only the images of the services with data.
+        let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
         candidates.sort_by_key(|candidate| {
             let holds = point.is_some_and(|point| point.complete().any(|node| node == candidate.node));
             (
                 !candidate.has_memory(needed),
                 !holds,
+                Some(candidate.node) != standby,
                 zone.is_some() && candidate.zone == zone,
                 Reverse(candidate.load.map(|load| load.memory_free_bytes)),
             )
         });
         let mut nodes: Vec<NodeId> = candidates.into_iter().map(|candidate| candidate.node).collect();
-        if let Some(setup) = runs.iter().find_map(|run| run.spec.container.service.as_ref()) {
-            let all = (self.neighbours)();
+        if let Some(setup) = setup {
+            let all = hosting.neighbours();
             all.iter().filter(|it| it.name == setup.project).for_each(|own| own.rank_hosts(&all, &mut nodes));
         }
         Ok(nodes)

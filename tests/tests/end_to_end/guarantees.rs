@@ -159,6 +159,9 @@ fn host_without_a_quorum_restarts_its_containers_also_after_a_reboot() {
     println!("it serves {:?} after the engine's start", watch.elapsed());
     assert!(stopped.started(&hosts, 2).starts_with("exited"));
     assert!(await_text(&hosts, 2, "status", "none known").contains("recover plan"));
+
+    docker(&hosts, 2, &["rm", "--force", &shop.container()]);
+    await_text(&hosts, 2, "health", "containers on p3 are down or unhealthy: shop0/db");
 }
 
 #[test]
@@ -233,12 +236,18 @@ fn broken_link_and_stalled_guard_kill_nothing_and_a_failover_keeps_the_last_depl
 
     // Without a schedule, the deploy ends with no point. The holders have the image of the old one.
     hosts.run(0, "session set shop0 --no-points").ok();
+    // Only the standby gets the image of a service without data.
+    let web = server("web", "echo", "").replace("${IMAGE}", &hosts.engines.other_small_image().to_string());
+    let text = std::fs::read_to_string(&shop.file).expect("the file exists");
+    hosts.write("shop0/compose.yaml", &text.replace("services:\n", &format!("services:\n{web}")));
     shop.update(&hosts, 0, "2").run().ok();
+    let standby = hosts.project(0, "shop0").standby;
     shop.write(&hosts, home, "lost");
     hosts.engines.stop_registry().expect("the registry stops");
     lose(&mut hosts, home);
     hosts.run(third, "session failover shop0 --confirmed-off --yes").ok();
     shop.await_answer(&hosts, third, "2", "kept");
+    assert_eq!(hosts.project(third, "shop0").host, standby);
     await_text(&hosts, third, "deploy ls", "running");
 }
 

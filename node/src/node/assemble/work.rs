@@ -170,13 +170,11 @@ impl Base<'_> {
         leases: Arc<Leases>,
         lifecycle: Arc<Lifecycle>,
     ) -> Arc<Points> {
-        let hosting = Arc::clone(&lifecycle.hosting);
         let points = Points::new(PointsOptions {
             core: self.core.clone(),
             router: self.router(),
             transport: self.transport.clone(),
             expected: self.intake.expected.clone(),
-            neighbours: Box::new(move || hosting.neighbours()),
             volumes,
             leases,
             lifecycle,
