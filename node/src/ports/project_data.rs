@@ -36,6 +36,8 @@ pub trait DataHost: Send + Sync + 'static {
     fn image_volumes<'a>(&'a self, image: &'a ImageReference) -> DataResult<'a, Vec<String>>;
     /// All containers of the engine.
     fn mount_users(&self) -> DataResult<'_, Vec<MountUser>>;
+    /// Those with this value of a label. The engine takes milliseconds for each that it lists.
+    fn mount_users_with<'a>(&'a self, label: &'a str, value: &'a str) -> DataResult<'a, Vec<MountUser>>;
     /// As `docker run --restart` takes it; `no` also for a container that is gone.
     fn restart_policy<'a>(&'a self, container: &'a str) -> DataResult<'a, String>;
     fn set_restart_policy<'a>(&'a self, container: &'a str, policy: &'a str) -> DataResult<'a, ()>;

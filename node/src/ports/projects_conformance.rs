@@ -36,6 +36,11 @@ async fn volumes_are_read_and_go_only_when_unused(host: &dyn DataHost, suite: &S
     let mounts = users.into_iter().filter(|user| user.id == id).flat_map(|user| user.mounts);
     let expected = Mounted { source: VOLUME.into(), target: "/data".into(), is_writable: true };
     assert_eq!(mounts.collect::<Vec<_>>(), [expected]);
+    for (value, ids) in [("writer", vec![id.clone()]), ("write", Vec::new())] {
+        let users =
+            host.mount_users_with("dev.longshore.conformance", value).await.expect("the engine answers");
+        assert_eq!(Vec::from_iter(users.into_iter().map(|user| user.id)), ids);
+    }
     assert_eq!(host.restart_policy(&id).await.expect("the engine answers"), "no");
     host.remove_volume(VOLUME).await.expect("a volume in use is no error");
     assert!(exists().await);
@@ -83,9 +88,10 @@ async fn containers_have_details_and_names(host: &dyn ProjectHost, suite: &Suite
 
     // Whether it runs, has an address, and has ever exited.
     let state = async || {
-        let ContainerDetails { running_ms, address, has_exited, health, unhealthy_ms, .. } =
+        let ContainerDetails { state, running_ms, address, has_exited, health, unhealthy_ms, .. } =
             host.details(&id).await.expect("the engine answers").expect("the container exists");
         assert_eq!((health, unhealthy_ms), (Health::Unchecked, None));
+        assert_eq!(state, suite.inspect(&id).await.state);
         (running_ms.is_some(), address.is_some(), has_exited)
     };
     assert_eq!(state().await, (false, false, false));

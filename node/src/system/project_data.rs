@@ -43,7 +43,11 @@ impl DataHost for LocalData {
     }
 
     fn mount_users(&self) -> HostResult<'_, Vec<MountUser>> {
-        Box::pin(async move { self.engine()?.mount_users().await })
+        Box::pin(async move { self.engine()?.mount_users(None).await })
+    }
+
+    fn mount_users_with<'a>(&'a self, label: &'a str, value: &'a str) -> HostResult<'a, Vec<MountUser>> {
+        Box::pin(async move { self.engine()?.mount_users(Some((label, value))).await })
     }
 
     fn restart_policy<'a>(&'a self, container: &'a str) -> HostResult<'a, String> {

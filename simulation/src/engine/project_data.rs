@@ -31,6 +31,11 @@ impl DataHost for SimulatedHost {
         self.with(|fake| fake.mount_users())
     }
 
+    fn mount_users_with<'a>(&'a self, label: &'a str, value: &'a str) -> HostResult<'a, Vec<MountUser>> {
+        let all = self.mount_users();
+        Box::pin(async move { Ok(all.await?.into_iter().filter(|it| it.label(label) == value).collect()) })
+    }
+
     fn restart_policy<'a>(&'a self, _: &'a str) -> HostResult<'a, String> {
         self.with(|_| Ok("no".to_owned()))
     }

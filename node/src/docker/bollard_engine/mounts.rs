@@ -36,9 +36,16 @@ fn user(listed: ContainerSummary) -> Option<MountUser> {
 }
 
 impl BollardEngine {
-    /// Newest first, as the engine lists them.
-    pub(crate) async fn mount_users(&self) -> Result<Vec<MountUser>, EngineError> {
-        let (connection, options) = (self.connect().await?, ListContainersOptionsBuilder::new().all(true));
+    /// Newest first, as the engine lists them. `label`: only those that have it with this value.
+    pub(crate) async fn mount_users(
+        &self,
+        label: Option<(&str, &str)>,
+    ) -> Result<Vec<MountUser>, EngineError> {
+        let (connection, mut options) =
+            (self.connect().await?, ListContainersOptionsBuilder::new().all(true));
+        if let Some((label, value)) = label {
+            options = options.filters(&[("label", vec![format!("{label}={value}")])].into_iter().collect());
+        }
         let listed = self.query(connection.docker.list_containers(Some(options.build()))).await?;
         Ok(listed.into_iter().flatten().filter_map(user).collect())
     }

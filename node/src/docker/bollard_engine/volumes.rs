@@ -85,7 +85,7 @@ impl BollardEngine {
 
     /// `volumes`: their names, or absolute paths of the host.
     pub(crate) async fn volume_users(&self, volumes: &[String]) -> Result<Vec<VolumeUser>, EngineError> {
-        let mut listed = if volumes.is_empty() { Vec::new() } else { self.mount_users().await? };
+        let mut listed = if volumes.is_empty() { Vec::new() } else { self.mount_users(None).await? };
         listed
             .retain(|user| user.mounts.iter().any(|mount| volumes.iter().any(|source| mount.is_of(source))));
         let (connection, mut users) = (self.connect().await?, Vec::new());

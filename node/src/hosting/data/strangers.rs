@@ -55,6 +55,11 @@ fn sources<'a>(specs: &[&'a ContainerSpec]) -> Vec<(&'a ServiceSetup, &'a Folder
     all.filter(|(_, source)| seen.insert(&source.path)).collect()
 }
 
+/// Whether it may have something that is [`Guarded`].
+fn may_have_data(spec: &ContainerSpec) -> bool {
+    !spec.mounts.is_empty() || !spec.named_volumes().is_empty() || !sources(&[spec]).is_empty()
+}
+
 impl Hosting {
     pub(super) fn is_of_the_fleet(&self, user: &MountUser) -> bool {
         Origin::of(&user.labels, &user.name, &self.parts.core.fleet.to_string()).is_some()
@@ -73,7 +78,7 @@ impl Hosting {
         &self,
         setup: &ServiceSetup,
     ) -> Result<(), EngineError> {
-        let users = self.data_host().mount_users().await?;
+        let users = self.data_host().mount_users_with(COMPOSE_PROJECT_LABEL, &setup.project).await?;
         // `docker compose up` replaces a container of the fleet, and starts its own a moment later.
         let may_run = |user: &MountUser| user.is_up || user.labels.contains_key(COMPOSE_REPLACE_LABEL);
         let writes = |user: &&MountUser| {
@@ -186,7 +191,11 @@ impl Hosting {
         specs: &[ContainerSpec],
         compares: bool,
     ) -> Result<Survey, EngineError> {
-        let (specs, users) = (Vec::from_iter(specs), self.data_host().mount_users().await?);
+        let (specs, host) = (Vec::from_iter(specs), self.data_host());
+        let users = match specs.iter().any(|spec| may_have_data(spec)) {
+            true => host.mount_users().await?,
+            false => host.mount_users_with(COMPOSE_PROJECT_LABEL, project).await?,
+        };
         let services: Vec<&str> =
             specs.iter().filter_map(|it| Some(&*it.service.as_ref()?.service)).collect();
         let (mut survey, is_of_compose) =

@@ -143,8 +143,8 @@ impl Hosting {
         if hosted.iter().all(|it| it.label(PROJECT_LABEL) != name) {
             return Ok(());
         }
-        let users = self.data_host().mount_users().await?;
-        if users.iter().all(|user| user.label(PROJECT_LABEL) != name || user.mounts.is_empty()) {
+        let users = self.data_host().mount_users_with(PROJECT_LABEL, name).await?;
+        if users.iter().all(|user| user.mounts.is_empty()) {
             return Ok(());
         }
         let Some(info) = self.read_project(name).await? else { return Ok(()) };
@@ -183,7 +183,8 @@ impl Hosting {
     /// The running containers that may write their data only when they are stopped.
     pub(crate) async fn awaiting_data(&self, name: &str) -> Result<Vec<String>, EngineError> {
         let Some(info) = self.read_project(name).await? else { return Ok(Vec::new()) };
-        let (hosted, users) = (self.hosted().await?, self.data_host().mount_users().await?);
+        let (hosted, users) =
+            (self.hosted().await?, self.data_host().mount_users_with(PROJECT_LABEL, name).await?);
         let awaits = |spec: &ContainerSpec| {
             let service = spec.service.as_ref().and_then(|setup| info.project.service(&setup.service));
             service.is_some_and(|it| {
