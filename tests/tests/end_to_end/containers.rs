@@ -310,9 +310,9 @@ fn a_node_with_a_new_data_folder_removes_the_old_copies_on_its_host() {
     testbed.fleet.join(spec);
     eventually("the old copy to be removed", TIMEOUT, || engine_containers(&testbed, dead).is_empty());
     assert_eq!(others.iter().map(|number| running(&testbed, *number)).sum::<usize>(), 3);
-    let nodes = testbed.fleet.peers[others[0]].http().nodes().expect("nodes").nodes;
-    let state = |name: &str| nodes.iter().find(|node| node.name == name).map(|node| node.state);
-    assert_eq!((state(&old), state("new-name")), (Some(NodeState::Failed), Some(NodeState::Alive)));
+    // The copy can be gone before the 10 s in which a silent node is only suspected.
+    testbed.fleet.wait_node_state(others[0], &old, NodeState::Failed, TIMEOUT);
+    testbed.fleet.wait_node_state(others[0], "new-name", NodeState::Alive, TIMEOUT);
 }
 
 #[test]
