@@ -219,7 +219,7 @@ def busy_seconds() -> float:
 
 
 def connections(hosts: Hosts, seconds: int = 120, rate: int = 5_000) -> None:
-    """Client, proxies and nginx share the processors, so the engine's own port shows what the others leave to the proxies."""
+    """The engine's own port is the baseline: it shows the processor time that the client and nginx need."""
     deploy_nginx(hosts, {"target": 80, "published": str(ENGINE_PORT), "mode": "host"})
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))

@@ -114,7 +114,7 @@ class Notes(Guestbook):
 
 class WordPress(Site):
     USER, PASSWORD = "admin", "only-for-this-benchmark"
-    # Posts in one answer. Thousands would not come within the time limit of a request.
+    # Posts in one answer. Thousands may not come within the time limit of a request.
     PAGE = 250
 
     def call(self, method: str, *arguments: Any, address: str | None = None) -> Any:

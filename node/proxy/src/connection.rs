@@ -55,7 +55,7 @@ impl Shared {
     /// Runs `work` as one connection, or drops it if there are too many.
     pub(crate) fn start(&self, work: impl Future + Send + 'static) {
         if self.connections.len() < self.connections_max {
-            // Each future around it would have room for two copies of it.
+            // Boxed, because each future that wraps it would otherwise store it again.
             let work = self.abort.clone().run_until_cancelled_owned(Box::pin(work));
             let token = self.connections.token();
             Runtime::run_task("connection", async move {

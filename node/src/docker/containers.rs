@@ -278,7 +278,7 @@ pub struct HealthCheck {
 /// What a listing of containers does not tell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerDetails {
-    /// At the same moment as the other fields. That of a listing may be older.
+    /// Read together with the other fields. The state in a listing may be older.
     pub state: ContainerState,
     /// Where the host reaches it. `None`: it has no network, or does not run.
     pub address: Option<IpAddr>,

@@ -10,7 +10,8 @@
 //! | [`returns`] | all nodes | what is down on hosts that have just returned |
 //! | [`peers`] | all nodes | the requests between them |
 //!
-//! Must never: write to a log, or ask a host, while all projects run as they should.
+//! Must never: write to a log, or ask a host, while all projects run as they should. Only
+//! [`returns`] asks then, on behalf of a client.
 
 mod calls;
 mod common_failures;

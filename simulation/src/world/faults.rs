@@ -35,7 +35,7 @@ impl World {
             let wait = at.saturating_sub(runtime::global_ns());
             runtime::sleep_global(Duration::from_nanos(wait)).await;
             let name = fault.name();
-            // It may end one that was too short for the regular reports.
+            // This step may end an outage that was too short for the periodic report.
             if self.plan.load.applications.is_some() {
                 self.report_conditions();
             }
