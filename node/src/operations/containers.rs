@@ -123,6 +123,8 @@ impl RunAttempt<'_> {
                     checked => break checked?,
                 }
             }
+        } else if kept.is_some() {
+            self.hosting.check_volumes(&new.spec.named_volumes()).await?;
         }
         self.confirm().await;
         if new.spec.more.option("attach").is_some() {

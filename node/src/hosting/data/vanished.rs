@@ -31,11 +31,11 @@ const LOOK_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Who uses a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VolumeOwner {
-    session: SessionId,
+    pub(super) session: SessionId,
     /// A user begins anew by removing the project or the run. That changes this number.
-    life: u64,
+    pub(super) life: u64,
     /// The name of the service, or the id of the run.
-    user: String,
+    pub(super) user: String,
 }
 
 /// What a volume had when this node last knew.
@@ -105,6 +105,18 @@ impl VolumeOwner {
 }
 
 impl VolumeNote {
+    /// `None`: there is nothing to miss. A volume appears only with its first container.
+    pub(super) fn first(volume: &str, owner: &VolumeOwner, found: Found) -> Option<Self> {
+        matches!(found, Found::Empty | Found::Filled).then(|| Self {
+            volume: volume.to_owned(),
+            session: owner.session.clone(),
+            life: owner.life,
+            users: BTreeSet::new(),
+            content: Content::Unknown,
+            may_be_empty: false,
+        })
+    }
+
     /// The note after a look.
     pub(super) fn after(mut self, found: Found, occasion: Occasion) -> Self {
         use Content::*;
@@ -112,7 +124,7 @@ impl VolumeNote {
         self.content = match (self.content, found, occasion) {
             (_, Found::Filled, _) => Data,
             (content, Found::Unreadable, _) | (content @ Gone, ..) => content,
-            (Nothing, _, Occasion::Start) => Unknown,
+            (Nothing, Found::Empty, Occasion::Start) => Unknown,
             (Nothing, ..) | (_, Found::Empty, Occasion::Rest) => Nothing,
             (_, Found::Missing, _) => Gone,
             (Data, Found::Empty, Occasion::Start) if !self.may_be_empty => Gone,
@@ -200,16 +212,8 @@ impl Hosting {
                 continue;
             }
             let found = self.find(volume).await?;
-            let new = VolumeNote {
-                volume: (*volume).to_owned(),
-                session: owner.session.clone(),
-                life: owner.life,
-                users: BTreeSet::new(),
-                content: Content::Unknown,
-                may_be_empty: false,
-            };
             let change = |known: Option<VolumeNote>| {
-                let mut note = known.filter(is_same).or(Some(new).filter(|_| found != Found::Unreadable))?;
+                let mut note = known.filter(is_same).or_else(|| VolumeNote::first(volume, owner, found))?;
                 note.users.insert(owner.user.clone());
                 Some(note.after(found, Occasion::Anytime))
             };
@@ -242,7 +246,7 @@ impl Hosting {
     }
 
     /// Fails if one of these volumes is gone, and its session has not begun anew since.
-    /// Call it before a container is created.
+    /// Call it before a container is created, and again before it starts.
     pub(crate) async fn check_volumes(&self, volumes: &[&str]) -> Result<(), EngineError> {
         self.check_at(volumes, Occasion::Start).await
     }
