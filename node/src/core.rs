@@ -67,6 +67,12 @@ impl Core {
         if node == self.me { PeerState::Alive } else { self.monitor.state(node) }
     }
 
+    /// Whether most voters of a group are alive. To a leader that is cut off, all others seem gone.
+    pub(crate) fn hears_a_majority(&self, group: &GroupStatus) -> bool {
+        let heard = group.voters.iter().filter(|voter| self.peer_state(voter.node) == PeerState::Alive);
+        2 * heard.count() > group.voters.len()
+    }
+
     /// How far the wall clock of `node` is ahead of this node's. `None` if it was not measured yet.
     pub(crate) fn clock_skew_ms(&self, node: NodeId) -> Option<i64> {
         self.monitor.clock_skew_ms(node).or_else(|| self.loads.clock_skew_ms(node))

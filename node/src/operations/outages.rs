@@ -23,6 +23,9 @@ const ENGINE_DOWN_MAX: Duration = Duration::from_secs(45);
 /// How long a node must be dead before its parts of operations on all nodes end. Until then, it may
 /// be restarting. Operations that are submitted later leave it out.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
+/// How long a node that was cut off needs to hear all others again, some through a third host.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
 /// Why a node cannot do its work, from the least to the most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NodeOutage {
@@ -51,12 +54,14 @@ pub(crate) struct OutageWatch {
     dead: BTreeSet<NodeId>,
     /// Nodes whose engine does not answer, or that have none, and since when.
     engineless: BTreeMap<NodeId, Instant>,
+    /// When this node last heard a peer again after it had heard no majority.
+    returned: Option<Instant>,
 }
 
 impl OutageWatch {
     pub(crate) fn new(core: Arc<Core>, shutdown_notices: Arc<ShutdownNotices>, gone_after: Duration) -> Self {
         let (suspects, dead, engineless) = Default::default();
-        Self { core, shutdown_notices, gone_after, suspects, dead, engineless }
+        Self { core, shutdown_notices, gone_after, suspects, dead, engineless, returned: None }
     }
 
     /// As of the last [`Self::find`].
@@ -69,9 +74,25 @@ impl OutageWatch {
         self.suspects.get(&node).or(self.engineless.get(&node)).map(Instant::elapsed)
     }
 
+    /// Whether this node may just have been cut off itself. The silence of others then proves nothing.
+    fn is_reconnecting(&mut self) -> bool {
+        let was_cut_off = || {
+            self.core.group.with_state(|state| {
+                let silent = state.membership.members().filter(|it| self.suspects.contains_key(&it.id));
+                2 * silent.count() >= state.membership.members().count()
+            })
+        };
+        let is_back = |node: &NodeId| self.core.peer_state(*node) == PeerState::Alive;
+        if self.suspects.keys().any(is_back) && was_cut_off() {
+            self.returned = Some(Instant::now());
+        }
+        self.returned.is_some_and(|at| at.elapsed() < RECONNECT_TIME)
+    }
+
     /// The nodes that cannot do their work.
     pub(crate) fn find(&mut self) -> BTreeMap<NodeId, NodeOutage> {
         let (now, gone_after) = (Instant::now(), self.gone_after);
+        let silence_max = if self.is_reconnecting() { MOVE_AFTER } else { Duration::MAX };
         self.dead.clear();
         let (core, shutdown_notices, dead) = (&self.core, &self.shutdown_notices, &mut self.dead);
         let (suspects, engineless) = (&mut self.suspects, &mut self.engineless);
@@ -96,7 +117,7 @@ impl OutageWatch {
                             shutdown_notices.forget(node.id);
                             *since = heard;
                         }
-                        now - *since
+                        (now - *since).min(silence_max)
                     }
                 };
                 if silent_for >= GIVE_UP_AFTER {

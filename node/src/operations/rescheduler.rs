@@ -147,7 +147,8 @@ impl Rescheduler {
         }
         let now = replica.log_time();
         // Most passes find nothing, and need no further data.
-        if !replica.with_state(|machine| has_work(machine.operations(), outages, now)) {
+        let has_work = replica.with_state(|machine| has_work(machine.operations(), outages, now));
+        if !has_work || !self.core.hears_a_majority(&replica.status()) {
             return;
         }
         let open = open.get_or_insert_with(|| open_parts(&self.core, &self.replicas));

@@ -169,8 +169,8 @@ impl Projects {
         }
         let asked = Instant::now();
         let is_confirmed = replica.read_barrier().await.is_ok() && asked.elapsed() < CONFIRMATION_MAX;
-        let now = self.find_outages();
-        is_confirmed && gone.iter().all(|(node, how)| now.get(node) >= Some(how))
+        let (is_connected, now) = (core.hears_a_majority(&replica.status()), self.find_outages());
+        is_confirmed && is_connected && gone.iter().all(|(node, how)| now.get(node) >= Some(how))
     }
 
     /// A deploy of the same services, if one of their secrets has a new value.
