@@ -236,8 +236,12 @@ fn projects_are_encoded_as_recorded() {
         Deployment { is_of_0_15: true.into(), take_over: Some(NODE).into(), ..Deployment::default() };
     records.check_standard(vec![("deployment.take-over", take_over)]);
     let (patience, completed_at) = (Patience::For(731), [(732, LogTime(733))].into());
-    let continuity =
-        Continuity { patience, begun: LogTime(734), completed_at, failed_over_to: Some(LogTime(735)) };
+    let continuity = Continuity {
+        patience,
+        begun: LogTime(734),
+        completed_at,
+        lost_between: Some((LogTime(735), LogTime(736))),
+    };
     records
         .check_stored(vec![("project.continuity", Project { continuity: continuity.into(), ..project() })]);
     let endless = Deployment { patience: Some(Patience::Endless).into(), ..Deployment::default() };

@@ -36,8 +36,8 @@ pub struct Continuity {
     pub begun: LogTime,
     /// When each of [`Project::completed`] was noted.
     pub completed_at: BTreeMap<u64, LogTime>,
-    /// A failover has restored a point of this time, and its job has not ended.
-    pub failed_over_to: Option<LogTime>,
+    /// Until the job of a failover has ended: the times of its point and of its switch.
+    pub lost_between: Option<(LogTime, LogTime)>,
 }
 
 /// What a job has switched to.
@@ -89,8 +89,8 @@ impl Project {
         }
         self.place_later_volumes(switched, (operations, session), id);
         self.edits += 1;
-        self.continuity.failed_over_to = match switched {
-            Switched::FailedOver(taken) => Some(taken),
+        self.continuity.lost_between = match switched {
+            Switched::FailedOver(taken) => Some((taken, now)),
             Switched::Moved | Switched::Restored => None,
         };
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
@@ -135,10 +135,12 @@ impl Project {
 
     /// Goes on with the last deploy once a failover has ended, if its point was from before that.
     pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
-        let Some(taken) = self.continuity.failed_over_to.take_if(|_| session.job.is_none()) else { return };
+        let Some((taken, switched)) = self.continuity.lost_between.take_if(|_| session.job.is_none()) else {
+            return;
+        };
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return);
-        let is_undone =
-            |version: &u64| self.continuity.completed_at.get(version).is_some_and(|at| *at > taken);
+        let is_lost = |at: &LogTime| taken < *at && *at <= switched;
+        let is_undone = |version: &u64| self.continuity.completed_at.get(version).is_some_and(is_lost);
         let undone: Vec<u64> = self.services.iter().map(Service::version).filter(is_undone).collect();
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
