@@ -376,7 +376,12 @@ fn twenty_samples_serve_on_every_host() {
         return;
     }
     let (_machine, hosts) = (machine::lock_shared(), Hosts::start("samples"));
-    let listed = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/compose/samples"));
+    // Some write to their folders.
+    let copy = hosts.write("samples/.keep", "").with_file_name("");
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/compose/samples/.");
+    let copied = std::process::Command::new("cp").arg("-a").arg(samples).arg(&copy).status();
+    assert!(copied.expect("cp can be run").success());
+    let listed = std::fs::read_dir(copy);
     let folders: BTreeSet<PathBuf> =
         listed.expect("it exists").flatten().map(|it| it.path()).filter(|it| it.is_dir()).collect();
     let folders: Vec<(u16, PathBuf)> = (0..).zip(folders).collect();
