@@ -23,7 +23,7 @@ pub(in crate::cli) struct ScheduleArgs {
     /// What happens when the session's host dies [default: manual]
     #[arg(long, value_enum, ignore_case = true)]
     failover: Option<FailoverArg>,
-    /// With --failover auto: fail over only if that loses the writes of at most this long, such as 20m
+    /// Longest period of writes that an automatic failover may lose, such as 20m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_loss: Option<Duration>,
 }
