@@ -85,6 +85,10 @@ impl Points {
             let (what, hint) = self.loss_of(home, state, session, (runs, now));
             return gap(what, hint, policy.is_some());
         }
+        let gap = |what, hint, is_failure| match self.router.lacks_quorum_for(name) {
+            true => gap(what, "longshore recover plan".to_owned(), is_failure),
+            false => gap(what, hint, is_failure),
+        };
         let Some((session, policy)) = session.zip(policy) else {
             let hint = format!("longshore session set {name} --points every=15m,keep=24h");
             return gap(format!("{state}, and none is planned"), hint, false)

@@ -18,9 +18,7 @@ impl Points {
         let point = session.restorable().find(|point| point.complete().any(|node| self.responds(node)))?;
         let name = &session.name;
         Some(match self.usual_point(session) {
-            _ if self.router.has_lost_control() || self.router.lost_group_of(name).is_some() => {
-                "longshore recover apply --failover".to_owned()
-            }
+            _ if self.router.lacks_quorum_for(name) => "longshore recover apply --failover".to_owned(),
             Some(usual) if usual.id == point.id => format!("longshore session failover {name}"),
             _ => format!("longshore session failover {name} --point {}", point.id),
         })

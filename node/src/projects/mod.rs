@@ -120,6 +120,7 @@ impl Projects {
             let former = control.membership.all().filter(|node| !node.standing.is_member());
             hosts.former = former.map(|node| (node.id, node.profile.name.clone())).collect();
         });
+        hosts.lack_a_quorum = !outages.is_empty() && self.router.lacks_a_quorum();
         let (lost, watch) =
             (hosts.states.iter().filter(|(_, it)| **it == HostState::Lost), self.outages.lock());
         let away_ms = |node: NodeId| watch.away_for(node).unwrap_or_default().as_millis() as u64;

@@ -72,6 +72,17 @@ impl PartitionRouter {
         self.lack_a_majority(&Vec::from_iter(self.core.group.status().voters.iter().map(|voter| voter.node)))
     }
 
+    /// Whether a session cannot be changed, since its group or the control group has no quorum.
+    pub(crate) fn lacks_quorum_for(&self, session: &SessionId) -> bool {
+        self.has_lost_control() || self.lost_group_of(session).is_some()
+    }
+
+    /// Whether any group has no quorum. Its missing nodes then cannot be removed.
+    pub(crate) fn lacks_a_quorum(&self) -> bool {
+        self.has_lost_control()
+            || self.groups().is_ok_and(|all| all.groups().any(|group| self.has_lost_quorum(group)))
+    }
+
     /// This node's replica of a group, unless it is a new one that still gets the group's state.
     pub(crate) fn serving_replica(&self, group: GroupId) -> Option<PartitionReplica> {
         let is_member = |replica: &PartitionReplica| {

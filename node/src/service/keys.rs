@@ -163,7 +163,8 @@ pub(super) fn router_error(error: PartitionRouterError) -> ApiError {
             let hint = match error.code {
                 ErrorCode::NoQuorum => {
                     "nothing was done; a majority of the group's replicas must be running and able to \
-                     reach each other: see `longshore group ls`"
+                     reach each other: see `longshore group ls`. If nodes will not return, see \
+                     `longshore recover plan`"
                 }
                 ErrorCode::OutcomeUnknown => {
                     "read the key before you retry: its version shows whether it was written"

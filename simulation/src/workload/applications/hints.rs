@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use longshore_client::api::client::Client;
 
-use super::{Operator, orders, shell, watch};
+use super::{AFTERMATH, Operator, orders, shell, watch};
 use crate::observation::applications::*;
 use crate::plan::HostId;
 use crate::plan::applications::{Order, ProjectShape};
@@ -26,6 +26,12 @@ const PATIENCE_S: u32 = 100;
 
 fn is_reading(line: &str) -> bool {
     line.split(' ').take(3).any(|word| READING.contains(&word))
+}
+
+/// The first command in the output of `look` that begins with `start`.
+async fn printed_by(client: &Client, look: &str, start: &str) -> Option<String> {
+    let shown = shell::run(client.clone(), look).await.ok()?;
+    shell::commands_in(&shown.text).into_iter().find(|line| line.starts_with(start))
 }
 
 impl Operator<'_> {
@@ -56,6 +62,9 @@ impl Operator<'_> {
 
     /// Life goes on after a recovery.
     pub(super) async fn deploy_again(&self) {
+        if let Err(why) = self.regain_quorums().await {
+            return self.tell(AppEvent::Followed(Err(why)));
+        }
         for shape in &self.load.projects {
             if self.expected(shape).await.is_empty() {
                 continue;
@@ -68,6 +77,20 @@ impl Operator<'_> {
         }
     }
 
+    /// Applications run without a quorum, but a deploy needs one.
+    async fn regain_quorums(&self) -> Result<(), String> {
+        let Some((host, client)) = self.any_node() else { return Ok(()) };
+        let Some(plan) = printed_by(&client, "longshore status", "longshore recover plan").await else {
+            return Ok(());
+        };
+        let apply = printed_by(&client, &plan, "longshore recover apply").await;
+        let apply = apply.ok_or_else(|| format!("`{plan}` was printed as a hint, and offers nothing"))?;
+        let enter = async |client| self.type_hint(&client, apply.clone()).await;
+        self.world.with_lasting_client(host, enter).await?;
+        sleep_global(AFTERMATH).await;
+        Ok(())
+    }
+
     /// Resolves when a deploy has taken too long. A project that never runs twice waits for the
     /// operator's word that its hosts are gone, so it may need one hint for each.
     async fn lose_patience(&self, shape: &ProjectShape) -> String {
@@ -76,9 +99,8 @@ impl Operator<'_> {
         sleep_global(patience).await;
         for _ in (0..lost).filter(|_| shape.is_exclusive) {
             let Some((_, client)) = self.any_node() else { break };
-            let shown = shell::run(client.clone(), &format!("longshore deploy ls {}", shape.name)).await;
-            let mut printed = shown.iter().flat_map(|it| shell::commands_in(&it.text));
-            let Some(line) = printed.find(|line| line.starts_with("longshore node rm ")) else { break };
+            let look = format!("longshore deploy ls {}", shape.name);
+            let Some(line) = printed_by(&client, &look, "longshore node rm ").await else { break };
             if let Err(why) = self.type_hint(&client, line).await {
                 return why;
             }

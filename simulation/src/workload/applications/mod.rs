@@ -121,7 +121,13 @@ impl Operator<'_> {
         let (name, client) = (&shape.name, self.world.client(1).ok_or("the first host is down")?);
         let failed = |error: ClientError| format!("cannot set up {name}: {error}");
         self.tell(AppEvent::Commanded { project: name.clone() });
-        self.deploy(&client, shape, Version::default(), Some(shape.on)).await.map_err(failed)?;
+        let deploy = || self.deploy(&client, shape, Version::default(), Some(shape.on));
+        match deploy().await {
+            // Some networks lose messages from the start. The hint is to try again.
+            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::Busy => deploy().await,
+            other => other,
+        }
+        .map_err(failed)?;
         let runs = async || {
             let view = client.inspect_project(name).await?;
             Ok(view.state == ProjectState::Deployed && view.data.is_empty() == shape.database.is_none())

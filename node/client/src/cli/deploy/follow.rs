@@ -165,6 +165,9 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
                     "it goes on when that host is back; or use `longshore session failover {name}`, or deploy with \
                      --move-without-data"
                 ),
+                false if waits.contains("gone for good") => {
+                    "it goes on when that host is back, or removed".to_owned()
+                }
                 false => "it goes on when a host fits; see `longshore node ls`".to_owned(),
             };
             Err(CliError::new(Exit::Partial, format!("deploy {revision} of {name} cannot end: {waits}"))

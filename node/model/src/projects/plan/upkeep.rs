@@ -177,6 +177,9 @@ impl<'a> Planner<'a> {
         let name = self.hosts.name(node);
         match pin {
             Some(pin) => format!("waits for {name}: {pin} is there"),
+            None if self.project.is_exclusive() && self.hosts.lack_a_quorum => {
+                format!("waits for {name}; if that is gone for good, see `longshore recover plan`")
+            }
             None if self.project.is_exclusive() => {
                 format!("waits for {name}; if that is gone for good, run `longshore node rm {name}`")
             }

@@ -36,6 +36,8 @@ pub struct Hosts {
     pub projects: Vec<Neighbour>,
     /// For how many ms each member that is [`HostState::Lost`] has been away.
     pub away_ms: BTreeMap<NodeId, u64>,
+    /// Without those members some group has no quorum, so only a recovery removes them.
+    pub lack_a_quorum: bool,
     /// The names of nodes that have left.
     pub former: BTreeMap<NodeId, String>,
 }
