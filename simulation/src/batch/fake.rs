@@ -49,6 +49,15 @@ impl FakeProgram {
         self.script(seed, &format!("cat '{}'", file.display()));
     }
 
+    /// The same only with a mutant. Without one, the seed does what all others do.
+    pub(crate) fn reports_with_a_mutant(&self, seed: &str, change: impl FnOnce(&mut RunResult)) {
+        let file = self.result(seed, change).display().to_string();
+        self.script(
+            seed,
+            &format!(r#"case "$*" in *--mutant*) cat '{file}';; *) . "$here/default.sh";; esac"#),
+        );
+    }
+
     /// Writes a report to a file for use in scripts.
     pub(crate) fn result(&self, name: &str, change: impl FnOnce(&mut RunResult)) -> PathBuf {
         let mut result = RunResult::empty(expand(name.parse().unwrap_or(0), &Options::default()));

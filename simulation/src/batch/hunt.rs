@@ -21,7 +21,7 @@ pub struct HuntResult {
     /// The checker that found it, and its violation.
     pub checker: Option<String>,
     pub what: Option<String>,
-    /// Number of runs with an error of the simulator.
+    /// Number of runs with an error of the simulator, or that also fail without the mutant.
     pub broken: u64,
 }
 
@@ -38,10 +38,10 @@ pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs:
         what: None,
         broken: 0,
     };
-    let one = |seed: u64| async move {
+    let one = |seed: u64, is_planted: bool| async move {
         let profile = mutant.profiles[(seed % mutant.profiles.len() as u64) as usize];
         let request = Request {
-            mutant: Some(mutant.name.to_owned()),
+            mutant: is_planted.then(|| mutant.name.to_owned()),
             // Some mutants only exist in this transport.
             transport: Some(TransportKind::Memory),
             ..Request::profile(profile)
@@ -50,7 +50,7 @@ pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs:
         args.extend(["--capsule".to_owned(), "none".to_owned()]);
         (seed, children.run(&args).await)
     };
-    let mut running = futures_util::stream::iter(0..seeds_max).map(one).buffered(jobs);
+    let mut running = futures_util::stream::iter(0..seeds_max).map(|seed| one(seed, true)).buffered(jobs);
     while let Some((seed, ran)) = running.next().await {
         hunted.seeds += 1;
         let result = match ran {
@@ -63,6 +63,12 @@ pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs:
         };
         hunted.cpu_ms += result.cpu_ms;
         if let Some(violation) = result.violation {
+            let (_, plain) = one(seed, false).await;
+            if !matches!(plain, ChildOutcome::Reported(report) if report.result.violation.is_none()) {
+                hunted.broken += 1;
+                hunted.what.get_or_insert(format!("seed {seed} also fails without the mutant"));
+                continue;
+            }
             hunted.seed = Some(seed);
             hunted.checker = Some(violation.checker);
             hunted.what = Some(violation.what);
@@ -101,14 +107,16 @@ mod tests {
         let children = ChildRunner { program: fake.path(), timeout: Duration::from_secs(60) };
         fake.reports("default", |_| {});
         fake.script("1", "exit 3");
+        let violation = |seed: &str| {
+            let (promise, checker) = (Property::Safety, format!("oracle-{seed}"));
+            Some(Violation { promise, checker, at_ns: 5, what: "lost".into() })
+        };
+        fake.reports("2", |result| result.violation = violation("2"));
         for seed in ["3", "4"] {
-            fake.reports(seed, |result| {
-                let (promise, checker) = (Property::Safety, format!("oracle-{seed}"));
-                result.violation = Some(Violation { promise, checker, at_ns: 5, what: "lost".into() });
-            });
+            fake.reports_with_a_mutant(seed, |result| result.violation = violation(seed));
         }
         let hunted = block_on(hunt(&children, &MUTANT, 300, 2));
-        assert_eq!((hunted.seed, hunted.seeds, hunted.cpu_ms, hunted.broken), (Some(3), 4, 1_500, 1));
+        assert_eq!((hunted.seed, hunted.seeds, hunted.cpu_ms, hunted.broken), (Some(3), 4, 1_500, 2));
         assert_eq!(hunted.checker.as_deref(), Some("oracle-3"));
         let call =
             "run --seed 0 --profile disk --transport memory --mutant early --capsule none --format json";

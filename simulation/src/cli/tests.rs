@@ -402,7 +402,7 @@ fn mutants_are_listed_and_found() {
     let ran = mutants(&[name, "--seeds-max", "3"]);
     ran.is(3, &["MUTANT", name, "    3          1.5  NOT FOUND", "0 of 1 found"]);
     assert!(ran.stderr.contains("NOT found in 3 seeds"), "{}", ran.stderr);
-    fake.reports("1", |result| {
+    fake.reports_with_a_mutant("1", |result| {
         let (promise, checker) = (Property::Safety, "oracle".to_owned());
         result.violation = Some(Violation { promise, checker, at_ns: 1, what: "lost".into() });
     });
