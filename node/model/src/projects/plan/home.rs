@@ -161,6 +161,8 @@ impl<'a> Planner<'a> {
         let possible = self.possible_standbys(home);
         let is_fit = |standby: &Standby| match of_guide {
             Some(node) => standby.node == node,
+            // A project's patience is for the hosts of its containers.
+            None if self.hosts.away_ms.contains_key(&standby.node) => false,
             None => match self.hosts.state(standby.node) {
                 HostState::Ready => possible.contains(&standby.node),
                 state => standby.node != home && !state.must_be_left(),

@@ -15,22 +15,29 @@ impl<'a> Planner<'a> {
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
         let (service, copies) = (lineup.service, [&lineup.new[..], &lineup.old[..]].concat());
         longshore_core::mutant!("replace-completed-jobs" => {
-            let completed = copies.iter().filter(|placed| placed.copy.state == CopyState::Completed);
-            self.plan.steps.extend(completed.map(|placed| Step::Replace { copy: placed.id, part: placed.copy.part, node: placed.copy.node, why: String::new() }));
+            for placed in copies.iter().filter(|placed| placed.copy.state == CopyState::Completed) {
+                let (service, node) = (service.name.clone(), placed.copy.node);
+                let add = Step::Add { service, node, trial: None, why: String::new() };
+                self.plan.steps.extend([Step::Release(placed.id), add]);
+            }
         });
         // Only a deploy runs a job again.
         let is_failed_job =
             self.project.is_job(&service.name) && self.project.unready.contains(&service.name);
         for placed in copies.iter().filter(|placed| !placed.has_ended() && !is_failed_job) {
+            let node = placed.copy.node;
+            if self.project.is_exclusive() && self.hosts.away_ms.contains_key(&node) {
+                let why = self.absence(node, self.pin_of(service).filter(|_| !lineup.is_spread));
+                match placed.trial {
+                    Some(_) => self.block(service, why),
+                    None => self.wait(service, why),
+                }
+            }
             if self.is_running_job(service, placed) {
                 continue;
             }
             // The pause before its next start ends without any change.
             self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
-            let node = placed.copy.node;
-            if self.project.is_exclusive() && self.hosts.away_ms.contains_key(&node) {
-                self.wait(service, self.absence(node, self.pin_of(service).filter(|_| !lineup.is_spread)));
-            }
             let is_held = self.info.is_held && !placed.run.volumes().is_empty();
             let Some(why) = self.reason_to_replace(lineup, placed).filter(|_| !is_held) else { continue };
             let node = match service.copies {

@@ -185,6 +185,33 @@ fn deploy_that_cannot_stop_a_replica_on_a_lost_host_says_what_to_do() {
 }
 
 #[test]
+fn deploy_that_loses_the_host_of_a_new_container_says_what_to_do() {
+    let mut fleet = Fleet::new(3);
+    let (services, patience) = (vec![service("worker", "worker:1", 1)], Some(Patience::Endless).into());
+    fleet.begin_with(Deployment { services, patience, home: Some(NodeId(1)), ..Deployment::default() });
+    let is_on_trial = (0..30).any(|_| {
+        fleet.rounds(1);
+        !fleet.info().project.trials.is_empty()
+    });
+    assert!(is_on_trial);
+    fleet.adjust = |hosts| hosts.away_ms = [(NodeId(1), 60_000)].into();
+    fleet.states.insert(NodeId(1), HostState::Lost);
+    let plan = fleet.plan();
+    assert!(plan.is_blocked && plan.waits["worker"].contains("`longshore node rm h1`"), "{plan:?}");
+}
+
+#[test]
+fn patient_project_does_not_wait_for_its_standby() {
+    for patience in [Patience::For(600_000), Patience::Endless] {
+        let mut fleet = Fleet::new(2);
+        fleet.deploy_worker(patience);
+        fleet.adjust = |hosts| hosts.away_ms = [(NodeId(2), 60_000)].into();
+        fleet.states.insert(NodeId(2), HostState::Lost);
+        assert_eq!(fleet.deploy(vec![service("worker", "worker:2", 1)]), Phase::Deployed);
+    }
+}
+
+#[test]
 fn project_that_never_runs_twice_stops_before_it_updates_or_leaves_a_drained_host() {
     let mut fleet = Fleet::new(2);
     fleet.deploy_worker(Patience::Endless);
