@@ -8,7 +8,7 @@ pub(super) const IGNORE_MAX_LOSS: Mutant = Mutant {
     description: "an automatic failover takes a point of any age",
     class: BugClass::WrongLimit,
     plant: InjectionPoint::Hook(&["node/model/src/sessions/failover.rs"]),
-    exposed_by: "A host that dies after its points have failed for a while.",
+    exposed_by: "A host that is cut off shortly before its next point, with a tight limit.",
     profiles: &[Profile::Applications],
 };
 
@@ -59,9 +59,12 @@ pub(super) const REPLACE_COMPLETED_JOBS: Mutant = Mutant {
 
 pub(super) const FAIL_OVER_TO_AN_OLD_DEPLOY: Mutant = Mutant {
     name: "fail-over-to-an-old-deploy",
-    description: "a failover undoes the deploys since its point",
+    description: "a failover undoes the deploys since its point, and does not say so",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/model/src/projects/restoring.rs"]),
+    plant: InjectionPoint::Hook(&[
+        "node/model/src/projects/restoring.rs",
+        "node/model/src/projects/record.rs",
+    ]),
     exposed_by: "A deploy, and the death of its host before the next point.",
     profiles: &[Profile::Applications],
 };

@@ -12,6 +12,10 @@ use crate::observation::applications::Mishap;
 pub(super) const FAULT_MS: u64 = 90_000;
 /// Between two faults of a plan that has one at a time. Hosts count as healthy again within it.
 const CALM_MS: u64 = 12_000;
+/// Between two recovery points of a project.
+pub(crate) const POINT_INTERVAL_MS: u64 = 10_000;
+/// About how long the update of a database takes.
+const DEPLOY_MS: std::ops::RangeInclusive<u64> = 2_600..=3_600;
 
 /// The projects of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,7 +156,7 @@ pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
     let dice = &mut Dice::new(plan.seed, "applications");
     let early: Vec<HostId> =
         (1..).zip(&plan.fleet.hosts).filter(|(_, it)| !it.late).map(|(id, _)| id).collect();
-    let projects: Vec<_> = (1..=dice.within(2..=4)).map(|number| project(dice, number, &early)).collect();
+    let mut projects: Vec<_> = (1..=dice.within(2..=4)).map(|number| project(dice, number, &early)).collect();
     plan.fleet.ring = Some(RingPlan { groups: dice.pick(&[2, 2, 8]), replication: 3 });
     plan.fleet.hosts.iter_mut().for_each(|host| host.engine.present = true);
     for _ in 0..dice.within(0..=4) {
@@ -164,7 +168,8 @@ pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
         }
     }
     let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
-    let episodes = episodes(plan, &projects);
+    let mut episodes = episodes(plan, &projects);
+    episodes.extend(badly_timed_failover(plan, &mut projects));
     plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings });
     plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
     episodes
@@ -200,6 +205,28 @@ fn episodes(plan: &Plan, projects: &[ProjectShape]) -> Vec<Episode> {
         }
     }
     all
+}
+
+/// Chance seldom takes a host between a deploy and its point, or near the limit of `--max-loss`.
+fn badly_timed_failover(plan: &Plan, projects: &mut [ProjectShape]) -> Option<Episode> {
+    let dice = &mut Dice::new(plan.seed, "faults/applications/failover");
+    let it = projects.iter_mut().find(|it| matches!(it.protection, Protection::Failover { .. }))?;
+    let (at_ms, length_ms) = (dice.within(0..=10_000), 25_000);
+    match dice.within(0..=7) {
+        _ if plan.fleet.hosts.len() < 3 => None,
+        0 => {
+            it.protection = Protection::Failover { max_loss_ms: POINT_INTERVAL_MS + 1_000 };
+            Some(Episode::outage(dice, it.on, at_ms, length_ms))
+        }
+        1 | 2 => {
+            let deployed_ms = at_ms + it.job_ms.unwrap_or(0) + dice.within(DEPLOY_MS);
+            let mut outage = Episode::outage(dice, it.on, deployed_ms, length_ms);
+            let fault = Fault::Order { project: it.name.clone(), order: Order::Deploy };
+            outage.faults.insert(0, ScheduledFault { at_ms, fault });
+            Some(outage)
+        }
+        _ => None,
+    }
 }
 
 fn episode(faults: Vec<(u64, Fault)>) -> Episode {

@@ -198,6 +198,7 @@ impl Project {
 
     /// The services of which only other versions run, between deploys.
     pub fn outdated_services(&self, runs: &[&Kept]) -> Vec<&str> {
+        longshore_core::mutant!("fail-over-to-an-old-deploy" => return Default::default());
         let is_outdated = |service: &&Service| {
             let mut own = runs
                 .iter()

@@ -24,13 +24,13 @@ use self::request::{IMAGE, Version};
 use crate::observation::Seen;
 use crate::observation::applications::*;
 use crate::plan::HostId;
-use crate::plan::applications::{ApplicationLoad, ProjectShape, Protection};
+use crate::plan::applications::{ApplicationLoad, POINT_INTERVAL_MS, ProjectShape, Protection};
 use crate::random;
 use crate::runtime::{global_ns, sleep_global};
 use crate::world::World;
 
 const SCHEDULE: PointSchedule =
-    PointSchedule { every_ms: 10_000, keep_ms: 60_000, consistency: PointConsistency::Pause };
+    PointSchedule { every_ms: POINT_INTERVAL_MS, keep_ms: 60_000, consistency: PointConsistency::Pause };
 const POLL: Duration = Duration::from_millis(500);
 /// Polls in which a fleet without faults must have started a project, and protected it.
 const START_POLLS: u32 = 240;
