@@ -434,7 +434,7 @@ impl InFlightAppend {
     /// Whether the replica has dealt with all earlier requests that it has got. Keeps the reply.
     fn poll_is_answered(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(reply) = self.reply.as_mut().poll(cx) else { return false };
-        let is_answered = matches!(reply, Ok(_) | Err(LinkError::Refused(Refusal::BrokenPipeline)));
+        let is_answered = matches!(reply, Ok(_) | Err(LinkError::Refused(_)));
         self.reply = Box::pin(std::future::ready(reply));
         is_answered
     }
