@@ -16,6 +16,7 @@ use super::runner::Attempt;
 use super::source::Source;
 use super::validate::Restoration;
 use crate::docker::ContainerState;
+use crate::ports::VolumeError;
 
 /// Batches that are fetched, decrypted and written at the same time.
 const BATCHES_AT_ONCE: usize = 3;
@@ -143,6 +144,15 @@ impl Attempt {
                     .inspect(|(key, value)| bytes += key.len() + value.len())
             });
             self.report(Report::Values(some.collect())).await?;
+        }
+        let (host, _) = self.points.host()?;
+        for volume in self.job.staged.values() {
+            self.points.lifecycle.hosting.note_restored(&self.info.session.name, volume).await?;
+            // No container has it yet, so a prune may have taken it.
+            host.open(volume).await.map_err(|error| match error {
+                VolumeError::Missing(_) => Failure::lasting(error),
+                error => error.into(),
+            })?;
         }
         Ok(Report::Switch(plans))
     }

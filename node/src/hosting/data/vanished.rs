@@ -31,11 +31,11 @@ const LOOK_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Who uses a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VolumeOwner {
-    pub(super) session: SessionId,
+    session: SessionId,
     /// A user begins anew by removing the project or the run. That changes this number.
-    pub(super) life: u64,
+    life: u64,
     /// The name of the service, or the id of the run.
-    pub(super) user: String,
+    user: String,
 }
 
 /// What a volume had when this node last knew.
@@ -55,6 +55,7 @@ pub(super) struct VolumeNote {
     pub(super) volume: String,
     pub(super) session: SessionId,
     pub(super) life: u64,
+    /// Empty: it was restored, and has had no container yet. `life` is then unknown.
     pub(super) users: BTreeSet<String>,
     pub(super) content: Content,
     /// Its containers have emptied it before, so only a missing volume is a loss.
@@ -106,11 +107,11 @@ impl VolumeOwner {
 
 impl VolumeNote {
     /// `None`: there is nothing to miss. A volume appears only with its first container.
-    pub(super) fn first(volume: &str, owner: &VolumeOwner, found: Found) -> Option<Self> {
+    pub(super) fn first(volume: &str, session: &SessionId, found: Found) -> Option<Self> {
         matches!(found, Found::Empty | Found::Filled).then(|| Self {
             volume: volume.to_owned(),
-            session: owner.session.clone(),
-            life: owner.life,
+            session: session.clone(),
+            life: 0,
             users: BTreeSet::new(),
             content: Content::Unknown,
             may_be_empty: false,
@@ -213,11 +214,26 @@ impl Hosting {
             }
             let found = self.find(volume).await?;
             let change = |known: Option<VolumeNote>| {
-                let mut note = known.filter(is_same).or_else(|| VolumeNote::first(volume, owner, found))?;
+                let known = known.filter(|note| is_same(note) || note.users.is_empty());
+                let mut note = known.or_else(|| VolumeNote::first(volume, &owner.session, found))?;
+                note.life = owner.life;
                 note.users.insert(owner.user.clone());
                 Some(note.after(found, Occasion::Anytime))
             };
             self.change_note(volume, change).await?;
+        }
+        Ok(())
+    }
+
+    /// Notes a volume that a restore has filled. It could vanish before its first container starts.
+    pub(crate) async fn note_restored(&self, session: &SessionId, volume: &str) -> Result<(), EngineError> {
+        if self.parts.core.formats.agreed() < FormatLevel::V0_16 {
+            return Ok(());
+        }
+        let found = self.find(volume).await?;
+        let note = VolumeNote::first(volume, session, found).map(|note| note.after(found, Occasion::Rest));
+        if let Err(error) = self.change_note(volume, |_| note).await {
+            tracing::debug!(%error, "a note of a volume is only in memory");
         }
         Ok(())
     }
@@ -366,6 +382,10 @@ impl Hosting {
 fn is_needed(note: &VolumeNote, info: Option<&SessionInfo>, project: Option<&Project>, me: NodeId) -> bool {
     let is_here = |run: &&Kept| run.copies.iter().any(|copy| copy.node == me);
     let mut runs = info.iter().flat_map(|info| &info.runs).filter(is_here);
+    let mounts_it = |run: &Kept| run.volumes().contains(&&*note.volume);
+    if note.users.is_empty() {
+        return runs.any(mounts_it);
+    }
     let is_noted = |id: OperationId| note.users.contains(&id.to_string());
     let Some(project) = project.filter(|it| it.continuity.begun.0 == note.life) else {
         return runs.any(|run| is_noted(run.run));
@@ -376,5 +396,5 @@ fn is_needed(note: &VolumeNote, info: Option<&SessionInfo>, project: Option<&Pro
     let is_replaced = session.is_some_and(|it| it.volumes.get(given).is_some_and(|now| *now != note.volume));
     let is_pinned =
         project.all_services().flat_map(|it| project.data_of(it)).any(|it| it == (Pin::of_volume(given), me));
-    is_pinned && !is_replaced || runs.any(|run| run.volumes().contains(&&*note.volume))
+    is_pinned && !is_replaced || runs.any(mounts_it)
 }

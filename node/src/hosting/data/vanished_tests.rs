@@ -2,7 +2,7 @@
 
 use super::vanished::Found::*;
 use super::vanished::Occasion::*;
-use super::vanished::{Content, Found, Occasion, VolumeNote, VolumeOwner};
+use super::vanished::{Content, Found, Occasion, VolumeNote};
 
 pub(super) fn note(content: Content) -> VolumeNote {
     let (session, users) = ("shop".parse().unwrap(), ["db".to_owned()].into());
@@ -34,9 +34,9 @@ fn volume_that_was_empty_or_has_returned_is_no_loss() {
 
 #[test]
 fn volume_whose_container_is_still_being_created_is_no_loss() {
-    let owner = VolumeOwner { session: "shop".parse().unwrap(), life: 904, user: "db".to_owned() };
-    assert_eq!(VolumeNote::first("shop_data", &owner, Missing), None);
-    assert!(VolumeNote::first("shop_data", &owner, Empty).is_some());
+    let session = "shop".parse().unwrap();
+    assert_eq!(VolumeNote::first("shop_data", &session, Missing), None);
+    assert!(VolumeNote::first("shop_data", &session, Empty).is_some());
     let pruned_while_empty = [(Empty, Rest), (Missing, Start), (Missing, Anytime), (Empty, Start)];
     assert!(!is_gone(&pruned_while_empty));
 }
