@@ -1,12 +1,13 @@
 //! How much an automatic failover would lose: the time from a point to the last possible write.
 //!
 //! Log time stands still while a group has no leader, but containers go on writing. So each replica
-//! also counts on its own clock, from when it has first seen the point.
+//! also counts on its own clock, from when it has first seen the point. For the time before its
+//! own start, it has only the wall clocks.
 
 use std::collections::BTreeMap;
 
 use longshore_core::machine::LogTime;
-use longshore_core::{Instant, NodeId};
+use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
 use longshore_model::sessions::{Point, PointId, Session, Stays};
@@ -19,6 +20,8 @@ use crate::ring::Replicas;
 pub(super) struct Sighting {
     /// The newest point, and when it was first seen.
     point: (PointId, Instant),
+    /// How old it was then, in ms.
+    age_ms: u64,
     /// The session's epoch, and when it was first seen closed.
     closed: Option<(u64, Instant)>,
 }
@@ -30,14 +33,17 @@ impl Points {
     pub(super) fn note_sightings(&self, replicas: &Replicas) {
         let (before, mut all) = (self.sightings.lock().clone(), Sightings::new());
         let mut note = |session: &Session| {
-            let ((home, epoch), point) = (session.failover.as_ref()?.lease?, session.newest()?.id);
+            let ((home, epoch), point) = (session.failover.as_ref()?.lease?, session.newest()?);
             let (known, now) = (before.get(&session.name), Instant::now());
-            let point = known.map(|it| it.point).filter(|(id, _)| *id == point).unwrap_or((point, now));
+            let (point, age_ms) = match known {
+                Some(known) if known.point.0 == point.id => (known.point, known.age_ms),
+                _ => ((point.id, now), self.age_at_first_sight(point, home)),
+            };
             let closed = known.and_then(|it| it.closed).filter(|(of, _)| *of == epoch).or_else(|| {
                 let (_, state) = self.lease_of(session, home)?;
                 (state == LeaseState::Closed).then_some((epoch, now))
             });
-            all.insert(session.name.clone(), Sighting { point, closed })
+            all.insert(session.name.clone(), Sighting { point, age_ms, closed })
         };
         for (_, replica) in replicas.all() {
             replica.with_state(|state| state.sessions().all().for_each(|session| _ = note(session)));
@@ -45,11 +51,21 @@ impl Points {
         *self.sightings.lock() = all;
     }
 
+    /// 0 unless the point is older than this process.
+    fn age_at_first_sight(&self, point: &Point, home: NodeId) -> u64 {
+        let ahead_ms = self.core.clock_skew_ms(home).unwrap_or(0);
+        let age_ms = Runtime::unix_time_ms().saturating_add_signed(ahead_ms).saturating_sub(point.unix_ms);
+        if u128::from(age_ms) > self.core.started.elapsed().as_millis() { age_ms } else { 0 }
+    }
+
     /// The latest time at which the containers on `home` can have written, if they fail over now.
     pub(super) fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime {
         let seen = self.sightings.lock().get(&session.name).copied();
         let since = |at: Instant| at.elapsed().as_millis() as u64;
-        let age = seen.filter(|it| it.point.0 == point.id).map_or(0, |it| since(it.point.1));
+        let age = match seen {
+            Some(seen) if seen.point.0 == point.id => seen.age_ms + since(seen.point.1),
+            _ => self.age_at_first_sight(point, home),
+        };
         let now = now.0.max(point.taken.0 + age);
         LogTime(match self.lease_of(session, home) {
             Some((epoch, LeaseState::Closed)) => {

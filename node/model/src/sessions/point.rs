@@ -79,7 +79,7 @@ pub struct Holder {
 pub struct Point {
     pub id: PointId,
     pub taken: LogTime,
-    /// The same by the wall clock of its node, for people.
+    /// The same by the wall clock of its node.
     pub unix_ms: u64,
     pub state_version: u64,
     /// Digest and length of its root.
