@@ -148,7 +148,10 @@ impl Project {
             return;
         }
         self.completed.retain(|version| !undone.contains(version));
-        if !self.phase.is_rolling() {
+        if self.phase == Phase::RolledBack {
+            // Its last deploy has failed, and must not end as a success now.
+            self.phase = Phase::RollingBack;
+        } else if !self.phase.is_rolling() {
             (self.phase, self.previous, self.failure) = (Phase::Deploying, Some(restored), None);
             self.unready.clear();
         }
