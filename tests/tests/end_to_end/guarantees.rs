@@ -293,6 +293,8 @@ fn fleet_that_is_lost_whole_returns_with_an_export_or_the_folders_of_a_holder() 
     assert!(copied.expect("cp runs").success());
     hosts.fleet.peers[1] = spec.start(&Start::Run);
     hosts.run(1, &format!("point import {export}")).ok();
+    // The session's name stands for its import, since it has no other point.
+    hosts.run(1, "point pin shop0").ok();
     for shop in &shops {
         let hint = format!("session failover {}", shop.name);
         await_text(&hosts, 1, "status", &hint);

@@ -192,14 +192,19 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
     }
 }
 
-/// The point with this id, or the newest one of the session with this name.
+/// The point with this id, or the newest one of the session with this name. An import counts if no
+/// other point is intact.
 async fn find(session: &Session<'_>, name: &str) -> Result<PointView, CliError> {
     let numbers =
         name.strip_prefix("pt-").filter(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'));
     if numbers.is_some() {
         return Ok(session.client.inspect_point(name).await?);
     }
-    session.client.inspect_session(name).await?.newest.ok_or_else(|| {
+    if let Some(newest) = session.client.inspect_session(name).await?.newest {
+        return Ok(newest);
+    }
+    let imports = session.client.list_points(name).await?.into_iter().filter(|point| !point.damaged);
+    imports.max_by_key(|point| point.taken_at_ms).ok_or_else(|| {
         CliError::new(Exit::Failed, format!("{name} has no intact recovery point"))
             .hint(format!("see `longshore point ls {name}`"))
     })
