@@ -113,10 +113,17 @@ pub(super) async fn until_ended(
 }
 
 pub(super) async fn until_removed(session: &mut Session<'_>, before: &ProjectView) -> Result<(), CliError> {
+    let mut began = Some(Instant::now());
     while look_again(session, &before.name, "removal")
         .await?
         .is_some_and(|it| it.state == ProjectState::Removing)
-    {}
+    {
+        if began.take_if(|at| at.elapsed() > BLOCKED_MAX).is_some() {
+            session.terminal.report(
+                "waiting until its containers have stopped; if a host is away, see `longshore status`\n",
+            );
+        }
+    }
     Ok(())
 }
 
