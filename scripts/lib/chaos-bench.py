@@ -203,7 +203,8 @@ class Chaos:
         workload, taken = self.workload, list[int]()
         with ThreadPoolExecutor(1) as pool:
             with contextlib.ExitStack() as stack:
-                for step in round.faults:
+                # A power cut would take the rules of an earlier fault with it.
+                for step in sorted(round.faults, key=lambda it: it.kind is not Kind.POWER):
                     self.inject(step, stack, taken)
                 command = None
                 if order := round.command:

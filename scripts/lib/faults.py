@@ -37,7 +37,9 @@ def dropped(hosts: Hosts, ways: list[tuple[int, int]]) -> Iterator[None]:
 
 
 def cut_off(hosts: Hosts, number: int) -> contextlib.AbstractContextManager[None]:
-    return dropped(hosts, [way for other in hosts.numbers if other != number for way in ((number, other), (other, number))])
+    """A host without power has no network, and so takes no rule."""
+    others = [other for other in hosts.numbers if other != number and os.path.exists(hosts.networks[other - 1])]
+    return dropped(hosts, [way for other in others for way in ((number, other), (other, number))])
 
 
 @contextlib.contextmanager
