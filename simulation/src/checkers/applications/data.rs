@@ -87,7 +87,17 @@ impl Data {
         let has_failed_over = was_in_trouble && project.max_loss.is_some_and(|most| span <= most);
         let begins_anew =
             found.is_none() && project.was_removed && picture.has_lost_volumes(last.host, last.at);
-        if has_failed_over || begins_anew || self.take_consent(service, head, found, first) {
+        // A move has lost its new volume before it had ended, and has returned to the old one.
+        let has_moved = found.is_some_and(|entry| self.entries[&entry].host != last.host)
+            && lost.iter().all(|entry| self.entries[entry].host == last.host);
+        let has_switched_back = has_moved
+            && picture.was_busy(&service.0, picture.now)
+            && picture.has_lost_volumes(last.host, last.at);
+        if has_failed_over
+            || begins_anew
+            || has_switched_back
+            || self.take_consent(service, head, found, first)
+        {
             return Ok(());
         }
         let why = match project.max_loss {

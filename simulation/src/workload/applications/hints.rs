@@ -88,6 +88,10 @@ impl Operator<'_> {
         let enter = async |client| self.type_hint(&client, apply.clone()).await;
         self.world.with_lasting_client(host, enter).await?;
         sleep_global(AFTERMATH).await;
+        // Only now is it known what the projects of a lost group should run.
+        if self.follow_hints().await {
+            sleep_global(AFTERMATH).await;
+        }
         Ok(())
     }
 

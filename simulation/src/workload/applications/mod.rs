@@ -40,6 +40,8 @@ const AFTERMATH: Duration = Duration::from_secs(30);
 /// What the operator knows of a project.
 #[derive(Debug, Default)]
 struct Notes {
+    /// When the newest look began that has found it settled. An older one may end later.
+    settled_ms: u64,
     /// What its file says, and the number of deploys so far.
     file: Version,
     deploys: u32,

@@ -224,7 +224,11 @@ impl Operator<'_> {
         loop {
             sleep_global(POLL).await;
             let Some((_, client)) = self.any_node() else { continue };
-            if let Some(wanted) = look(client).await {
+            let asked_ms = now_ms();
+            if let Some(wanted) = look(client).await
+                && self.notes(project, |notes| notes.settled_ms <= asked_ms)
+            {
+                self.notes(project, |notes| notes.settled_ms = asked_ms);
                 return self.tell(AppEvent::Settled { project: project.to_owned(), wanted });
             }
         }
