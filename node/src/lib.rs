@@ -1,4 +1,4 @@
-//! One Longshore node: Docker execution, operations, HTTP API and command line over the raft crate.
+//! One Longshore node: what it does with its engine and with other nodes, and its side of the API.
 //!
 //! Imports: storage <- raft <- model <- node. Code reaches the outside world only through
 //! [`ports`].

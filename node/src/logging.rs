@@ -17,7 +17,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFi
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use longshore_client::config::{LogConfig, LogFormat};
+use longshore_api::config::{LogConfig, LogFormat};
 
 /// The node's name and id, for each line. The id is set once the node has one.
 #[derive(Debug)]
@@ -189,7 +189,7 @@ impl Visit for JsonVisitor<'_> {
 mod tests {
     use std::io;
 
-    use longshore_client::config::LogFilter;
+    use longshore_api::config::LogFilter;
     use parking_lot::Mutex;
 
     use super::*;

@@ -5,11 +5,11 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use longshore_client::api::snapshot::OnStep;
+use longshore_api::config::{JoinConfig, NodeConfig};
+use longshore_api::snapshot::OnStep;
 use longshore_client::cli::{
     CliError, Exit, RestoreSource, RestoredFleet, ServerCommands, UserKey, main_with,
 };
-use longshore_client::config::{JoinConfig, NodeConfig};
 use longshore_core::token::JoinToken;
 use longshore_node::logging;
 use longshore_node::node::{Exit as Ended, Start};

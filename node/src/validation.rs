@@ -7,7 +7,7 @@ use std::sync::{OnceLock, Weak};
 use async_trait::async_trait;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use longshore_client::api::types::{LOAD_COUNT_MAX, LOAD_MS_MAX};
+use longshore_api::types::{LOAD_COUNT_MAX, LOAD_MS_MAX};
 use longshore_core::Runtime;
 use longshore_raft::transport::Replier;
 

@@ -7,7 +7,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use longshore_client::api::identity::{Peer, PeerCertificate};
+use longshore_api::identity::{Peer, PeerCertificate};
 use longshore_model::access::CertificateSerial;
 use serde::Serialize;
 

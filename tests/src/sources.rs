@@ -69,8 +69,8 @@ pub const RESTRICTIONS: &[CrateRestriction] = &[
     },
     CrateRestriction {
         crates: &["rustls", "tokio_rustls"],
-        to: &["raft/src/transport/", "node/client/src/api/tls.rs", "simulation/"],
-        packages: &["longshore-raft", "longshore-client", "longshore-simulation"],
+        to: &["raft/src/transport/", "node/api/src/tls.rs", "simulation/"],
+        packages: &["longshore-raft", "longshore-api", "longshore-simulation"],
     },
     CrateRestriction { crates: &["sled"], to: &["storage/src/tables"], packages: &["longshore-storage"] },
     CrateRestriction { crates: &["bollard"], to: &["node/src/docker/"], packages: &["longshore-node"] },
@@ -114,10 +114,11 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
     ("compose", &[]),
-    ("client", &["core", "model", "compose"]),
+    ("api", &["core", "model"]),
+    ("client", &["core", "model", "compose", "api"]),
     ("proxy", &["core", "raft"]),
-    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "client", "proxy"]),
-    ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "client", "node"]),
+    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "proxy"]),
+    ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "node"]),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];
 

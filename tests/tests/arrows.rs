@@ -185,7 +185,7 @@ fn each_file_rule_can_fail() {
         ("raft/core/src/runtime/mod.rs", "use openraft_rt::AsyncRuntime;", "names openraft_rt"),
         ("raft/src/consensus/group.rs", "use quinn::Endpoint;", "names quinn"),
         ("node/src/api/server.rs", "use rustls::ServerConfig;", "names rustls"),
-        ("node/client/src/api/client.rs", "use tokio_rustls::TlsConnector;", "names tokio_rustls"),
+        ("node/api/src/client.rs", "use tokio_rustls::TlsConnector;", "names tokio_rustls"),
         ("node/src/join.rs", "use rcgen::KeyPair;", "names rcgen"),
         ("storage/src/log/mod.rs", "let db = sled::open(path);", "names sled"),
         ("node/src/operations/mod.rs", "use bollard::Docker;", "names bollard"),
@@ -227,7 +227,7 @@ fn allowed_code_has_no_violations() {
     let cases: &[(&str, &str)] = &[
         ("raft/src/consensus/group.rs", "use openraft::Raft;"),
         ("raft/src/transport/quic.rs", "use quinn::Endpoint; use rustls as tls;"),
-        ("node/client/src/api/tls.rs", "use tokio_rustls::rustls::ClientConfig;"),
+        ("node/api/src/tls.rs", "use tokio_rustls::rustls::ClientConfig;"),
         ("node/src/docker/engine.rs", "use bollard::Docker;"),
         ("simulation/src/net.rs", "use quinn::Runtime;"),
         ("raft/core/src/runtime/task.rs", "use tokio::task::JoinHandle;"),

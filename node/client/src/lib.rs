@@ -1,12 +1,15 @@
-//! The interfaces of a node: the HTTP API with its types and Rust client, the command line, and the
-//! configuration.
+//! The command line, and the Rust client of the HTTP API.
 //!
-//! Does not depend on consensus, storage or Docker. The Rust client is [`api::client::Client`];
+//! Does not depend on consensus, storage or Docker. The client is [`api::client::Client`];
 //! `examples/greet.rs` shows how to use it.
 
-pub mod api;
 pub mod cli;
-pub mod config;
-pub mod overview;
-pub mod run_options;
-pub mod validation;
+
+pub use longshore_api::{config, overview, run_options, validation};
+
+/// The HTTP API: its types, the service behind it, the server and the client.
+pub mod api {
+    pub use longshore_api::{
+        client, errors, identity, limits, listener, openapi, server, service, snapshot, timer, types,
+    };
+}

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use longshore_client::api::listener::ByteStream;
+use longshore_api::listener::ByteStream;
 use longshore_core::Runtime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use longshore_client::api::types::ApiError;
+use longshore_api::types::ApiError;
 use zeroize::Zeroizing;
 
 /// Checks access tokens.

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use longshore_client::api::identity::Peer;
-use longshore_client::api::listener::{Accepted, ByteStream, Listener};
+use longshore_api::identity::Peer;
+use longshore_api::listener::{Accepted, ByteStream, Listener};
 use longshore_core::{Instant, Runtime};
 use longshore_model::control::ClusterAddress;
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use longshore_client::api::identity::Identity;
+use longshore_api::identity::Identity;
 use longshore_model::access::{Actor, Denial, Permission, Rights, Target};
 use longshore_model::audit::{EventDetails, EventId, EventKind, Subject, Text};
 use longshore_model::control::owner_name;

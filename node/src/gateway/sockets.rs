@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::config::{ApiLimits, GATEWAY_SOCKETS_MAX, GatewaySocket};
+use longshore_api::config::{ApiLimits, GATEWAY_SOCKETS_MAX, GatewaySocket};
 use longshore_core::Runtime;
 use tokio_util::sync::CancellationToken;
 

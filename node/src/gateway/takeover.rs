@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use longshore_client::api::listener::ByteStream;
+use longshore_api::listener::ByteStream;
 use longshore_core::Runtime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink, split};
 

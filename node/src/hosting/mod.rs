@@ -81,7 +81,7 @@ pub(crate) struct HostingParts {
     /// Where it listens for them. That differs behind NAT.
     pub(crate) listen: std::net::SocketAddr,
     pub(crate) identity: Identity,
-    pub(crate) proxy: longshore_client::config::ProxyConfig,
+    pub(crate) proxy: longshore_api::config::ProxyConfig,
 }
 
 /// See the module's docs. One per node.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use longshore_client::api::types::{MetricsFormat, MetricsQuery};
+use longshore_api::types::{MetricsFormat, MetricsQuery};
 use longshore_core::{NodeId, Runtime};
 use longshore_raft::transport::{Lane, Replier, TransportRef};
 use tokio::sync::Semaphore;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use longshore_client::api::types::MetricsFormat;
+use longshore_api::types::MetricsFormat;
 use longshore_core::measure::Distribution;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use longshore_client::api::types::Component;
-use longshore_client::config::ContainerMetrics;
+use longshore_api::config::ContainerMetrics;
+use longshore_api::types::Component;
 use longshore_core::detector::PeerState;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::measure::{Counter, Histogram};

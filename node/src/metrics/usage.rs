@@ -1,6 +1,6 @@
 //! Metrics of what containers on this node use.
 
-use longshore_client::config::ContainerMetrics;
+use longshore_api::config::ContainerMetrics;
 
 use super::encode::{Series, Value};
 use super::families::{self as f, Family};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use longshore_client::config::{ProfileConfig, RingConfig};
+use longshore_api::config::{ProfileConfig, RingConfig};
 use longshore_core::membership::NodeRecord;
 use longshore_core::ring::Ring;
 

@@ -9,7 +9,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use longshore_client::api::snapshot::{
+use longshore_api::snapshot::{
     CONTROL, Manifest, OnStep, Part, Snapshot, SnapshotError, SnapshotReader, group_part,
 };
 use longshore_core::machine::{GroupError, Member, StateMachine};

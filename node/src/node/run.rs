@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::service::TokenService;
+use longshore_api::service::TokenService;
 use longshore_core::machine::Role;
 use longshore_core::membership::MemberStatus;
 use longshore_core::{FleetId, FormatLevel, NodeId, Runtime};
@@ -205,8 +205,7 @@ impl Running {
     }
 
     async fn invitation(&self, options: &NodeOptions) -> Option<Event> {
-        let request =
-            longshore_client::api::types::TokenCreate { ttl_ms: Some(24 * 3_600_000), uses: Some(0) };
+        let request = longshore_api::types::TokenCreate { ttl_ms: Some(24 * 3_600_000), uses: Some(0) };
         match self.service.create_token(request).await {
             Ok(created) => Some(Event::Invitation { token: created.token, advertise: options.advertise }),
             Err(error) => {

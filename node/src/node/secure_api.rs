@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::server::{Access, serve};
-use longshore_client::config::ApiLimits;
+use longshore_api::config::ApiLimits;
+use longshore_api::server::{Access, serve};
 use longshore_core::Runtime;
 use longshore_raft::transport::api_tls::ApiAcceptor;
 use longshore_raft::transport::user_pki::SERVER_VALIDITY;

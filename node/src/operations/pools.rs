@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use longshore_client::config::WorkLimits;
+use longshore_api::config::WorkLimits;
 use longshore_core::{Instant, Runtime};
 use longshore_model::operations::{OperationKind, Operations, SubOperationId};
 use parking_lot::Mutex;

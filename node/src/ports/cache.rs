@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use longshore_client::api::listener::{BoxFuture, Listener};
+use longshore_api::listener::{BoxFuture, Listener};
 
 use super::SecureApi;
 

@@ -6,9 +6,9 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use longshore_client::api::identity::Peer;
-use longshore_client::api::listener::{BindError, ByteStream};
-use longshore_client::config::GatewaySocket;
+use longshore_api::config::GatewaySocket;
+use longshore_api::identity::Peer;
+use longshore_api::listener::{BindError, ByteStream};
 use longshore_raft::transport::BoxFuture;
 
 /// A connection of a client.

@@ -20,8 +20,8 @@ mod volumes;
 use std::fmt;
 use std::sync::Arc;
 
-use longshore_client::api::listener::Listener;
-use longshore_client::api::server::Access;
+use longshore_api::listener::Listener;
+use longshore_api::server::Access;
 use longshore_raft::transport::BoxFuture;
 use longshore_storage::Disk;
 use longshore_storage::log::Committer;

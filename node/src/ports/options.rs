@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use longshore_client::config::{
+use longshore_api::config::{
     ApiLimits, HistoryConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use longshore_core::membership::NodeProfile;

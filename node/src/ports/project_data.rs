@@ -51,6 +51,6 @@ pub trait DataHost: Send + Sync + 'static {
     /// Lets a folder that is missing or in place stand for the user's `path`, or for none.
     fn link<'a>(&'a self, folder: &'a str, path: Option<&'a str>) -> DataResult<'a, ()>;
     /// Whether the node sees the same folder at `path` as the client that has described it. See
-    /// [`Checkout`](longshore_client::api::types::Checkout).
+    /// [`Checkout`](longshore_api::types::Checkout).
     fn sees<'a>(&'a self, path: &'a str, identity: &'a str) -> DataResult<'a, bool>;
 }

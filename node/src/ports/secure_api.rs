@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use longshore_client::api::listener::{BoxFuture, Listener};
+use longshore_api::listener::{BoxFuture, Listener};
 use longshore_raft::transport::api_tls::ApiAcceptor;
 
 /// Called with the address of a client whose certificate is not valid.

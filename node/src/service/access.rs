@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use longshore_client::api::service::AccessService;
-use longshore_client::api::types::*;
+use longshore_api::service::AccessService;
+use longshore_api::types::*;
 use longshore_core::access_token::AccessToken;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::access::{BUILT_IN, CertificateSerial, Grant, Permission, Permissions, Role, Target};

@@ -1,6 +1,6 @@
 //! Converts users, roles and access tokens for the API.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::machine::LogTime;
 use longshore_model::access::{AccessToken, Actor, BUILT_IN, Credential, Grant, Permission, Role, User};
 use longshore_model::control::AccessControl;

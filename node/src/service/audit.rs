@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 
 use async_trait::async_trait;
 use futures_util::stream;
-use longshore_client::api::service::{ApiStream, AuditService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, AuditService};
+use longshore_api::types::*;
 use longshore_core::Runtime;
 use longshore_model::access::{Permission, Target};
 use longshore_model::audit::{Exporter, Positions};

@@ -1,6 +1,6 @@
 //! Converts audit events for replies.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::GroupId;
 use longshore_model::audit::{Event, EventId};
 use longshore_model::control::ControlState;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use longshore_client::api::service::ApiStream;
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::service::ApiStream;
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::access::{Actor, Denial, Permission, Permissions, Rights, Target};
 use longshore_model::audit::{EventDetails, EventKind, Subject, Text};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::{self, ControlState};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::container::PortMapping;
 use longshore_model::operations::placement::lot;

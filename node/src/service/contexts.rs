@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use data_encoding::BASE64;
 use futures_util::StreamExt;
-use longshore_client::api::service::{ApiStream, BuildContextService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, BuildContextService};
+use longshore_api::types::*;
 use longshore_model::build::ExtraBuildOptions;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{BuildArg, BuildContext, BuildSpec, Builder};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
 

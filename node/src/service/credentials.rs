@@ -3,8 +3,8 @@
 //! Must never: return or log a password.
 
 use async_trait::async_trait;
-use longshore_client::api::service::RegistryService;
-use longshore_client::api::types::*;
+use longshore_api::service::RegistryService;
+use longshore_api::types::*;
 use longshore_core::Runtime;
 use longshore_model::control::{Command, CredentialRecord};
 use longshore_model::image::{DEFAULT_REGISTRY, ImageReference};

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::DepartureService;
-use longshore_client::api::types::*;
+use longshore_api::service::DepartureService;
+use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{Availability, MemberStatus, NodeChange};
 use longshore_core::voters::can_spare;

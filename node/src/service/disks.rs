@@ -1,6 +1,6 @@
 //! Disks that are full or nearly full: problems, and the reason for failed writes.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::membership::NodeRecord;
 use longshore_model::control::ControlState;

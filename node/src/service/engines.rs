@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use longshore_client::api::service::EngineService;
-use longshore_client::api::types::*;
+use longshore_api::service::EngineService;
+use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::EngineReport;
 use longshore_core::{FormatLevel, NodeId, Runtime};

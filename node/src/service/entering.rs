@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::{SessionId, SubmitError};

@@ -16,9 +16,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use longshore_client::api::identity::{Identity, Peer};
-use longshore_client::api::service::{FleetService, Gate};
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::identity::{Identity, Peer};
+use longshore_api::service::{FleetService, Gate};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_model::access::role::built_in;
 use longshore_model::access::{Actor, Credential, Grant, Permission, Permissions, Rights, Role};
 

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use data_encoding::HEXLOWER;
-use longshore_client::api::service::GroupService;
-use longshore_client::api::types::*;
+use longshore_api::service::GroupService;
+use longshore_api::types::*;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::{GroupId, Runtime};
 

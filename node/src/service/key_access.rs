@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use longshore_client::api::identity::{Identity, Peer};
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::identity::{Identity, Peer};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_model::access::{Permission, Permissions};
 use zeroize::Zeroizing;
 

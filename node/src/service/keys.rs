@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use longshore_client::api::service::KeyService;
-use longshore_client::api::types::*;
+use longshore_api::service::KeyService;
+use longshore_api::types::*;
 use longshore_core::{Blob, Instant};
 use longshore_model::keys::limits::{check_key, check_namespace, check_ttl, check_value};
 use longshore_model::keys::{Condition, KeyCommand, KeyError, KeyReply, Lifetime, Scan};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::overview::Plot;
+use longshore_api::overview::Plot;
 use longshore_core::Runtime;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use longshore_client::api::service::{KeyService, OperationService};
-use longshore_client::api::types::*;
+use longshore_api::service::{KeyService, OperationService};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, Instant, Runtime};
 
 use super::validation::CALL_TIMEOUT;

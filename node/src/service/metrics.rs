@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::MetricsService;
-use longshore_client::api::types::*;
+use longshore_api::service::MetricsService;
+use longshore_api::types::*;
 
 use super::Service;
 

@@ -72,7 +72,7 @@ mod waiting_work;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::machine::GroupError;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::audit::{AccessEdit, EventDetails, EventKind, Subject};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use longshore_client::api::service::{MuteService, StatusService};
-use longshore_client::api::types::*;
-use longshore_client::config::keys::nearest;
+use longshore_api::config::keys::nearest;
+use longshore_api::service::{MuteService, StatusService};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::{Command, Mute, MuteCommand, Muted};

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use longshore_client::api::service::NamespaceService;
-use longshore_client::api::types::*;
+use longshore_api::service::NamespaceService;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::control::{
     CacheCommand, Command, Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceOptions,

@@ -1,8 +1,8 @@
 //! Nodes: the list, and changes by an operator.
 
 use async_trait::async_trait;
-use longshore_client::api::service::NodeService;
-use longshore_client::api::types::*;
+use longshore_api::service::NodeService;
+use longshore_api::types::*;
 use longshore_core::membership::{
     Availability, AvailabilityNote, AvailabilityOrder, NodeChange, NodeRecord, Override,
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use longshore_client::api::service::{ApiStream, OperationService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, OperationService};
+use longshore_api::types::*;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::access::{Permission, Rights, Target};
 use longshore_model::operations::placement::PlacementConstraints;

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use data_encoding::BASE64;
 use futures_util::stream::{self, StreamExt};
-use longshore_client::api::service::{ApiStream, OutputService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, OutputService};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};

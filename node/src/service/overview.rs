@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use longshore_client::api::service::{
+use longshore_api::overview::{Answers, Page, PageAnswers};
+use longshore_api::service::{
     EngineService, EventService, NodeService, OperationService, OverviewService, RingService, RunService,
 };
-use longshore_client::api::types::*;
-use longshore_client::overview::{Answers, Page, PageAnswers};
+use longshore_api::types::*;
 use longshore_core::runtime::JoinHandle;
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::membership::{CAPABILITY_BYTES_MAX, MemberStatus, NodeRecord, PLACE_BYTES_MAX};
 use longshore_model::control::ControlState;

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use longshore_client::api::service::{ApiStream, PointService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, PointService};
+use longshore_api::types::*;
 use longshore_model::access::Permission;
 use longshore_model::sessions::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::{EngineService, PolicyService};
-use longshore_client::api::types::*;
+use longshore_api::service::{EngineService, PolicyService};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::access::{Permission, Target};
 use longshore_model::authorization::authorize;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventDetails, EventId, Text};

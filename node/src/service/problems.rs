@@ -1,7 +1,7 @@
 //! Problems that an operator must know about. `status` shows them as warnings, and health scores
 //! depend on them.
 
-use longshore_client::api::types::{Component, Severity};
+use longshore_api::types::{Component, Severity};
 use longshore_core::NodeId;
 
 macro_rules! codes {

@@ -1,7 +1,7 @@
 //! What clients present to prove who they are, and the users that this proves.
 
-use longshore_client::api::identity::PeerCertificate;
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::identity::PeerCertificate;
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::access_token::AccessToken;
 use longshore_core::machine::LogTime;
 use longshore_model::access::{Actor, CertificateSerial};

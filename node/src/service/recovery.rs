@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::RecoveryService;
-use longshore_client::api::types::*;
+use longshore_api::service::RecoveryService;
+use longshore_api::types::*;
 use longshore_core::machine::Member;
 use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::control::{Command, ControlState, RecoveryEvent, RecoveryOrder};

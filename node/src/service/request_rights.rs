@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::membership::NodeRecord;
 use longshore_model::access::{Denial, Permission, Rights, Target};

@@ -1,7 +1,7 @@
 //! Reads and validates the work in a request.
 
-use longshore_client::api::types::*;
-use longshore_client::run_options::{self, RunOptions};
+use longshore_api::run_options::{self, RunOptions};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::container::{

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use longshore_client::api::service::{ApiStream, RingService};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, RingService};
+use longshore_api::types::*;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::ring::show::{Figures, NodeFigures, Spread, figures};
 use longshore_core::ring::{Change, GroupCount, NodeSpec, Placement, Ring};

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
-use longshore_client::api::service::RingPlanService;
-use longshore_client::api::types::*;
+use longshore_api::service::RingPlanService;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::ring::show::{Move, figures, moves, what_if};
 use longshore_core::ring::{NodeSpec, Ring, RingError};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
-use longshore_client::api::service::ApiStream;
-use longshore_client::api::types::*;
+use longshore_api::service::ApiStream;
+use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
 use super::ring::{ObservedRing, with_ring};

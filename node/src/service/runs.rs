@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
-use longshore_client::api::service::RunService;
-use longshore_client::api::types::*;
+use longshore_api::service::RunService;
+use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};

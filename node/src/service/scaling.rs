@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::{RunService, ScaleService};
-use longshore_client::api::types::*;
+use longshore_api::service::{RunService, ScaleService};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};

@@ -1,6 +1,6 @@
 //! The scaling of a run, as clients see it.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_model::operations::Kept;
 use longshore_model::scaling::{Assessment, Cause, Decision, Hold, Mean};
 

@@ -1,6 +1,6 @@
 //! `--failover auto`: checks the setting, and lets an operator hasten a failover that has begun.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::FormatLevel;
 use longshore_model::control::{Command, LeaseCommand};
 use longshore_model::sessions::{Job, Session, SessionInfo, Step, Task};

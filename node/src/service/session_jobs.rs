@@ -1,6 +1,6 @@
 //! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::LeaseState;

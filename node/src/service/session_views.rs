@@ -1,6 +1,6 @@
 //! Sessions, points and jobs as the API shows them.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::{Kept, RunPlan};
 use longshore_model::sessions::*;

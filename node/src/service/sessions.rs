@@ -1,8 +1,8 @@
 //! Sessions as the unit of backup: their settings and state, and new runs that join them.
 
 use async_trait::async_trait;
-use longshore_client::api::service::SessionService;
-use longshore_client::api::types::*;
+use longshore_api::service::SessionService;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::{Permission, Target};
 use longshore_model::audit::{EventKind, Subject};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use longshore_client::api::service::{ApiStream, SnapshotService};
-use longshore_client::api::snapshot::{FORMAT, Manifest, PartMetadata, SnapshotWriter};
-use longshore_client::api::types::*;
+use longshore_api::service::{ApiStream, SnapshotService};
+use longshore_api::snapshot::{FORMAT, Manifest, PartMetadata, SnapshotWriter};
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, GroupId, Runtime};
 use longshore_model::control::ControlState;
 use longshore_raft::consensus::restart::GroupImage;

@@ -2,9 +2,9 @@
 //! log.
 
 use async_trait::async_trait;
-use longshore_client::api::service::TokenService;
-use longshore_client::api::types::*;
-use longshore_client::cli::join_command;
+use longshore_api::config::addresses::join_command;
+use longshore_api::service::TokenService;
+use longshore_api::types::*;
 use longshore_core::Runtime;
 use longshore_core::machine::LogTime;
 use longshore_core::token::{JoinToken, TokenId, TokenSecret};

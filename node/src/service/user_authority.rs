@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::FleetId;
 use longshore_model::control::AuthorityRecord;
 use longshore_raft::transport::user_pki::{PkiError, ServerCertificate, UserAuthority, UserCertificate};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::service::ValidationService;
-use longshore_client::api::types::*;
+use longshore_api::service::ValidationService;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::control::ControlState;

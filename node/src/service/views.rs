@@ -10,7 +10,7 @@ use longshore_model::operations as model;
 
 use crate::core::Core;
 use crate::load::ReportedLoad;
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 
 pub(super) fn role(status: &GroupStatus, node: &NodeRecord) -> NodeRole {
     let is = |m: &longshore_core::machine::Member| m.replica == node.replica;

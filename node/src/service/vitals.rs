@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::measure::Histogram;
 use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::EngineReport;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use longshore_client::api::listener::{BoxFuture, Listener, TcpApiListener};
+use longshore_api::listener::{BoxFuture, Listener, TcpApiListener};
 
 use super::secure_api::TlsPort;
 use crate::ports::{CachePort, SecureApi};

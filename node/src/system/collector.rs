@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Method};
-use longshore_client::api::client::{Client, ClientError, Target};
-use longshore_client::config::TraceEndpoint;
+use longshore_api::client::{Client, ClientError, Target};
+use longshore_api::config::TraceEndpoint;
 use longshore_raft::transport::BoxFuture;
 
 use crate::ports::{CollectorReply, TraceCollector};

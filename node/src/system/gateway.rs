@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use longshore_client::api::listener::{BindError, ByteStream, SocketModes, UnixSocket, process_at};
-use longshore_client::config::{GatewaySocket, GatewaySockets};
+use longshore_api::config::{GatewaySocket, GatewaySockets};
+use longshore_api::listener::{BindError, ByteStream, SocketModes, UnixSocket, process_at};
 use longshore_raft::transport::BoxFuture;
 use rustix::io::Errno;
 use rustix::net::SendFlags;

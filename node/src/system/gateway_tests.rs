@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use longshore_client::api::identity::Peer;
-use longshore_client::config::GatewaySocket;
+use longshore_api::config::GatewaySocket;
+use longshore_api::identity::Peer;
 use tokio::io::AsyncWriteExt;
 
 use super::*;

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use longshore_client::config::{FILE_NAME, SOCKET_NAME};
+use longshore_api::config::{FILE_NAME, SOCKET_NAME};
 use parking_lot::Mutex;
 
 use super::{cgroups, process};

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use longshore_client::api::types::Checkout;
+use longshore_api::types::Checkout;
 use longshore_core::Runtime;
 use longshore_model::container::volume_folder;
 use longshore_model::image::ImageReference;

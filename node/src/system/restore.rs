@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use longshore_client::api::snapshot::{OnStep, open};
+use longshore_api::config::NodeConfig;
+use longshore_api::snapshot::{OnStep, open};
 use longshore_client::cli::{CliError, Exit, RestoreSource, RestoredFleet, open_file, unusable};
-use longshore_client::config::NodeConfig;
 use longshore_storage::Disk;
 use longshore_storage::disk::RealDisk;
 

@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use longshore_client::api::identity::{Peer, PeerCertificate};
-use longshore_client::api::listener::{Accepted, BoxFuture, ByteStream, Listener};
+use longshore_api::identity::{Peer, PeerCertificate};
+use longshore_api::listener::{Accepted, BoxFuture, ByteStream, Listener};
 use longshore_core::Runtime;
 use longshore_raft::transport::api_tls::{ApiAcceptor, ApiStream, HandshakeError};
 use longshore_raft::transport::user_pki::UserCertificate;
@@ -120,7 +120,7 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use longshore_client::api::client::{Client, Target, TlsClient, Trust};
+    use longshore_api::client::{Client, Target, TlsClient, Trust};
     use longshore_core::ids::FleetId;
     use longshore_raft::transport::user_pki::{EcdsaKey, USER_VALIDITY, UserAuthority};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

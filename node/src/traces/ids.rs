@@ -1,7 +1,7 @@
 //! Ids of traces and spans. They depend only on the operation and the step, so that they survive
 //! restarts and changes of leaders, and a seed repeats them.
 
-use longshore_client::config::Share;
+use longshore_api::config::Share;
 use longshore_core::FleetId;
 use longshore_model::operations::{OperationId, TraceParent};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use longshore_client::config::{Share, TracesConfig};
+use longshore_api::config::{Share, TracesConfig};
 use longshore_core::FleetId;
 use longshore_core::measure::Counter;
 use longshore_model::operations::{OperationId, TraceParent};
@@ -174,7 +174,7 @@ mod tests {
     use crate::traces::Step;
 
     fn tracer(sample: u32) -> Tracer {
-        let endpoint = longshore_client::config::TraceEndpoint::parse("http://127.0.0.1:4318").ok();
+        let endpoint = longshore_api::config::TraceEndpoint::parse("http://127.0.0.1:4318").ok();
         let config = TracesConfig { endpoint, sample: Share(sample), slow: Duration::from_secs(30) };
         Tracer::new(FleetId([1; 16]), &config)
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::config::ContainerMetrics;
+use longshore_api::config::ContainerMetrics;
 use longshore_core::Runtime;
 use longshore_model::operations::{OperationId, Origin};
 use parking_lot::Mutex;

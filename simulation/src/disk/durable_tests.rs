@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use longshore_client::api::client::{Client, Target};
-use longshore_client::api::listener::memory_listener;
-use longshore_client::api::server::Access;
-use longshore_client::api::types::TokenCreate;
-use longshore_client::config::{
+use longshore_api::client::{Client, Target};
+use longshore_api::config::{
     ApiLimits, HistoryConfig, MetricsConfig, ProfileConfig, RingConfig, TracesConfig, WorkLimits,
 };
+use longshore_api::listener::memory_listener;
+use longshore_api::server::Access;
+use longshore_api::types::TokenCreate;
 use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::ring::GroupCount;
 use longshore_core::{GroupId, NodeId};
@@ -106,7 +106,7 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
         history: HistoryConfig::default(),
         metrics: MetricsConfig::default(),
         traces: TracesConfig::default(),
-        proxy: longshore_client::config::ProxyConfig {
+        proxy: longshore_api::config::ProxyConfig {
             balancers: Vec::new(),
             is_transparent: true,
             upstreams: Vec::new(),

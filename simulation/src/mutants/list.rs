@@ -533,7 +533,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "validate-without-a-lock",
         description: "a validation begins while another one runs",
         class: BugClass::WronglyValidated,
-        plant: InjectionPoint::Hook(&["node/client/src/validation/lock.rs"]),
+        plant: InjectionPoint::Hook(&["node/api/src/validation/lock.rs"]),
         exposed_by: "Two clients.",
         profiles: &[Profile::Validation],
     },

@@ -201,7 +201,7 @@ mod tests {
     fn hooks() -> BTreeSet<(String, String)> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate lies in the workspace");
         let mut dirs: Vec<_> =
-            ["storage/src", "raft/core/src", "raft/src", "node/model/src", "node/client/src", "node/src"]
+            ["storage/src", "raft/core/src", "raft/src", "node/model/src", "node/api/src", "node/src"]
                 .map(|dir| root.join(dir))
                 .into();
         let mut found = BTreeSet::new();

@@ -325,7 +325,7 @@ fn mistake(line: Option<usize>, message: &str, more: &[&str]) -> Mistake {
         let unknown = names.next().unwrap_or_default();
         let more = more.iter().filter(|_| word == "key").map(|name| (*name).to_owned());
         let known: Vec<String> = names.chain(more).collect();
-        let nearest = longshore_client::config::keys::nearest(&unknown, known.iter().map(String::as_str));
+        let nearest = longshore_api::config::keys::nearest(&unknown, known.iter().map(String::as_str));
         let nearest = nearest.map(str::to_owned);
         let mut what = format!("unknown {word} `{unknown}`");
         if nearest.is_none() && !known.is_empty() {

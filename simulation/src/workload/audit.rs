@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use longshore_client::api::client::ClientError;
-use longshore_client::api::types::{AuditExportQuery, AuditQuery, OperationQuery};
+use longshore_api::client::ClientError;
+use longshore_api::types::{AuditExportQuery, AuditQuery, OperationQuery};
 use longshore_core::ring::GroupCount;
 use longshore_model::audit::ExportChecker;
 use longshore_model::operations::OperationId;

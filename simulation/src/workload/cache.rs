@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::types::{EvictionPolicy, NamespaceCreate, OnQuorumLoss, ReadConsistency};
+use longshore_api::types::{EvictionPolicy, NamespaceCreate, OnQuorumLoss, ReadConsistency};
 use longshore_core::Runtime;
 use rand::RngExt;
 use rand::rngs::SmallRng;

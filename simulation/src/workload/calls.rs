@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::{
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::{
     Action, BuildRequest, ErrorCode, KeyCondition, KeyLifetime, NodeUpdate, OperationQuery, OperationRequest,
     OperationView, RunChange, RunRequest, Strategy, SubOperationState, TokenCreate,
 };

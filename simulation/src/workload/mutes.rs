@@ -1,6 +1,6 @@
 //! A client that mutes problems. Each reply lists all mutes, so that one that is lost gets noticed.
 
-use longshore_client::api::types::{FleetHealth, MuteRequest, MuteView};
+use longshore_api::types::{FleetHealth, MuteRequest, MuteView};
 
 use super::calls::{Answer, Node, failed};
 use super::client::SimClient;

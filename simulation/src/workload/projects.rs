@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;

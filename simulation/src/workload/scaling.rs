@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio_util::sync::CancellationToken;

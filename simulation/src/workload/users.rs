@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::{
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::{
     Action, ApiError, ErrorCode, OperationRequest, PolicyUpdate, Strategy, UserCreate,
 };
 use longshore_core::ring::GroupCount;

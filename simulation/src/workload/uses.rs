@@ -4,8 +4,8 @@
 //! No checker knows the expected results of these calls. They ensure that all other rules hold
 //! while such calls run.
 
-use longshore_client::api::client::{ClientError, Watch};
-use longshore_client::api::types::{
+use longshore_api::client::{ClientError, Watch};
+use longshore_api::types::{
     Action, ExecRequest, LogsQuery, OperationQuery, OperationRequest, OutputView, Strategy,
 };
 use rand::RngExt;

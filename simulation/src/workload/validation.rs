@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
-use longshore_client::validation::{self, Event, Phase, Plan, Profile, Report, State};
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
+use longshore_api::validation::{self, Event, Phase, Plan, Profile, Report, State};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::identity::{Peer, PeerCertificate};
-use longshore_client::api::types::{
+use longshore_api::client::{Client, ClientError};
+use longshore_api::identity::{Peer, PeerCertificate};
+use longshore_api::types::{
     Action, ApiError, ErrorCode, OperationRequest, OperationView, Strategy, UserCreate,
 };
 

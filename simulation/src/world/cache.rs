@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use longshore_client::api::listener::{BoxFuture, Listener, MemoryListener};
+use longshore_api::listener::{BoxFuture, Listener, MemoryListener};
 use longshore_node::ports::{CachePort, SecureApi};
 use parking_lot::Mutex;
 use tokio::io::DuplexStream;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::client::{Client, ClientError, Target};
-use longshore_client::api::identity::Peer;
-use longshore_client::api::listener::memory_listener;
-use longshore_client::api::types::{ErrorCode, LeaveQuery, NodeAvailability, NodeUpdate, RemoveQuery};
+use longshore_api::client::{Client, ClientError, Target};
+use longshore_api::identity::Peer;
+use longshore_api::listener::memory_listener;
+use longshore_api::types::{ErrorCode, LeaveQuery, NodeAvailability, NodeUpdate, RemoveQuery};
 use rand::RngExt;
 
 use super::World;

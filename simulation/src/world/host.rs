@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use longshore_client::api::listener::MemoryDialer;
+use longshore_api::listener::MemoryDialer;
 use longshore_storage::MemDisk;
 use tokio_util::sync::CancellationToken;
 

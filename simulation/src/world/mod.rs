@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use longshore_client::api::types::{CopyStateView, NodeRole, NodeState, OperationQuery};
+use longshore_api::types::{CopyStateView, NodeRole, NodeState, OperationQuery};
 use longshore_node::ports::VERSION;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;

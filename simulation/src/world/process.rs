@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::listener::memory_listener;
-use longshore_client::api::server::Access;
-use longshore_client::config::{
+use longshore_api::config::{
     ApiLimits, HistoryConfig, MetricsConfig, ProfileConfig, RingConfig, TracesConfig, WorkLimits,
 };
+use longshore_api::listener::memory_listener;
+use longshore_api::server::Access;
 use longshore_core::machine::Role;
 use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::ring::Ring;
@@ -178,7 +178,7 @@ impl World {
             history: HistoryConfig::default(),
             metrics: MetricsConfig::default(),
             traces: TracesConfig::default(),
-            proxy: longshore_client::config::ProxyConfig {
+            proxy: longshore_api::config::ProxyConfig {
                 balancers: Vec::new(),
                 is_transparent: true,
                 upstreams: Vec::new(),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::client::ClientError;
-use longshore_client::api::types::RecoverRequest;
+use longshore_api::client::ClientError;
+use longshore_api::types::RecoverRequest;
 
 use super::World;
 use crate::event;

@@ -16,11 +16,11 @@ use serde_json::{Map, Value};
 use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
-use crate::api::client::RawReply;
-use crate::api::limits::REPLY_MAX_BYTES;
-use crate::api::openapi;
-use crate::api::types::{ApiError, WatchEnd};
-use crate::api::uri::encode;
+use longshore_api::client::RawReply;
+use longshore_api::limits::REPLY_MAX_BYTES;
+use longshore_api::openapi;
+use longshore_api::types::{ApiError, WatchEnd};
+use longshore_api::uri::encode;
 
 /// Maximum size of a request body. Nodes take much less; the limit keeps a wrong file out of
 /// memory.

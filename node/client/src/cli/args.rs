@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::Variables;
+use longshore_api::config::Variables;
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]

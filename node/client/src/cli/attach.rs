@@ -12,7 +12,7 @@ use super::error::{CliError, Exit};
 use super::session::Session;
 use super::signals;
 use super::streams::{self, Printer, StreamEnd};
-use crate::api::types::{AttachRequest, ExecRequest, InputView, TerminalSizeView};
+use longshore_api::types::{AttachRequest, ExecRequest, InputView, TerminalSizeView};
 
 /// Maximum number of input pieces in flight.
 const TYPED_MAX: usize = 8;

@@ -17,9 +17,9 @@ use super::error::{CliError, Exit};
 use super::namespaces::{self, NamespaceCommand};
 use super::output::{self, NONE};
 use super::session::Session;
-use crate::api::client::ClientError;
-use crate::api::types::*;
-use crate::config::units::parse_duration;
+use longshore_api::client::ClientError;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CacheCommand {

@@ -14,7 +14,7 @@ use super::output::{self, NONE, Text};
 use super::session::Session;
 use super::signals;
 use super::top::Screen;
-use crate::api::types::{CacheActivity, NamespaceActivityView};
+use longshore_api::types::{CacheActivity, NamespaceActivityView};
 
 /// Pause between an answer and the next request.
 const REFRESH: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ fn render(activity: &CacheActivity, colour: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::types::{BytesView, HotKeyView};
+    use longshore_api::types::{BytesView, HotKeyView};
 
     #[test]
     fn frame_has_rates_sizes_and_keys_as_text() {

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::{CliError, Exit};
 use super::server::READY_LINE;
 use super::terminal::Terminal;
-use crate::api::timer::within;
+use longshore_api::timer::within;
 
 /// Maximum number of lines that wait to be printed. Children block when there are more.
 const LINES_QUEUED_MAX: usize = 256;

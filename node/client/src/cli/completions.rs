@@ -27,10 +27,10 @@ use super::error::{CliError, Exit};
 use super::session;
 use super::terminal::Terminal;
 use super::{api, output};
-use crate::api::client::Client;
-use crate::api::client::ClientError;
-use crate::api::timer::within;
-use crate::api::types::{
+use longshore_api::client::Client;
+use longshore_api::client::ClientError;
+use longshore_api::timer::within;
+use longshore_api::types::{
     ContainerView, EngineView, GroupQuery, OperationQuery, OperationState, OperationView, RunView, UserView,
 };
 

@@ -10,7 +10,7 @@ use super::error::CliError;
 use super::output;
 use super::server::SettingArgs;
 use super::terminal::Terminal;
-use crate::config::{self, Settings, Source};
+use longshore_api::config::{self, Settings, Source};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {

@@ -15,13 +15,13 @@ use super::session::Session;
 use super::streams::{self, Printer, without_dashes};
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use super::terminal::Terminal;
-use crate::api::types::{
+use longshore_api::config::text;
+use longshore_api::config::units::{parse_memory, parse_seconds};
+use longshore_api::run_options::RunOptions;
+use longshore_api::types::{
     Action, CopyStateView, ExecRequest, FailoverMode, OutputStream, PointSchedule, RunChange, RunRequest,
     RunView, SessionEdit,
 };
-use crate::config::text;
-use crate::config::units::{parse_memory, parse_seconds};
-use crate::run_options::RunOptions;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {

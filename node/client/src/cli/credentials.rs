@@ -11,9 +11,9 @@ use longshore_core::access_token::AccessToken;
 use zeroize::Zeroizing;
 
 use super::error::{CliError, Exit};
-use crate::api::client::{Client, Target, TlsClient, Trust};
-use crate::config::Variables;
-use crate::config::keys::{CERTIFICATE_VARIABLE, TOKEN_FILE_VARIABLE, TOKEN_VARIABLE};
+use longshore_api::client::{Client, Target, TlsClient, Trust};
+use longshore_api::config::Variables;
+use longshore_api::config::keys::{CERTIFICATE_VARIABLE, TOKEN_FILE_VARIABLE, TOKEN_VARIABLE};
 
 /// A token has 124 characters. The rest allows for blanks, and for UTF-16.
 const TOKEN_FILE_MAX_BYTES: u64 = 4 << 10;

@@ -10,8 +10,8 @@ use super::error::{CliError, Exit};
 use super::new_file::NewFile;
 use super::output;
 use super::session::Session;
-use crate::api::types::NodeState;
-use crate::api::uri::encode;
+use longshore_api::types::NodeState;
+use longshore_api::uri::encode;
 
 /// What any node knows of the fleet. None of these replies contains a password, a token, the value
 /// of a key or of an environment variable, or output of a container.

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
 use super::error::{CliError, Exit};
-use crate::run_options::{OPTIONS, REFUSED, RunOption, RunOptions};
+use longshore_api::run_options::{OPTIONS, REFUSED, RunOption, RunOptions};
 
 /// Heading of these options in the help.
 const HEADING: &str = "Options of docker run";
@@ -233,8 +233,7 @@ mod tests {
         let cli = Cli::command();
         let run = cli.find_subcommand("op").and_then(|op| op.find_subcommand("run")).expect("it is there");
         let all = || run.get_arguments().chain(cli.get_arguments());
-        let list =
-            include_str!("../run_options/docker_run.txt").lines().filter(|line| !line.starts_with('#'));
+        let list = include_str!("docker_run.txt").lines().filter(|line| !line.starts_with('#'));
         for line in list {
             let (name, short) = line.split_once(' ').unwrap_or((line, ""));
             let aliases = |arg: &Arg| arg.get_all_aliases().unwrap_or_default().contains(&name);

@@ -12,7 +12,7 @@ use std::process::Command;
 use super::error::{CliError, Exit};
 use super::service::{self, UNIT, systemctl};
 use super::terminal::Terminal;
-use crate::config::{DOCKER_SOCKET, ENGINE_SOCKET, GatewaySocket, GatewaySockets};
+use longshore_api::config::{DOCKER_SOCKET, ENGINE_SOCKET, GatewaySocket, GatewaySockets};
 
 const DOCKER_UNITS: [&str; 2] = ["docker.socket", "docker.service"];
 /// Changes the unit of Docker's socket.

@@ -6,7 +6,7 @@ use super::args::ListArgs;
 use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
-use crate::api::types::{Checkup, Finding, Severity};
+use longshore_api::types::{Checkup, Finding, Severity};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Names of nodes in one line. JSON has all.

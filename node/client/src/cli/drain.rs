@@ -12,10 +12,10 @@ use super::error::{CliError, Exit};
 use super::follow::RECONNECT_TIMEOUT;
 use super::output;
 use super::session::Session;
-use crate::api::types::{
+use longshore_api::config::units::{format_duration, parse_duration};
+use longshore_api::types::{
     NodeAvailability, NodeState, NodeUpdate, NodeWorkView, OpenPartView, StayingCopyView, SubOperationState,
 };
-use crate::config::units::{format_duration, parse_duration};
 
 /// Interval between two polls of the node's open work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

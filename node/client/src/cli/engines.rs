@@ -9,7 +9,7 @@ use super::args::ListArgs;
 use super::error::CliError;
 use super::output::{self, NONE, Text};
 use super::session::Session;
-use crate::api::types::{
+use longshore_api::types::{
     ContainerStateView, ContainerView, CopyStateView, ImageView, MissingNode, RunView, StaleNode, VolumeView,
 };
 

@@ -1,9 +1,9 @@
 //! Errors of commands: message, hint and exit code.
 
-use crate::api::client::{ClientError, TargetError};
-use crate::api::listener::BindError;
-use crate::api::types::{ApiError, ErrorCode};
-use crate::config::ConfigError;
+use longshore_api::client::{ClientError, TargetError};
+use longshore_api::config::ConfigError;
+use longshore_api::listener::BindError;
+use longshore_api::types::{ApiError, ErrorCode};
 
 /// How a command ended. The exit codes are part of the interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

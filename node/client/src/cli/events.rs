@@ -12,8 +12,8 @@ use super::error::{CliError, Exit};
 use super::output;
 use super::reconnection::Reconnection;
 use super::session::Session;
-use crate::api::types::*;
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::*;
 
 /// Interval between two questions while following.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -11,9 +11,9 @@ use super::output;
 use super::output::is_json;
 use super::progress::{self, Bars, Lines, Progress};
 use super::session::Session;
-use crate::api::client::Client;
-use crate::api::client::OperationWatch;
-use crate::api::types::{OperationState, OperationView};
+use longshore_api::client::Client;
+use longshore_api::client::OperationWatch;
+use longshore_api::types::{OperationState, OperationView};
 
 /// How long to wait for a node that has stopped answering. A restart takes a few seconds.
 pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);

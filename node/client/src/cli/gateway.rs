@@ -19,11 +19,11 @@ use super::error::{CliError, Exit};
 use super::output;
 use super::session::block_on;
 use super::terminal::Terminal;
-use crate::api::client::{Client, ClientError, Target};
-use crate::api::types::ErrorCode;
-use crate::config::{
+use longshore_api::client::{Client, ClientError, Target};
+use longshore_api::config::{
     DOCKER_SOCKET, GATEWAY_SOCKETS_MAX, GatewaySocket, GatewaySockets, SOCKET_NAME, Settings, SystemHost,
 };
+use longshore_api::types::ErrorCode;
 
 /// The docker context with the shared socket.
 const CONTEXT: &str = "longshore";

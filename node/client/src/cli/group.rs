@@ -8,7 +8,7 @@ use super::error::CliError;
 use super::output::{self, NONE, Text};
 use super::ring;
 use super::session::Session;
-use crate::api::types::*;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {

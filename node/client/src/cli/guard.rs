@@ -9,7 +9,7 @@ use super::error::{CliError, Exit};
 use super::server::ServerCommands;
 use super::service::{SYSTEMD, systemctl};
 use super::terminal::Terminal;
-use crate::config::{SYSTEM_DATA_DIR, Settings, SystemHost};
+use longshore_api::config::{SYSTEM_DATA_DIR, Settings, SystemHost};
 
 const UNIT: &str = "longshore-guard.service";
 const UNIT_TEXT: &str = include_str!("../../../../packaging/longshore-guard.service");

@@ -9,8 +9,8 @@ use super::args::FormatArgs;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::{FleetHealth, HealthState, MuteRequest, MuteView, NodeHealth, ProblemView};
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{FleetHealth, HealthState, MuteRequest, MuteView, NodeHealth, ProblemView};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -137,7 +137,7 @@ fn describe(problem: &ProblemView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fake;
+    use longshore_api::fake;
 
     #[test]
     fn problems_come_with_their_nodes_and_remedies() {

@@ -15,10 +15,10 @@ use super::launch_hosts;
 use super::session::block_on;
 use super::signals;
 use super::terminal::Terminal;
-use crate::api::client::Client;
-use crate::api::client::Target;
-use crate::api::types::TokenCreate;
-use crate::config::{SOCKET_NAME, Settings, SystemHost};
+use longshore_api::client::Client;
+use longshore_api::client::Target;
+use longshore_api::config::{SOCKET_NAME, Settings, SystemHost};
+use longshore_api::types::TokenCreate;
 
 /// Lifetime of the join token.
 const TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
@@ -34,7 +34,7 @@ pub(super) struct LaunchArgs {
         conflicts_with_all = ["base_port", "docker"])]
     hosts: Vec<String>,
     /// Port of every node, UDP and TCP
-    #[arg(long, value_name = "PORT", default_value_t = crate::config::addresses::DEFAULT_PORT,
+    #[arg(long, value_name = "PORT", default_value_t = longshore_api::config::addresses::DEFAULT_PORT,
         value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
     /// Docker socket that all nodes use, or none

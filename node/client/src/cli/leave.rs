@@ -8,8 +8,8 @@ use super::drain::{named, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
-use crate::api::types::{LeaveQuery, LeaveView};
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{LeaveQuery, LeaveView};
 
 #[derive(Debug, Args)]
 pub(super) struct LeaveArgs {

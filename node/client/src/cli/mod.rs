@@ -81,13 +81,14 @@ use std::process::ExitCode;
 pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
-pub use server::{Announcer, ServerCommands, UserKey, join_command};
+pub use longshore_api::config::addresses::join_command;
+pub use server::{Announcer, ServerCommands, UserKey};
 use session::Session;
 pub use snapshot::{RestoreSource, RestoredFleet, open_file, unusable};
 pub use terminal::Terminal;
 
-use crate::api::client::Client;
-use crate::config::SystemHost;
+use longshore_api::client::Client;
+use longshore_api::config::SystemHost;
 
 /// The entry point of the `longshore` process: parses the command line, runs the command and
 /// reports errors.
@@ -193,10 +194,10 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
 /// Loads the settings from flags, variables and the configuration file.
 fn settings(
     global: &args::GlobalArgs,
-    flags: crate::config::Flags,
+    flags: longshore_api::config::Flags,
     terminal: &Terminal,
-) -> Result<crate::config::Settings, CliError> {
+) -> Result<longshore_api::config::Settings, CliError> {
     let flags = flags.text("data_dir", global.data_dir.as_deref());
     let config = global.config_path(&terminal.variables);
-    Ok(crate::config::Settings::load(flags, &terminal.variables, config.as_deref(), &SystemHost)?)
+    Ok(longshore_api::config::Settings::load(flags, &terminal.variables, config.as_deref(), &SystemHost)?)
 }

@@ -9,8 +9,8 @@ use super::args::{FormatArgs, ListArgs};
 use super::error::CliError;
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::*;
-use crate::config::units::{parse_duration, parse_size};
+use longshore_api::config::units::{parse_duration, parse_size};
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NamespaceCommand {
@@ -161,7 +161,7 @@ pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceComma
     }
 }
 
-fn or_list(error: crate::api::client::ClientError) -> CliError {
+fn or_list(error: longshore_api::client::ClientError) -> CliError {
     CliError::from(error).or_hint("`longshore cache ns ls` lists the namespaces with settings")
 }
 

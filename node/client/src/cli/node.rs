@@ -9,8 +9,8 @@ use super::drain::{self, DrainArgs, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
 use super::session::Session;
-use crate::api::types::*;
-use crate::config::names;
+use longshore_api::config::names;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {

@@ -20,8 +20,8 @@ use super::session::Session;
 use super::stats::{self, StatsArgs};
 use super::streams::{self, ExecArgs, LogsArgs};
 use super::submit::{self, PullArgs, PushArgs, RetryArgs, TagArgs};
-use crate::api::types::{OperationQuery, OperationState};
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{OperationQuery, OperationState};
 pub(super) use view::{progress as progress_of, render, render_list, unit};
 
 #[derive(Debug, Subcommand)]

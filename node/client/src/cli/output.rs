@@ -5,11 +5,11 @@ use comfy_table::{Cell, Color, ContentArrangement, Table};
 use serde::Serialize;
 
 use super::args::Format;
-use crate::api::types::{
+use longshore_api::overview::words;
+pub(super) use longshore_api::overview::words::{NONE, ago, one_line, role, used};
+use longshore_api::types::{
     EngineView, NodeAvailability, NodeState, OperationState, Strategy, SubOperationState, TokenState,
 };
-use crate::overview::words;
-pub(super) use crate::overview::words::{NONE, ago, one_line, role, used};
 
 /// Whether the result is printed as JSON. Progress then goes to standard error.
 pub(super) fn is_json(format: Format) -> bool {

@@ -7,8 +7,8 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::op;
 use super::output;
 use super::terminal::Terminal;
-use crate::api::types::{OperationView, SubOperationState, SubOperationView};
-use crate::overview::words::{fill, is_ended};
+use longshore_api::overview::words::{fill, is_ended};
+use longshore_api::types::{OperationView, SubOperationState, SubOperationView};
 
 /// Minimum time between two progress lines for one node. State changes are printed at once.
 const LINE_INTERVAL_MS: u64 = 1000;
@@ -280,8 +280,8 @@ pub(super) fn failures(view: &OperationView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fake::operation;
-    use crate::api::types::OperationState;
+    use longshore_api::fake::operation;
+    use longshore_api::types::OperationState;
 
     const IMAGE: &str = "docker.io/library/nginx:1.27";
 

@@ -5,7 +5,7 @@ use longshore_core::Instant;
 use super::error::{CliError, Exit};
 use super::follow::{PAUSES, Pauses};
 use super::session::Session;
-use crate::api::client::ClientError;
+use longshore_api::client::ClientError;
 
 /// Waits while a node does not answer, and tells the user once.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use super::args::{Format, FormatArgs};
 use super::error::{CliError, Exit};
 use super::output::{self, NONE};
 use super::session::Session;
-use crate::api::types::*;
+use longshore_api::types::*;
 
 /// Number of digits of the fleet's id that confirm a recovery.
 const DIGITS: usize = 8;

@@ -7,7 +7,7 @@ use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::RegistryLogin;
+use longshore_api::types::RegistryLogin;
 
 /// Maximum length of a password.
 const PASSWORD_BYTES_MAX: usize = 8 << 10;

@@ -10,8 +10,8 @@ use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
 use super::ring_map;
 use super::session::Session;
-use crate::api::types::*;
-use crate::overview::words;
+use longshore_api::overview::words;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RingCommand {

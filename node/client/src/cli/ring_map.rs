@@ -2,7 +2,7 @@
 //!
 //! Must never: be wider than 80 columns, or say anything by colour alone.
 
-use crate::api::types::{PlacementView, RingView};
+use longshore_api::types::{PlacementView, RingView};
 
 /// Partitions per line. With the number before them, a line has 68 columns.
 const LINE: usize = 64;
@@ -117,7 +117,7 @@ fn legend(ring: &RingView, cells: &[Cell]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fake::ring;
+    use longshore_api::fake::ring;
 
     #[test]
     fn each_partition_shows_its_leader() {
@@ -138,7 +138,7 @@ mod tests {
         let mut ring = ring(false);
         let node = ring.nodes[0].clone();
         ring.nodes = (0..40)
-            .map(|index| crate::api::types::RingNodeView {
+            .map(|index| longshore_api::types::RingNodeView {
                 name: format!("a-long-name-of-node-{index}"),
                 ..node.clone()
             })
@@ -147,7 +147,7 @@ mod tests {
         let placement = ring.groups[0].clone();
         ring.groups = (0..256)
             .map(|index| PlacementView {
-                partitions: crate::api::types::PartitionsView { first: index, last: index },
+                partitions: longshore_api::types::PartitionsView { first: index, last: index },
                 leader: (index != 9).then(|| format!("a-long-name-of-node-{}", index % 40)),
                 ..placement.clone()
             })

@@ -12,7 +12,7 @@ use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::NewSecret;
+use longshore_api::types::NewSecret;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretCommand {

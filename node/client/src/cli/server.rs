@@ -13,10 +13,11 @@ use super::error::{CliError, Exit};
 use super::service;
 use super::snapshot::{RestoreSource, RestoredFleet};
 use super::terminal::Terminal;
-use crate::api::snapshot::OnStep;
-use crate::config::keys::KEYS;
-use crate::config::setting::{Commands, Flag, Key, Kind};
-use crate::config::{Flags, JoinConfig, NodeConfig, Settings, SystemHost};
+use longshore_api::config::addresses::join_command;
+use longshore_api::config::keys::KEYS;
+use longshore_api::config::setting::{Commands, Flag, Key, Kind};
+use longshore_api::config::{Flags, JoinConfig, NodeConfig, Settings, SystemHost};
+use longshore_api::snapshot::OnStep;
 
 /// A new private key of a user, and a signing request for it (PKCS #10). Both are PEM.
 pub struct UserKey {
@@ -234,8 +235,3 @@ impl<W: Write> Announcer<W> {
 
 /// The last line that a starting node prints.
 pub(super) const READY_LINE: &str = "ready";
-
-/// The command with which a host joins, as `init` and `token create` print it.
-pub fn join_command(token: &str, advertised: SocketAddr) -> String {
-    format!("longshore join --token {token} {advertised}")
-}

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::error::{CliError, Exit};
 use super::server::READY_LINE;
 use super::terminal::Terminal;
-use crate::config::{SYSTEM_DATA_DIR, Settings};
+use longshore_api::config::{SYSTEM_DATA_DIR, Settings};
 
 /// The unit of the Debian package.
 pub(super) const UNIT: &str = "longshore.service";

@@ -8,9 +8,9 @@ use super::args::{Format, GlobalArgs};
 use super::credentials::Credentials;
 use super::error::{CliError, Exit};
 use super::terminal::Terminal;
-use crate::api::client::{Client, Target};
-use crate::config::keys::TRACE_VARIABLE;
-use crate::config::{SOCKET_NAME, Settings, SystemHost};
+use longshore_api::client::{Client, Target};
+use longshore_api::config::keys::TRACE_VARIABLE;
+use longshore_api::config::{SOCKET_NAME, Settings, SystemHost};
 
 /// The context of one client command.
 pub(super) struct Session<'a> {

@@ -10,7 +10,7 @@ use super::args::Format;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
 use super::session::Session;
-use crate::api::types::{UsageList, UsageView};
+use longshore_api::types::{UsageList, UsageView};
 
 /// Interval between two samples. The CPU usage is the difference of two.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

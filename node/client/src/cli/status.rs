@@ -4,7 +4,7 @@ use super::args::FormatArgs;
 use super::error::{CliError, Exit};
 use super::session::Session;
 use super::{output, points};
-use crate::api::types::StatusView;
+use longshore_api::types::StatusView;
 
 pub(super) async fn status(session: &mut Session<'_>, args: FormatArgs) -> Result<(), CliError> {
     let status = session.client.status().await?;

@@ -9,9 +9,9 @@ use data_encoding::BASE64;
 use super::attach::{self, AttachOptions};
 use super::error::{CliError, Exit};
 use super::session::Session;
-use crate::api::client::Watch;
-use crate::api::types::{ExecRequest, LogsQuery, OutputStream, OutputView};
-use crate::config::units::parse_duration;
+use longshore_api::client::Watch;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{ExecRequest, LogsQuery, OutputStream, OutputView};
 
 /// Colours of prefixes, used in turn. All are readable on dark and light backgrounds (ANSI 36, 33,
 /// 32, 35, 34, 31).

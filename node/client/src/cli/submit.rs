@@ -13,12 +13,12 @@ use super::follow::{self, OperationFollower, PAUSES, Pauses};
 use super::output;
 use super::output::is_json;
 use super::session::Session;
-use crate::api::client::Client;
-use crate::api::client::ClientError;
-use crate::api::types::{
+use longshore_api::client::Client;
+use longshore_api::client::ClientError;
+use longshore_api::config::units::{parse_duration, parse_size};
+use longshore_api::types::{
     Action, ErrorCode, MissingNode, NodeView, OperationRequest, OperationView, Strategy,
 };
-use crate::config::units::{parse_duration, parse_size};
 
 /// Attempts to submit an operation while the outcome is unknown. All use the same idempotency key.
 const SUBMIT_ATTEMPTS: u32 = 6;

@@ -9,7 +9,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use super::args::ColourChoice;
 use super::error::{CliError, Exit};
-use crate::config::Variables;
+use longshore_api::config::Variables;
 
 /// Size of the read buffer: as much as a pipe holds.
 const READ_BYTES: usize = 64 << 10;

@@ -8,8 +8,8 @@ use super::args::{Format, ListArgs};
 use super::error::CliError;
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::{TokenCreate, TokenCreated, TokenState, TokenView};
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{TokenCreate, TokenCreated, TokenState, TokenView};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TokenCommand {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::error::CliError;
 use super::session::Session;
-use crate::config::addresses::DEFAULT_PORT;
+use longshore_api::config::addresses::DEFAULT_PORT;
 
 #[derive(Debug, Args)]
 pub(super) struct UiArgs {

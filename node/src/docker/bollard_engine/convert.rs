@@ -7,7 +7,7 @@ use bollard::models::{
     ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum, HostConfig, Mount, MountType, PortBinding,
     PortMap, RestartPolicy as DockerPolicy, RestartPolicyNameEnum,
 };
-use longshore_client::run_options;
+use longshore_api::run_options;
 use longshore_model::container::{MountSource, PortMapping, Protocol, RestartPolicy};
 
 use super::super::{Container, ContainerState, NewContainer};

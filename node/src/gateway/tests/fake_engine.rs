@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use longshore_client::api::listener::ByteStream;
+use longshore_api::listener::ByteStream;
 use longshore_core::Runtime;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use longshore_client::api::identity::{Identity, Peer};
-use longshore_client::api::listener::{BindError, ByteStream};
-use longshore_client::config::{ApiLimits, GatewaySocket};
+use longshore_api::config::{ApiLimits, GatewaySocket};
+use longshore_api::identity::{Identity, Peer};
+use longshore_api::listener::{BindError, ByteStream};
 use longshore_core::{GroupId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventDetails, EventId};

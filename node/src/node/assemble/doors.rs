@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use longshore_api::server::Access;
 use longshore_client::api;
-use longshore_client::api::server::Access;
 use longshore_core::Runtime;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

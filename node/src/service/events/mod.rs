@@ -7,8 +7,8 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
-use longshore_client::api::service::EventService;
-use longshore_client::api::types::*;
+use longshore_api::service::EventService;
+use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
 
 use super::Service;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::container::{BaseImages, ComposeSetup};
 use longshore_model::image::ImageReference;

@@ -1,6 +1,6 @@
 //! Completes the services of a deploy, and tells how they differ from those that run. Pure.
 
-use longshore_client::api::types::{ServiceChange, ServiceChangeView};
+use longshore_api::types::{ServiceChange, ServiceChangeView};
 use longshore_model::container::{ContainerSpec, ServiceSetup};
 use longshore_model::projects::{Copies, ProjectInfo, Service};
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_model::container::{ComposeSetup, VolumeSpec};
 use longshore_model::projects::{self as model, Project};

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use longshore_client::api::service::EngineService;
-use longshore_client::api::types::*;
+use longshore_api::service::EngineService;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::container::{ContainerSpec, FolderSource, Spot, folder_volume, written_path};
 use longshore_model::operations::SessionId;

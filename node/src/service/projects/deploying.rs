@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use longshore_client::api::service::EngineService;
-use longshore_client::api::types::*;
+use longshore_api::service::EngineService;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};

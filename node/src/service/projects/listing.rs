@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use longshore_client::api::types::{ApiError, ProjectState, ProjectView};
+use longshore_api::types::{ApiError, ProjectState, ProjectView};
 use longshore_core::GroupId;
 
 use longshore_model::partition::CatalogEntry;

@@ -19,8 +19,8 @@ mod stores;
 mod views;
 
 use async_trait::async_trait;
-use longshore_client::api::service::ProjectService;
-use longshore_client::api::types::*;
+use longshore_api::service::ProjectService;
+use longshore_api::types::*;
 use longshore_model::access::{Permission, Target};
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{ProjectChange, ProjectError, ProjectInfo, ProjectReply};

@@ -1,6 +1,6 @@
 //! Keeps the projects on one network together when users deploy, move or fail over one of them.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use longshore_client::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 use longshore_model::container::{ContainerSpec, NetworkSpec};
 use longshore_model::operations::placement::PlacementConstraints;
 use longshore_model::projects::{Copies, Neighbour, ProjectInfo, Service};

@@ -1,7 +1,7 @@
 //! The fleet's secrets, and those that a deploy brings.
 
 use data_encoding::BASE64;
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::container::SecretMount;
 use longshore_model::control::{Command, ControlState, SECRET_BYTES_MAX, SecretCommand};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_model::container::*;
 use longshore_model::control::ControlState;
 use longshore_model::image::ImageReference;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use longshore_client::api::types::StoreView;
+use longshore_api::types::StoreView;
 use longshore_model::container::{Spot, folder_volume, written_path};
 use longshore_model::projects::{HostState, Hosts, Pin, ProjectInfo, spot_of};
 

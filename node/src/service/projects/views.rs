@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_model::access::{Permission, Target};
 use longshore_model::operations::{CopyState, Kept, KeptCopy};

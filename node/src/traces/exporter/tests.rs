@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use longshore_client::config::{Share, TraceEndpoint, TracesConfig};
+use longshore_api::config::{Share, TraceEndpoint, TracesConfig};
 use longshore_core::{FleetId, Instant};
 use longshore_raft::transport::BoxFuture;
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use longshore_client::api::client::Client;
-use longshore_client::api::types::*;
+use longshore_api::client::Client;
+use longshore_api::types::*;
 
 use super::{Operator, now_ms, orders};
 use crate::observation::applications::*;

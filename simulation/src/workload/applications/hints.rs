@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use longshore_client::api::client::Client;
+use longshore_api::client::Client;
 
 use super::{AFTERMATH, Operator, orders, shell, watch};
 use crate::observation::applications::*;

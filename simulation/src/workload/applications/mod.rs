@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

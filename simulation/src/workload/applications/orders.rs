@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
 use rand::seq::IndexedRandom;
 
 use super::request::Version;

@@ -1,6 +1,6 @@
 //! What the compose file of a project says.
 
-use longshore_client::api::types::*;
+use longshore_api::types::*;
 
 use crate::engine::projects::AT_ONCE;
 use crate::observation::applications::*;

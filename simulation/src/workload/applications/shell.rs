@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use clap::Parser;
-use longshore_client::api::client::Client;
+use longshore_api::client::Client;
 use longshore_client::cli::{self, Cli, Exit, Terminal};
 use parking_lot::Mutex;
 

@@ -4,8 +4,8 @@ mod operator;
 
 use std::time::Duration;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
 use rand::seq::IndexedRandom;
 
 pub(super) use operator::Operator;

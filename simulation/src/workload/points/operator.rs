@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::api::client::{Client, ClientError};
-use longshore_client::api::types::*;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::types::*;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

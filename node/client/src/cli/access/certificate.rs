@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use super::or_list;
-use crate::api::types::CertificateCreate;
 use crate::cli::args::FormatArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::server::{ServerCommands, UserKey};
 use crate::cli::session::Session;
+use longshore_api::types::CertificateCreate;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {

@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 
 use super::{or_list, permission_parser, permissions_text};
-use crate::api::types::{RoleUpdate, RoleView};
 use crate::cli::args::ListArgs;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
+use longshore_api::types::{RoleUpdate, RoleView};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {

@@ -10,12 +10,12 @@ use clap::{Args, Subcommand};
 use longshore_core::Runtime;
 
 use super::{LimitArgs, grants_text, or_list};
-use crate::api::types::{AccessTokenCreate, AccessTokenView};
 use crate::cli::args::{Format, FormatArgs, ListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{AccessTokenCreate, AccessTokenView};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {

@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 
 use super::{LimitArgs, grants_text, or_list, role};
-use crate::api::types::{UserCreate, UserView};
 use crate::cli::args::ListArgs;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::session::Session;
+use longshore_api::types::{UserCreate, UserView};
 
 const USERS_HINT: &str = "`longshore access user ls` lists the users";
 const BOTH_HINT: &str =

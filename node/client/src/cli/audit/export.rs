@@ -8,11 +8,11 @@ use longshore_model::audit::Positions;
 use serde::Deserialize;
 
 use super::since_ms;
-use crate::api::types::AuditExportQuery;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::reconnection::Reconnection;
 use crate::cli::session::Session;
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::AuditExportQuery;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ExportFormat {

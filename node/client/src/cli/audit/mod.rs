@@ -17,9 +17,9 @@ use super::args::{Format, ListArgs};
 use super::error::CliError;
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::types::*;
-use crate::config::units::parse_duration;
 use export::ExportArgs;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::*;
 use tail::TailArgs;
 use verify::VerifyArgs;
 

@@ -4,12 +4,12 @@ use clap::Args;
 use longshore_model::audit::{EventId, Positions};
 
 use super::{EventFilterArgs, local_time, read};
-use crate::api::types::*;
 use crate::cli::args::Format;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::reconnection::Reconnection;
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// Number of earlier events that are shown first.
 const EARLIER: u32 = 10;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use longshore_model::audit::ExportChecker;
 
-use crate::api::types::{AuditFaultView, AuditVerification};
 use crate::cli::args::Format;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, NONE};
 use crate::cli::session::Session;
+use longshore_api::types::{AuditFaultView, AuditVerification};
 
 /// Longest line of an export: more than the largest event takes.
 const LINE_BYTES_MAX: u64 = 1 << 20;

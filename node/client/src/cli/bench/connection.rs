@@ -10,8 +10,8 @@ use longshore_model::keys::limits::VALUE_BYTES_MAX;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::api::client::{Client, ClientError, KeyConnection};
-use crate::api::types::{ApiError, ErrorCode, KeyCondition, KeyLifetime};
+use longshore_api::client::{Client, ClientError, KeyConnection};
+use longshore_api::types::{ApiError, ErrorCode, KeyCondition, KeyLifetime};
 
 /// Longer than a node tries to reach a group.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);

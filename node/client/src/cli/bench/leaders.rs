@@ -7,8 +7,8 @@ use longshore_core::ring::{GroupCount, PartitionId, partition_of};
 use longshore_core::{GroupId, Runtime};
 use parking_lot::Mutex;
 
-use crate::api::client::Client;
-use crate::api::types::{PlacementView, RingView};
+use longshore_api::client::Client;
+use longshore_api::types::{PlacementView, RingView};
 
 /// How often the leaders are looked up, since the API reports no changes of them. Until then, nodes
 /// forward requests.

@@ -30,9 +30,9 @@ use tokio_util::sync::CancellationToken;
 use super::args::Format;
 use super::error::{CliError, Exit};
 use super::session::Session;
-use crate::api::client::{Client, ClientError};
-use crate::api::types::ErrorCode;
-use crate::config::units::{parse_duration, parse_size};
+use longshore_api::client::{Client, ClientError};
+use longshore_api::config::units::{parse_duration, parse_size};
+use longshore_api::types::ErrorCode;
 
 /// Maximum number of clients. Each takes a connection here and at the node, which has a limit of
 /// its own.

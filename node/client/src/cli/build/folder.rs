@@ -15,7 +15,7 @@ use rustix::fs::{FileType, Stat};
 
 use super::beneath::{DirEntries, Root, kind};
 use super::ignore::{IGNORE_BYTES_MAX, Ignore, IgnoreError};
-use crate::config::text::{self, TextError};
+use longshore_api::config::text::{self, TextError};
 
 const IGNORE_FILE: &str = ".dockerignore";
 /// The default name of the Dockerfile.

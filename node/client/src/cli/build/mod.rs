@@ -31,8 +31,8 @@ use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
-use crate::api::types::{Action, BuildRequest, ContextView};
-use crate::config::Variables;
+use longshore_api::config::Variables;
+use longshore_api::types::{Action, BuildRequest, ContextView};
 
 /// Size of the pieces that are sent, and maximum number of pieces that wait for the node.
 const PIECE_BYTES: usize = 64 << 10;

@@ -12,8 +12,8 @@ use super::super::error::{CliError, Exit};
 use super::super::session::Session;
 use super::super::submit::PlacementArgs;
 use super::dockerfile::{self, BuilderRequirement};
-use crate::api::types::{BuilderName, EngineView, NodeState, NodeView, SecretValue};
-use crate::config::Variables;
+use longshore_api::config::Variables;
+use longshore_api::types::{BuilderName, EngineView, NodeState, NodeView, SecretValue};
 
 /// The variable with which Docker's client chooses the builder.
 const CHOICE: &str = "DOCKER_BUILDKIT";

@@ -16,8 +16,8 @@ use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
 use super::streams;
-use crate::api::client::Watch;
-use crate::api::types::{AttachRequest, ExecRequest, FilesView, InputView, OutputStream, OutputView};
+use longshore_api::client::Watch;
+use longshore_api::types::{AttachRequest, ExecRequest, FilesView, InputView, OutputStream, OutputView};
 use unpack::Target;
 
 /// Maximum size of a piece, and maximum number of pieces in flight.

@@ -7,10 +7,10 @@ use longshore_compose::{self as compose, Build, Dockerfile, NamedContext, Projec
 
 use super::mounts::Packer;
 use super::secrets::value_of;
-use crate::api::types::*;
 use crate::cli::build::{Packed, Replacements, images_of, is_same_image};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// How the loader begins the option for a mount with `type: image`.
 const IMAGE_MOUNT: &str = "type=image,source=";

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use longshore_compose::{Project, Source};
 use longshore_model::container::written_path;
 
-use crate::api::types::*;
 use crate::cli::build::{Packed, archive};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// A folder in place is sent too, so that another host can stand in until a container writes to it.
 /// A larger one is hardly configuration, and counts as data at once.

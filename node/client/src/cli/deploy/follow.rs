@@ -7,9 +7,9 @@ use longshore_core::{Instant, Runtime};
 
 use super::find;
 use super::show::printable;
-use crate::api::types::*;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the node may fail to answer: long enough for its restart.

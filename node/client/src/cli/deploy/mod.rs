@@ -19,8 +19,8 @@ use super::args::{Format, FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
 use super::streams::{self, LogOptions};
-use crate::api::client::ClientError;
-use crate::api::types::*;
+use longshore_api::client::ClientError;
+use longshore_api::types::*;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]

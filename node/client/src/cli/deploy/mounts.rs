@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use longshore_compose::{self as compose, Content, Mount, Project, Source};
 
 use super::folders::{Writable, is_special, path_of, writable};
-use crate::api::types::*;
 use crate::cli::build::{Archive, Packed, archive};
 use crate::cli::error::CliError;
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// Packs each folder once, and gathers notes.
 pub(super) struct Packer<'a> {

@@ -8,9 +8,9 @@ use longshore_model::container::{PortMapping, Protocol};
 use super::builds::{Builds, pairs};
 use super::mounts::Packer;
 use super::secrets::secrets;
-use crate::api::types::*;
 use crate::cli::error::CliError;
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// The services, and notes for the user. `known`: the project as it is. `sends`: otherwise files
 /// are only read.

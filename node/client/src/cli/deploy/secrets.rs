@@ -9,8 +9,8 @@ use longshore_compose::{self as compose, Content, Grant, Project, Source};
 use longshore_model::control::SECRET_BYTES_MAX;
 use zeroize::Zeroizing;
 
-use crate::api::types::ServiceSecret;
 use crate::cli::error::{CliError, Exit};
+use longshore_api::types::ServiceSecret;
 
 /// In base64. `None`: it is one of the fleet's secrets.
 pub(super) fn value_of(key: &str, content: &Content) -> Result<Option<String>, CliError> {

@@ -3,12 +3,12 @@
 use comfy_table::Color;
 use longshore_core::Runtime;
 
-use crate::api::types::*;
 use crate::cli::args::ListArgs;
 use crate::cli::error::CliError;
 use crate::cli::error::Exit;
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 /// Text of containers and files must not control the terminal.
 pub(super) fn printable(text: &str) -> String {

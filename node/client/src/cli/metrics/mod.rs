@@ -5,8 +5,8 @@ use clap::{Args, Subcommand};
 use super::error::CliError;
 use super::session::Session;
 use super::terminal::Terminal;
-use crate::api::uri::encode;
-use crate::config::addresses::DEFAULT_PORT;
+use longshore_api::config::addresses::DEFAULT_PORT;
+use longshore_api::uri::encode;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -3,7 +3,9 @@
 use comfy_table::Color;
 
 use super::super::output::{self, Text};
-use crate::api::types::{BuildView, MissingNode, OperationView, ProjectState, ProjectView, SubOperationView};
+use longshore_api::types::{
+    BuildView, MissingNode, OperationView, ProjectState, ProjectView, SubOperationView,
+};
 
 /// Maximum number of images or containers named in a row. The others are counted.
 const ABOUT_MAX: usize = 4;

@@ -4,9 +4,9 @@ use clap::Args;
 
 use super::jobs::{self, JobArgs};
 use super::render;
-use crate::api::types::*;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct FailoverArgs {

@@ -6,12 +6,12 @@ use clap::Args;
 use longshore_core::{Instant, Runtime};
 
 use super::render;
-use crate::api::client::ClientError;
-use crate::api::types::*;
 use crate::cli::args::Format;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::session::Session;
+use longshore_api::client::ClientError;
+use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(100);
 /// Between two lines about one step, if standard error is not a terminal.

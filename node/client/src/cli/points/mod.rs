@@ -19,8 +19,8 @@ pub(super) use sessions::{SessionCommand, VolumeCommand, sessions, volumes};
 use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
-use crate::api::types::*;
 use jobs::JobArgs;
+use longshore_api::types::*;
 
 const VERIFY_POLL: Duration = Duration::from_millis(200);
 

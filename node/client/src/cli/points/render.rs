@@ -2,8 +2,8 @@
 
 use comfy_table::Color;
 
-use crate::api::types::*;
 use crate::cli::output::{self, Text, bytes, one_line, span};
+use longshore_api::types::*;
 
 /// Most sessions that `status` names. `session ls` has all.
 const UNPROTECTED_SHOWN: usize = 10;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::api::types::{FailoverMode, PointConsistency, PointSchedule};
 use crate::cli::error::{CliError, Exit};
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::{FailoverMode, PointConsistency, PointSchedule};
 
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
 /// Without `keep`, at least and at most so many points stay.

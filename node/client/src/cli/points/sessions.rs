@@ -8,13 +8,13 @@ use super::failover::{FailoverArgs, failover};
 use super::jobs::{self, JobArgs};
 use super::render;
 use super::schedule::ScheduleArgs;
-use crate::api::types::*;
 use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
-use crate::config::units::{parse_duration, parse_size};
+use longshore_api::config::units::{parse_duration, parse_size};
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum SessionCommand {

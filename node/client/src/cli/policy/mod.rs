@@ -18,10 +18,10 @@ use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
 use super::session::Session;
-use crate::api::client::ClientError;
-use crate::api::types::*;
-use crate::config::text;
-use crate::config::units::parse_duration;
+use longshore_api::client::ClientError;
+use longshore_api::config::text;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PolicyCommand {

@@ -3,8 +3,8 @@
 use chrono::{DateTime, Local};
 use longshore_model::scaling::FORECAST_AFTER_S;
 
-use crate::api::types::*;
 use crate::cli::output::{self, NONE, Text, span};
+use longshore_api::types::*;
 
 /// Several rounds have failed if the last one is older.
 const STALE_MS: u64 = 45_000;

@@ -2,8 +2,8 @@
 
 use super::explain::{self, local};
 use super::plot::{Step, plot};
-use crate::api::types::*;
 use crate::cli::output::{self, NONE, Text};
+use longshore_api::types::*;
 
 pub(super) fn render(view: &ScaleView, colour: bool) -> String {
     let goal = view.policy.map(|policy| policy.goal);

@@ -18,8 +18,8 @@ use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
 use super::terminal::Terminal;
-use crate::api::types::*;
-use crate::config::units::parse_duration;
+use longshore_api::config::units::parse_duration;
+use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ScaleCommand {

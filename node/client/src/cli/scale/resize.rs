@@ -7,12 +7,12 @@ use longshore_core::{Instant, Runtime};
 
 use super::explain::copies;
 use super::parse_copies;
-use crate::api::types::*;
 use crate::cli::args::FormatArgs;
 use crate::cli::engines::render_runs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::one_line;
 use crate::cli::session::Session;
+use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(250);
 /// For how long copies may be down while none is starting.

@@ -12,12 +12,12 @@ use super::RuleArgs;
 use super::explain::{copies, number};
 use super::load_file::{self, LoadFile};
 use super::plot::{Step, plot};
-use crate::api::types::ScalePolicyView;
 use crate::cli::args::FormatArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::terminal::Terminal;
-use crate::config::text;
+use longshore_api::config::text;
+use longshore_api::types::ScalePolicyView;
 
 /// Two years with a row every 10 s.
 const FILE_BYTES_MAX: u64 = 256 << 20;

@@ -18,9 +18,9 @@ use super::output;
 use super::server::{ServerCommands, SettingArgs};
 use super::session::Session;
 use super::terminal::Terminal;
-use crate::api::snapshot::{Manifest, Part, Passphrase, Snapshot, SnapshotError, SnapshotReader, open};
-use crate::config::SystemHost;
-use crate::config::units::parse_groups;
+use longshore_api::config::SystemHost;
+use longshore_api::config::units::parse_groups;
+use longshore_api::snapshot::{Manifest, Part, Passphrase, Snapshot, SnapshotError, SnapshotReader, open};
 use passphrase::PassphraseArgs;
 
 /// Minimum time between two progress lines.

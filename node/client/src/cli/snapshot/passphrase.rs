@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::api::snapshot::Passphrase;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::terminal::Terminal;
+use longshore_api::snapshot::Passphrase;
 
 /// Maximum length of a passphrase.
 const BYTES_MAX: u64 = 4 << 10;

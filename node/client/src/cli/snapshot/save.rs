@@ -8,13 +8,13 @@ use longshore_core::Runtime;
 use tokio::sync::mpsc;
 
 use super::{Progress, SaveArgs, SnapshotView, show, unusable};
-use crate::api::client::Download;
-use crate::api::snapshot::{Passphrase, SnapshotError, SnapshotReader, WORK_FACTOR, seal};
-use crate::api::types::SnapshotQuery;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::new_file::NewFile;
 use crate::cli::output;
 use crate::cli::session::Session;
+use longshore_api::client::Download;
+use longshore_api::snapshot::{Passphrase, SnapshotError, SnapshotReader, WORK_FACTOR, seal};
+use longshore_api::types::SnapshotQuery;
 
 /// Maximum number of pieces that wait for the disk.
 const PIECES_WAITING: usize = 16;

@@ -1,7 +1,7 @@
 //! `longshore api`: requests, replies, exit codes and hints.
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode, OperationState};
+use longshore_api::types::{ApiError, ErrorCode, OperationState};
 
 #[test]
 fn replies_are_printed_unchanged() {
@@ -60,12 +60,12 @@ fn fields_make_a_body_or_a_query() {
 #[test]
 fn watches_are_printed_to_their_end() {
     let site = TestServer::new();
-    site.fleet.publish(&crate::api::fake::operation("op1", OperationState::Succeeded));
+    site.fleet.publish(&longshore_api::fake::operation("op1", OperationState::Succeeded));
     let watched = site.run(&["api", "/v1/operations/op1/watch"]);
     assert!(watched.ok().ends_with("}\n") && watched.stdout.contains("\"succeeded\""), "{watched:?}");
 
     // A watch that goes on: its first line is printed before it ends. Its last line is an error.
-    site.fleet.publish(&crate::api::fake::operation("op2", OperationState::Running));
+    site.fleet.publish(&longshore_api::fake::operation("op2", OperationState::Running));
     let fleet = site.fleet.clone();
     let stdout = Buffer::default();
     let seen = stdout.clone();

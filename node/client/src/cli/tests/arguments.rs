@@ -4,10 +4,10 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode};
 use crate::cli::Announcer;
-use crate::config::keys::KEYS;
-use crate::config::setting::Commands;
+use longshore_api::config::keys::KEYS;
+use longshore_api::config::setting::Commands;
+use longshore_api::types::{ApiError, ErrorCode};
 
 #[test]
 fn clap_accepts_the_definition_of_arguments() {

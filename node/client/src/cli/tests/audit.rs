@@ -5,8 +5,8 @@ use longshore_model::audit::{EventDetails, EventKind, Subject};
 
 use super::super::audit::local_time;
 use super::*;
-use crate::api::fake::FIRST_MS;
-use crate::api::types::{ApiError, AuditFaultView, AuditVerification, ErrorCode};
+use longshore_api::fake::FIRST_MS;
+use longshore_api::types::{ApiError, AuditFaultView, AuditVerification, ErrorCode};
 
 fn exec(actor: Actor) -> EventDetails {
     EventDetails::new(EventKind::Exec, actor).about(Subject::command("web-1", &["/bin/sh".to_owned()]))

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use super::*;
-use crate::api::fake::CONTEXT_MAX_BYTES;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::fake::CONTEXT_MAX_BYTES;
+use longshore_api::types::{ApiError, ErrorCode};
 
 fn folder(site: &TestServer, name: &str, bytes: usize) -> String {
     let path = site.folder.path().join(name);

@@ -1,7 +1,7 @@
 //! `longshore cache` against a fake fleet.
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 
 #[test]
 fn keys_are_set_read_and_deleted() {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap_complete::engine;
 
 use super::*;
-use crate::api::types::OperationState;
 use crate::cli::completions::{
     ANSWER_LIMIT, CandidateSource, NodeCandidates, command, global_args, script_of,
 };
+use longshore_api::types::OperationState;
 
 /// The completions of the last of these words.
 fn offered(site: &TestServer, words: &[&str]) -> Vec<String> {
@@ -39,7 +39,7 @@ fn current_names_are_offered() {
         ("op2", OperationState::Partial),
         ("op3", OperationState::Running),
     ] {
-        site.fleet.publish(&crate::api::fake::operation(id, state));
+        site.fleet.publish(&longshore_api::fake::operation(id, state));
     }
     site.run(&["token", "create"]).ok();
     let names = |words: &[&str]| {

@@ -8,8 +8,8 @@ use longshore_model::access::Permission;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::api::identity::Identity;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::identity::Identity;
+use longshore_api::types::{ApiError, ErrorCode};
 
 fn token() -> String {
     AccessToken::new([7; 32], [1; 5], Zeroizing::new([0x5a; 32])).reveal().to_string()

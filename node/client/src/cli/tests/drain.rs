@@ -5,8 +5,8 @@ use std::time::Duration;
 use longshore_core::Instant;
 
 use super::*;
-use crate::api::fake::operation;
-use crate::api::types::{ApiError, ErrorCode, OperationState, OperationView, SubOperationState};
+use longshore_api::fake::operation;
+use longshore_api::types::{ApiError, ErrorCode, OperationState, OperationView, SubOperationState};
 
 #[test]
 fn node_update_prints_the_new_values() {
@@ -136,7 +136,7 @@ fn ctrl_c_stops_waiting_and_not_the_drain() {
     let (mut terminal, _, stderr) = terminal("");
     let host = site.socket.to_str().unwrap().to_owned();
     let ran = super::super::session::block_on(async {
-        let client = crate::api::client::Client::new(crate::api::client::Target::parse(&host).unwrap());
+        let client = longshore_api::client::Client::new(longshore_api::client::Target::parse(&host).unwrap());
         // Pressed as soon as the node was polled.
         let fleet = Arc::clone(&site.fleet);
         let interrupt = Box::pin(std::future::poll_fn(move |cx| {

@@ -1,7 +1,7 @@
 //! The exact output of `status`, `node` and `token` commands.
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 
 #[test]
 fn status_is_printed() {

@@ -35,11 +35,11 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{Cli, CliError, Exit, RestoreSource, RestoredFleet, ServerCommands, Terminal, UserKey, run};
-use crate::api::fake::{FakeFleet, FakeGate};
-use crate::api::listener::UnixApiListener;
-use crate::api::server::{Access, serve};
-use crate::api::snapshot::OnStep;
-use crate::config::{ApiLimits, JoinConfig, NodeConfig, Variables};
+use longshore_api::config::{ApiLimits, JoinConfig, NodeConfig, Variables};
+use longshore_api::fake::{FakeFleet, FakeGate};
+use longshore_api::listener::UnixApiListener;
+use longshore_api::server::{Access, serve};
+use longshore_api::snapshot::OnStep;
 
 /// Captures the output of a command.
 #[derive(Debug, Clone, Default)]

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use super::*;
-use crate::api::client::{Client, Target};
-use crate::api::fake::operation;
-use crate::api::timer::within;
-use crate::api::types::{
-    Action, ApiError, ErrorCode, OperationRequest, OperationState, OperationView, Strategy,
-};
 use crate::cli::args::Format;
 use crate::cli::follow::{OperationFollower, Pauses, follow_to_end};
 use crate::cli::session::{Session, block_on};
 use crate::cli::submit::{Submission, submit};
+use longshore_api::client::{Client, Target};
+use longshore_api::fake::operation;
+use longshore_api::timer::within;
+use longshore_api::types::{
+    Action, ApiError, ErrorCode, OperationRequest, OperationState, OperationView, Strategy,
+};
 
 const IMAGE: &str = "docker.io/library/nginx:1.27";
 
@@ -34,7 +34,7 @@ fn ended(state: OperationState) -> OperationView {
     for sub in &mut view.sub_operations {
         sub.ended_at_ms = view.ended_at_ms;
         match sub.state {
-            crate::api::types::SubOperationState::Failed => sub.error = Some("it was not found".into()),
+            longshore_api::types::SubOperationState::Failed => sub.error = Some("it was not found".into()),
             _ => sub.result = Some("sha256:ab".into()),
         }
     }

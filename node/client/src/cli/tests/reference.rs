@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::{Arg, Command, CommandFactory};
 
 use super::super::command::Cli;
-use crate::config::keys::{KEYS, OTHER_VARIABLES};
+use longshore_api::config::keys::{KEYS, OTHER_VARIABLES};
 
 const HEAD: &str = "\
 # Reference

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::api::fake::progress;
-use crate::api::timer::within;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::fake::progress;
+use longshore_api::timer::within;
+use longshore_api::types::{ApiError, ErrorCode};
 
 #[test]
 fn ring_is_shown() {

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode};
+use longshore_api::types::{ApiError, ErrorCode};
 
 impl TestServer {
     fn saves(&self, name: &str, flags: &[&str]) -> (PathBuf, CommandOutput) {

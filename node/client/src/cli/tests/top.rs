@@ -1,12 +1,12 @@
 //! `longshore top` without a terminal.
 
 use super::*;
-use crate::api::types::{ApiError, ErrorCode, OperationState};
+use longshore_api::types::{ApiError, ErrorCode, OperationState};
 
 #[test]
 fn once_prints_one_frame_as_text() {
     let site = TestServer::new();
-    site.fleet.publish(&crate::api::fake::operation("op1", OperationState::Running));
+    site.fleet.publish(&longshore_api::fake::operation("op1", OperationState::Running));
     let expected = "\
 longshore  fleet 00112233  quorum  leader alpha, term 3  seen from alpha
 nodes 2 of 3 alive, 3 voting  groups 32, 1 without quorum, 1 moving  0 cmd/s

@@ -1,7 +1,7 @@
 //! All details of a row, as text.
 
 use crate::cli::{node, op, output, ring};
-use crate::overview::{GroupRow, NodeRow, OperationRow};
+use longshore_api::overview::{GroupRow, NodeRow, OperationRow};
 
 pub(super) fn details_of_node(row: &NodeRow) -> String {
     let count = |number: Option<u32>| number.map_or(output::NONE.to_owned(), |number| number.to_string());

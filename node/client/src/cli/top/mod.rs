@@ -1,6 +1,6 @@
 //! `longshore top`: a live view of the fleet.
 //!
-//! This module has the main loop. [`overview`](crate::overview) builds the displayed data from
+//! This module has the main loop. [`overview`](longshore_api::overview) builds the displayed data from
 //! replies, `state` handles keys, `view` draws, and `screen` owns the terminal.
 //! Must never: change anything in the fleet, or wake a group that is at rest.
 
@@ -26,9 +26,9 @@ use state::{Answer, Flow, State};
 use super::error::{CliError, Exit};
 use super::session::Session;
 use super::signals;
-use crate::api::client::Client;
-use crate::api::types::OperationQuery;
-use crate::overview::Query;
+use longshore_api::client::Client;
+use longshore_api::overview::Query;
+use longshore_api::types::OperationQuery;
 
 /// Pause between an answer and the next request, and the longest time between two frames.
 const REFRESH: Duration = Duration::from_secs(1);

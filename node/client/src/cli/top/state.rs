@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::details;
-use crate::api::types::{NodeList, OperationView, RingView, StatusView};
 use crate::cli::output;
-use crate::overview::{Answers, Overview, Query};
+use longshore_api::overview::{Answers, Overview, Query};
+use longshore_api::types::{NodeList, OperationView, RingView, StatusView};
 
 /// The node counts as not answering after this time without a status.
 const SILENT_MS: u64 = 3_000;
@@ -272,8 +272,8 @@ member that is not alive, has no known leader, or is being moved.";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fake;
-    use crate::api::types::OperationState;
+    use longshore_api::fake;
+    use longshore_api::types::OperationState;
 
     fn key(code: KeyCode) -> KeyEvent {
         KeyEvent::new(code, KeyModifiers::NONE)

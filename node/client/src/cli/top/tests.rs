@@ -1,8 +1,8 @@
 //! Frames of several sizes. Short ones are compared in full.
 
 use super::*;
-use crate::api::fake;
-use crate::api::types::*;
+use longshore_api::fake;
+use longshore_api::types::*;
 
 fn status() -> StatusView {
     StatusView {

@@ -10,7 +10,7 @@ use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use super::state::{HELP, Overlay, Pane, State};
 use crate::cli::output;
-use crate::overview::Tone;
+use longshore_api::overview::Tone;
 
 /// Lines above and below the panes.
 const HEADER_LINES: u16 = 3;

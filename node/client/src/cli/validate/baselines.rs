@@ -8,14 +8,14 @@ use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
 use super::render;
-use crate::api::types::KeyScanQuery;
 use crate::cli::args::FormatArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
-use crate::config::text::decode;
-use crate::validation::baseline::{self, Measurement, NAMESPACE, RESULTS};
-use crate::validation::{self, REPORT_SCHEMA, State};
+use longshore_api::config::text::decode;
+use longshore_api::types::KeyScanQuery;
+use longshore_api::validation::baseline::{self, Measurement, NAMESPACE, RESULTS};
+use longshore_api::validation::{self, REPORT_SCHEMA, State};
 
 const EXPORT_SCHEMA: &str = "longshore.baselines/1";
 /// A report of the full profile on 16 nodes has some 100 KB.

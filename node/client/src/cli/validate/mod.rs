@@ -18,8 +18,8 @@ use super::new_file::NewFile;
 use super::output;
 use super::session::Session;
 use super::terminal::Terminal;
-use crate::config::units::parse_duration;
-use crate::validation::{self, Phase, Plan, Profile, Report, Verdict};
+use longshore_api::config::units::parse_duration;
+use longshore_api::validation::{self, Phase, Plan, Profile, Report, Verdict};
 
 const ENDURANCE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(24 * 3_600);

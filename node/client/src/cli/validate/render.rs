@@ -10,7 +10,7 @@ use crate::cli::args::Format;
 use crate::cli::doctor::describe;
 use crate::cli::output::{self, Text};
 use crate::cli::terminal::Terminal;
-use crate::validation::{Event, Measure, Phase, PhaseReport, Plan, Report, State};
+use longshore_api::validation::{Event, Measure, Phase, PhaseReport, Plan, Report, State};
 
 /// Between two lines about one phase, if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,0 +1,136 @@
+//! Format and filter of the log: the values of `[log]`.
+
+use tracing_subscriber::EnvFilter;
+
+/// Format of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err(format!("{text:?} is not a log format; write text or json")),
+        }
+    }
+}
+
+/// Longshore's own crates. A bare level such as `debug` applies to these; others log from `warn`.
+const OWN_CRATES: &[&str] = &[
+    "longshore",
+    "longshore_api",
+    "longshore_client",
+    "longshore_core",
+    "longshore_model",
+    "longshore_node",
+    "longshore_raft",
+    "longshore_storage",
+];
+
+/// Silences modules of openraft that log normal events as errors: the stop of a replica when its
+/// node stops, and a refused change of members, which the caller reports.
+const FALSE_ERRORS_OFF: &str = "openraft::raft::stream_append=off,openraft::raft::api::management=off";
+
+const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
+
+/// Which events are logged; checked by [`LogFilter::parse`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogFilter(String);
+
+impl LogFilter {
+    /// A level, or directives as `tracing_subscriber::EnvFilter` takes them.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let level = text.to_ascii_lowercase();
+        if LEVELS.contains(&level.as_str()) {
+            let own: Vec<String> = OWN_CRATES.iter().map(|name| format!("{name}={level}")).collect();
+            // openraft warns about every heartbeat that a dead peer misses. Our failure detector
+            // logs the death once.
+            let others = if level == "off" || level == "error" { &level } else { "warn,openraft=error" };
+            return Ok(Self(format!("{others},{FALSE_ERRORS_OFF},{}", own.join(","))));
+        }
+        let wrong = || {
+            format!(
+                "{text:?} is not a log level; write error, warn, info, debug or trace, or a filter such as \
+                 info,longshore_raft=debug"
+            )
+        };
+        // `EnvFilter` would take a single unknown word for the name of a crate.
+        if text.is_empty() || !text.contains(['=', ',']) {
+            return Err(wrong());
+        }
+        EnvFilter::try_new(text).map_err(|_| wrong())?;
+        Ok(Self(with_moved_targets(text)))
+    }
+
+    /// The filter in the form that `tracing_subscriber` takes.
+    pub fn env_filter(&self) -> EnvFilter {
+        EnvFilter::try_new(&self.0).expect("`parse` has checked the filter")
+    }
+}
+
+/// Targets are the paths of modules. These have moved, in this order, and filters that were written
+/// for an earlier release must keep their effect.
+const MOVED_TARGETS: &[(&str, &str)] = &[
+    ("longshore_node", "longshore_client"),
+    ("longshore_client", "longshore_api"),
+    ("longshore_api::api", "longshore_api"),
+];
+
+/// Repeats each directive for a moved target under its new name. `EnvFilter` uses the last directive
+/// for a target, so an explicit one for the new name wins.
+fn with_moved_targets(filter: &str) -> String {
+    let mut directives: Vec<String> = filter.split(',').map(str::to_owned).collect();
+    // What the user has written stays at the end.
+    let written = directives.len();
+    for (old, new) in MOVED_TARGETS {
+        let rename = |directive: &String| Some(format!("{new}{}", directive.trim_start().strip_prefix(old)?));
+        let renamed: Vec<String> = directives.iter().filter_map(rename).collect();
+        let at = directives.len() - written;
+        directives.splice(at..at, renamed);
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    #[test]
+    fn unknown_levels_are_refused() {
+        for good in ["info", "DEBUG", "off", " warn ", "info,longshore_raft=debug", "longshore_node=trace"] {
+            assert!(LogFilter::parse(good).is_ok(), "{good}");
+        }
+        for bad in ["", "loud", "longshore_raft=loud", "info,=,=x=y"] {
+            assert!(LogFilter::parse(bad).is_err(), "{bad}");
+        }
+        assert!(LogFilter::parse("error").unwrap().0.starts_with("error,"));
+        assert!(LogFilter::parse("debug").unwrap().0.starts_with("warn,"));
+    }
+
+    #[test]
+    fn filters_of_earlier_releases_keep_their_effect() {
+        for (filter, target, logs) in [
+            ("info,longshore_node::api=debug", "longshore_api::server", true),
+            ("info,longshore_node::api=debug", "longshore_node::node", false),
+            ("longshore_node=debug", "longshore_client::cli", true),
+            ("longshore_node=debug,longshore_client=off", "longshore_client::cli", false),
+            ("longshore_node=debug,longshore_client=off", "longshore_api::server", false),
+            ("longshore_client::api=off,longshore_client=debug", "longshore_api::server", false),
+            ("longshore_client::api::middleware=debug", "longshore_api::middleware::observe", true),
+            ("longshore_client::api::middleware=debug", "longshore_api::server", false),
+            ("longshore_api=off,longshore_client=debug", "longshore_api::server", false),
+            ("info,longshore_raft=debug", "longshore_api::server", false),
+        ] {
+            let used: Targets = LogFilter::parse(filter).unwrap().env_filter().to_string().parse().unwrap();
+            assert_eq!(used.would_enable(target, &Level::DEBUG), logs, "{filter} for {target}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The fake fleet's sessions: `shop`, which has one point, and whose jobs end at once.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+
+use super::FakeFleet;
+use crate::service::{ApiStream, PointService, SessionService};
+use crate::types::*;
+
+const JOB: &str = "job-7-42";
+
+fn point() -> PointView {
+    let holder = |node: &str| HolderView {
+        node: node.to_owned(),
+        state: Holding::Complete,
+        responds: true,
+        verified_ago_ms: 60_000,
+        repaired: 0,
+    };
+    PointView {
+        id: "pt-7-42".to_owned(),
+        session: "shop".to_owned(),
+        age_ms: 420_000,
+        reason: "manual".to_owned(),
+        bytes: 1 << 30,
+        new_bytes: 84 << 20,
+        paused_ms: 400,
+        holders: vec![holder("beta"), holder("gamma")],
+        ..PointView::default()
+    }
+}
+
+fn session() -> SessionView {
+    SessionView {
+        name: "shop".to_owned(),
+        version: 1,
+        home: Some("alpha".to_owned()),
+        runs: vec!["db".to_owned()],
+        points: 1,
+        newest: Some(point()),
+        jobs: vec![JobView { id: JOB.to_owned(), steps: vec!["copy".to_owned()], ..JobView::default() }],
+        ..SessionView::default()
+    }
+}
+
+#[async_trait]
+impl SessionService for FakeFleet {
+    async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError> {
+        self.enter("list_sessions", "").await.map(|()| vec![session()])
+    }
+
+    async fn inspect_session(&self, name: String) -> Result<SessionView, ApiError> {
+        self.enter("inspect_session", &name).await.map(|()| session())
+    }
+
+    async fn edit_session(&self, name: String, edit: SessionEdit) -> Result<SessionView, ApiError> {
+        self.enter("edit_session", &format!("{name} {edit:?}")).await.map(|()| session())
+    }
+
+    async fn remove_session(&self, name: String, force: bool) -> Result<SessionView, ApiError> {
+        self.enter("remove_session", &format!("{name} {force}")).await.map(|()| session())
+    }
+
+    async fn session_state(&self, name: String) -> Result<SessionState, ApiError> {
+        self.enter("session_state", &name).await.map(|()| SessionState::default())
+    }
+
+    async fn begin_job(&self, name: String, submission: JobSubmission) -> Result<JobPlan, ApiError> {
+        self.enter("begin_job", &format!("{name} {submission:?}")).await?;
+        Ok(JobPlan {
+            job: (!submission.dry_run).then(|| JOB.to_owned()),
+            session: name,
+            kind: submission.kind,
+            from: Some("alpha".to_owned()),
+            to: "beta".to_owned(),
+            point: Some(point()),
+            runs: vec!["db".to_owned()],
+            discards: Vec::new(),
+            along: Vec::new(),
+        })
+    }
+
+    async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
+        self.enter("cancel_job", &name).await.map(|()| session())
+    }
+}
+
+#[async_trait]
+impl PointService for FakeFleet {
+    async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError> {
+        self.enter("list_points", &session).await.map(|()| vec![point()])
+    }
+
+    async fn inspect_point(&self, id: String) -> Result<PointView, ApiError> {
+        self.enter("inspect_point", &id).await.map(|()| point())
+    }
+
+    async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError> {
+        self.enter("pin_point", &id).await.map(|()| PointView { pinned, ..point() })
+    }
+
+    async fn remove_point(&self, id: String) -> Result<PointView, ApiError> {
+        self.enter("remove_point", &id).await.map(|()| point())
+    }
+
+    async fn verify_point(&self, id: String) -> Result<PointView, ApiError> {
+        self.enter("verify_point", &id).await.map(|()| point())
+    }
+
+    /// Tests can make it fail after its beginning.
+    async fn export_point(&self, id: String, _: bool) -> Result<ApiStream<Bytes>, ApiError> {
+        self.enter("export_point", &id).await?;
+        let rest = self.enter("export_pack", "").await.map(|()| Bytes::from_static(b"pack"));
+        Ok(Box::pin(stream::iter([Ok(Bytes::from_static(b"root")), rest])))
+    }
+
+    async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
+        let pieces: Vec<Bytes> = pieces.try_collect().await?;
+        self.enter("import_point", &pieces.concat().len().to_string()).await?;
+        Ok(JobPlan { job: Some(JOB.to_owned()), session: "shop".to_owned(), ..JobPlan::default() })
+    }
+}

@@ -1,0 +1,32 @@
+//! The HTTP API with its server and client, and what else nodes and the command line share: the
+//! configuration, the options of containers, the dashboard and the validation.
+//!
+//! The server owns everything between a byte stream and a call of [`service::FleetService`]. It
+//! identifies the client, asks the [`service::Gate`], checks the form of the request, and encodes
+//! the result. Must never: decide anything about the fleet.
+
+pub mod client;
+pub mod config;
+mod connector;
+pub mod errors;
+#[cfg(any(test, feature = "testing"))]
+pub mod fake;
+mod fleet_access;
+pub mod identity;
+pub mod limits;
+pub mod listener;
+mod middleware;
+pub mod openapi;
+pub mod overview;
+mod routes;
+pub mod run_options;
+pub mod server;
+#[cfg(test)]
+mod server_tests;
+pub mod service;
+pub mod snapshot;
+pub mod timer;
+mod tls;
+pub mod types;
+pub mod uri;
+pub mod validation;
