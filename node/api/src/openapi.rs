@@ -169,6 +169,21 @@ mod tests {
 
     use super::*;
 
+    /// `LONGSHORE_RECORD=1` rewrites the file. It has each permission, so a review sees every change.
+    #[test]
+    fn document_is_the_recorded_one() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
+        let mut document: serde_json::Value = serde_json::from_slice(&json()).unwrap();
+        // So that a release does not change the file.
+        document["info"]["version"] = "".into();
+        document.sort_all_objects();
+        if std::env::var_os("LONGSHORE_RECORD").is_some() {
+            std::fs::write(path, format!("{document:#}\n")).unwrap();
+        }
+        let recorded: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+        assert!(document == recorded, "the API has changed: run with LONGSHORE_RECORD=1, and see `git diff`");
+    }
+
     #[test]
     fn documented_routes_are_those_served() {
         let document: serde_json::Value = serde_json::from_slice(&json()).unwrap();
