@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use longshore_model::operations::TraceParent;
 use zeroize::Zeroizing;
 
+/// The header of W3C Trace Context.
+pub(crate) const TRACE_PARENT: &str = "traceparent";
+
 /// The other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peer {

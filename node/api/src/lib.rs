@@ -8,17 +8,16 @@
 pub mod client;
 pub mod config;
 mod connector;
+mod endpoints;
 pub mod errors;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake;
-mod fleet_access;
+mod http_client;
 pub mod identity;
 pub mod limits;
 pub mod listener;
 mod middleware;
-pub mod openapi;
 pub mod overview;
-mod routes;
 pub mod run_options;
 pub mod server;
 #[cfg(test)]
@@ -27,6 +26,8 @@ pub mod service;
 pub mod snapshot;
 pub mod timer;
 mod tls;
-pub mod types;
 pub mod uri;
 pub mod validation;
+
+pub use endpoints::table::openapi;
+pub use endpoints::types;

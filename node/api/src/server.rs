@@ -16,13 +16,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::ApiLimits;
-use crate::fleet_access::{ApiState, HealthCheck};
+use crate::endpoints::table::fleet_access::{ApiState, HealthCheck};
+use crate::endpoints::table::router::routes;
 use crate::identity::Peer;
 use crate::limits::{HEAD_MAX_BYTES, HEADERS_MAX, SHUTDOWN_GRACE};
 use crate::listener::{Accepted, ByteStream, Listener};
 use crate::middleware;
 pub use crate::middleware::Access;
-use crate::routes::routes;
 use crate::service::{Gate, StatusService};
 use crate::timer::{RuntimeTimer, within};
 use crate::types::{ApiError, ErrorCode};

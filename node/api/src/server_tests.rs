@@ -212,14 +212,16 @@ async fn tcp_serves_only_reads() {
     within(served).await.unwrap();
 }
 
+fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
+    crate::endpoints::all().map(|it| (it.method.as_str(), it.path))
+}
+
 #[tokio::test]
 async fn read_only_listener_refuses_changes_and_foreign_host_names() {
     let api = start(FakeFleet::new(), READ_ONLY, ApiLimits::default());
-    for (path, methods, _) in super::routes::ROUTES {
-        for method in methods.iter().filter(|method| **method != "get") {
-            let (status, error) = api.refused(&method.to_uppercase(), path, JSON, "{}").await;
-            assert_eq!((status, error.code), (403, ErrorCode::Denied), "{method} {path}");
-        }
+    for (method, path) in routes().filter(|(method, _)| *method != "GET") {
+        let (status, error) = api.refused(method, path, JSON, "{}").await;
+        assert_eq!((status, error.code), (403, ErrorCode::Denied), "{method} {path}");
     }
     assert_eq!(api.fleet.calls(), Vec::<String>::new());
     for host in ["host: evil.example\r\n", "host: 127.0.0.1.evil.example\r\n", ""] {

@@ -79,6 +79,7 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("longshore_node", "longshore_client"),
     ("longshore_client", "longshore_api"),
     ("longshore_api::api", "longshore_api"),
+    ("longshore_api::client", "longshore_api::http_client"),
 ];
 
 /// Repeats each directive for a moved target under its new name. `EnvFilter` uses the last directive

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::http::header::{AUTHORIZATION, RETRY_AFTER, USER_AGENT};
 use axum::http::request::Parts;
@@ -18,15 +18,12 @@ use zeroize::Zeroizing;
 
 use super::failures::{FAILURES_MAX, Failures, TooManyFailures};
 use super::observe::internal;
-use crate::fleet_access;
-use crate::identity::{Identity, Peer};
-use crate::routes::{Need, need};
+use crate::endpoints::table::needs::Need;
+use crate::endpoints::table::{Endpoint, fleet_access};
+use crate::identity::{Identity, Peer, TRACE_PARENT};
 use crate::service::{FleetService, Gate};
 use crate::types::{ApiError, ErrorCode};
 use crate::uri::query_pairs;
-
-/// The header of W3C Trace Context.
-pub(crate) const TRACE_PARENT: &str = "traceparent";
 
 /// The gate of a listener, and how often clients have failed there.
 pub(super) struct Admission {
@@ -41,9 +38,7 @@ pub(super) async fn admit(State(admission): State<Arc<Admission>>, request: Requ
     // Removed, so that no handler can log the token.
     let authorization: Vec<HeaderValue> = parts.headers.get_all(AUTHORIZATION).iter().cloned().collect();
     parts.headers.remove(AUTHORIZATION);
-    // Without a matched path, the reply is that there is none.
-    let path = parts.extensions.get::<MatchedPath>();
-    let need = path.map_or(Need::Nothing, |path| need(&parts.method, path.as_str()));
+    let need = Endpoint::of_request(&parts.method, &parts.extensions).map_or(Need::Nothing, |it| it.need);
     if need != Need::Nothing {
         match admission.admit(&parts, &authorization, need).await {
             Ok(service) => fleet_access::admit(&mut parts.extensions, service),

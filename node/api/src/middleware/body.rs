@@ -19,8 +19,8 @@ use tracing::Instrument;
 
 use super::MiddlewareState;
 use super::observe::internal;
+use crate::endpoints::table::{BodyKind, Endpoint};
 use crate::errors::Rejection;
-use crate::routes::{BodyKind, body_kind};
 use crate::timer::within;
 use crate::types::{ApiError, ErrorCode};
 
@@ -32,7 +32,8 @@ pub(super) async fn read_whole_body(
     if request.method() == Method::GET || request.method() == Method::HEAD {
         return next.run(request).await;
     }
-    match body_kind(request.uri().path()) {
+    let endpoint = Endpoint::of_request(request.method(), request.extensions());
+    match endpoint.map_or(BodyKind::Whole, |it| it.options.body) {
         BodyKind::Whole => {}
         BodyKind::Stream => {
             let timeout = state.limits.body_timeout;

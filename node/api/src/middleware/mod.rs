@@ -16,7 +16,6 @@ use axum::middleware::from_fn_with_state;
 use tokio::sync::Semaphore;
 
 use admission::Admission;
-pub(crate) use admission::TRACE_PARENT;
 
 use crate::config::ApiLimits;
 use crate::service::Gate;

@@ -96,8 +96,8 @@ async fn requests_with_mistakes_grant_nothing() {
 #[tokio::test]
 async fn read_only_listener_does_not_show_users() {
     let api = start(FakeFleet::new(), READ_ONLY, ApiLimits::default());
-    for (path, methods, _) in crate::routes::ROUTES {
-        if methods.contains(&"get") && path.starts_with("/v1/access") {
+    for (method, path) in routes() {
+        if method == "GET" && path.starts_with("/v1/access") {
             let (status, error) = api.refused("GET", path, "", "").await;
             assert_eq!((status, error.code), (403, ErrorCode::Denied), "{path}");
         }

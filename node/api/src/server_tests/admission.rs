@@ -103,13 +103,11 @@ async fn gate_learns_who_the_client_is() {
 #[tokio::test]
 async fn no_route_reaches_the_fleet_unless_the_gate_agrees() {
     let guarded = Guarded::new(|_, _| Err(ApiError::new(ErrorCode::Denied, "no")));
-    for (path, methods, _) in crate::routes::ROUTES {
-        for method in methods.iter().map(|method| method.to_uppercase()) {
-            let (status, _, body) = guarded.api.request(&method, path, JSON, "{}").await;
-            let is_open = path.starts_with("/ui") || ["/livez", "/readyz", "/v1/openapi.json"].contains(path);
-            assert_eq!(status == 403, !is_open, "{method} {path}: {status} {body}");
-            assert_eq!(guarded.gate.asked().is_empty(), is_open, "{method} {path}");
-        }
+    for (method, path) in routes() {
+        let (status, _, body) = guarded.api.request(method, path, JSON, "{}").await;
+        let is_open = path.starts_with("/ui") || ["/livez", "/readyz", "/v1/openapi.json"].contains(&path);
+        assert_eq!(status == 403, !is_open, "{method} {path}: {status} {body}");
+        assert_eq!(guarded.gate.asked().is_empty(), is_open, "{method} {path}");
     }
     assert_eq!(guarded.api.fleet.calls(), ["health", "health"]);
     assert_eq!(guarded.api.refused("GET", "/v1/nothing", "", "").await.0, 404);

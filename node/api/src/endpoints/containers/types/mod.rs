@@ -1,0 +1,7 @@
+//! Requests and replies.
+
+mod containers;
+mod registries;
+
+pub use containers::*;
+pub use registries::*;

@@ -1,0 +1,52 @@
+//! The dashboard: its files, and the document that it draws.
+
+use axum::response::Redirect;
+
+use crate::endpoints::prelude::*;
+
+/// Name, type and contents of each file.
+const FILES: [(&str, &str, &str); 4] = [
+    ("index.html", "text/html; charset=utf-8", include_str!("../../ui/index.html")),
+    ("app.js", "text/javascript; charset=utf-8", include_str!("../../ui/app.js")),
+    ("style.css", "text/css; charset=utf-8", include_str!("../../ui/style.css")),
+    ("icon.svg", "image/svg+xml", include_str!("../../ui/icon.svg")),
+];
+/// Nothing from elsewhere, and no page around it.
+const POLICY: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+
+pub(super) async fn ui_folder() -> Redirect {
+    Redirect::permanent("/ui/")
+}
+
+pub(super) async fn ui_page() -> Response {
+    file(&FILES[0])
+}
+
+pub(super) async fn ui_file(PathSegment(name): PathSegment) -> Result<Response, Rejection> {
+    let found = FILES.iter().find(|(known, ..)| *known == name);
+    found
+        .map(file)
+        .ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no file {name:?}")).into())
+}
+
+fn file((_, kind, text): &(&str, &'static str, &'static str)) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, *kind),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        // After an upgrade, the page must fit the node.
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    (headers, *text).into_response()
+}
+
+pub(super) async fn overview(api: FleetAccess, headers: HeaderMap) -> Result<Response, ApiError> {
+    let OverviewDocument { tag, json } = api.service.overview().await?;
+    let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
+    if is_known {
+        return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
+    }
+    let headers = [(header::CONTENT_TYPE, "application/json".to_owned()), (header::ETAG, tag)];
+    Ok((headers, json).into_response())
+}

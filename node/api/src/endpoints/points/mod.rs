@@ -1,0 +1,158 @@
+//! Sessions, their jobs, and recovery points.
+
+pub(super) mod types;
+
+use std::io;
+
+use futures_util::{Stream, StreamExt};
+
+use super::prelude::*;
+
+endpoints! {
+    /// Sessions as the unit of backup, and their jobs.
+    trait SessionService, tag "points" {
+        /// Lists the sessions that have a record, or kept runs with named volumes.
+        GET "/v1/sessions", READ;
+        fn list_sessions() -> Vec<SessionView>;
+
+        /// Returns a session, with its last jobs.
+        GET "/v1/sessions/{session}", READ;
+        fn inspect_session(name: Path) -> Json<SessionView>;
+
+        /// Creates or changes a session.
+        ///
+        /// A schedule or quota that the session has is changed only with the permission `admin`.
+        PATCH "/v1/sessions/{session}", RUN;
+        fn edit_session(name: Path, edit: Json<SessionEdit>) -> Json<SessionView>;
+
+        /// Returns the state of a session.
+        GET "/v1/sessions/{session}/state", RUN;
+        fn session_state(name: Path) -> Json<SessionState>;
+
+        /// Begins a job: a point, a restore, a test, a move, a failover or an undo.
+        ///
+        /// All but a point with a pause need the permission `admin`. The error is `busy` while the session
+        /// has another job. The session shows how the job goes on.
+        POST "/v1/sessions/{session}/job", RUN;
+        fn begin_job(name: Path, submission: Json<JobSubmission>) -> Json<JobPlan>;
+
+        /// Ends the job of a session where it is.
+        DELETE "/v1/sessions/{session}/job", ADMIN;
+        fn cancel_job(name: Path) -> Json<SessionView>;
+    }
+    handlers {
+        /// Removes the record of a session. Its runs and volumes stay.
+        DELETE "/v1/sessions/{session}", ADMIN => remove_session {
+            params(SessionRemoval),
+            responses((status = 200, body = SessionView))
+        }
+    }
+    methods {
+        /// Returns the session as it was. `force`: also if it has points.
+        async fn remove_session(&self, name: String, force: bool) -> Result<SessionView, ApiError>;
+    }
+
+    /// Recovery points.
+    trait PointService, tag "points" {
+        /// Lists the recovery points of a session, oldest first.
+        GET "/v1/sessions/{session}/points", READ;
+        fn list_points(name: Path) -> Vec<PointView>;
+
+        /// Returns a recovery point.
+        GET "/v1/points/{id}", READ;
+        fn inspect_point(id: Path) -> Json<PointView>;
+
+        /// Removes a recovery point. Its holders free the space an hour later.
+        DELETE "/v1/points/{id}", ADMIN;
+        fn remove_point(id: Path) -> Json<PointView>;
+
+        /// Lets the holders of a point read all of it, and repair it. They are `verifying` meanwhile.
+        POST "/v1/points/{id}/verify", ADMIN;
+        fn verify_point(id: Path) -> Json<PointView>;
+    }
+    handlers {
+        /// Pins or unpins a recovery point.
+        PATCH "/v1/points/{id}", ADMIN => edit_point {
+            request_body = PointEdit,
+            responses((status = 200, body = PointView))
+        }
+
+        /// Returns a point as a file. If it cannot be finished, the connection is broken off.
+        ///
+        /// The method is POST, because read-only listeners must not serve it.
+        POST "/v1/points/{id}/export", ADMIN => export_point {
+            params(PointExport),
+            responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"))
+        }
+
+        /// Takes an export of this fleet, and begins the job that lists it with its session, pinned.
+        POST "/v1/points", ADMIN, body = BodyKind::Stream => import_point {
+            request_body(content = Vec<u8>, content_type = "application/octet-stream"),
+            responses((status = 200, body = JobPlan))
+        }
+    }
+    methods {
+        async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError>;
+        async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError>;
+        async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError>;
+    }
+}
+
+async fn remove_session(
+    api: FleetAccess,
+    PathSegment(name): PathSegment,
+    QueryString(query): QueryString<SessionRemoval>,
+) -> Result<Json<SessionView>, ApiError> {
+    api.service.remove_session(name, query.force).await.map(Json)
+}
+
+async fn edit_point(
+    api: FleetAccess,
+    PathSegment(id): PathSegment,
+    JsonBody(edit): JsonBody<PointEdit>,
+) -> Result<Json<PointView>, ApiError> {
+    api.service.pin_point(id, edit.pinned).await.map(Json)
+}
+
+async fn export_point(
+    api: FleetAccess,
+    PathSegment(id): PathSegment,
+    QueryString(query): QueryString<PointExport>,
+) -> Result<Response, ApiError> {
+    let pieces = api.service.export_point(id, query.tar).await?;
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
+}
+
+async fn import_point(api: FleetAccess, body: Body) -> Result<Json<JobPlan>, ApiError> {
+    let incomplete = |error| ApiError::new(ErrorCode::Invalid, format!("the file is incomplete: {error}"));
+    let pieces = body.into_data_stream().map(move |piece| piece.map_err(incomplete));
+    api.service.import_point(Box::pin(pieces)).await.map(Json)
+}
+
+impl Client {
+    pub async fn remove_session(&self, name: &str, force: bool) -> Result<SessionView, ClientError> {
+        self.call(Method::DELETE, &format!("/v1/sessions/{}?force={force}", encode(name)), None, None).await
+    }
+
+    pub async fn pin_point(&self, id: &str, pinned: bool) -> Result<PointView, ClientError> {
+        self.call(
+            Method::PATCH,
+            &format!("/v1/points/{}", encode(id)),
+            Some(body(&PointEdit { pinned })),
+            None,
+        )
+        .await
+    }
+
+    /// An export that cannot be finished ends with an error.
+    pub async fn export_point(&self, id: &str, as_tar: bool) -> Result<Download, ClientError> {
+        self.download(&format!("/v1/points/{}/export?tar={as_tar}", encode(id)), "the export").await
+    }
+
+    pub async fn import_point(
+        &self,
+        pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<JobPlan, ClientError> {
+        self.upload("/v1/points", "application/octet-stream", None, pieces).await
+    }
+}
