@@ -2,14 +2,8 @@
 //!
 //! Replies are the API's types in JSON, so that releases can add fields.
 
-use std::sync::{OnceLock, Weak};
-
-use async_trait::async_trait;
 use bincode::{Decode, Encode};
-use bytes::Bytes;
 use longshore_api::types::{LOAD_COUNT_MAX, LOAD_MS_MAX};
-use longshore_core::Runtime;
-use longshore_raft::transport::Replier;
 
 use crate::wire::{self, Kind, Message};
 
@@ -51,41 +45,6 @@ impl Message for Call {
         let Self::Load(share) = self else { return Ok(()) };
         wire::at_most(share.count as usize, LOAD_COUNT_MAX as usize, "requests")?;
         wire::at_most(share.over_ms.max(share.delay_us / 1_000) as usize, LOAD_MS_MAX as usize, "ms")
-    }
-}
-
-/// Answers for this node.
-#[async_trait]
-pub(crate) trait Responder: Send + Sync {
-    /// # Errors
-    /// Why the node refuses, for people.
-    async fn respond(&self, call: Call) -> Result<Vec<u8>, String>;
-}
-
-/// Takes the requests of other nodes. One per node.
-#[derive(Default)]
-pub(crate) struct ValidationPeers(OnceLock<Weak<dyn Responder>>);
-
-impl ValidationPeers {
-    /// Requests are refused until this call.
-    pub(crate) fn open(&self, responder: Weak<dyn Responder>) {
-        let _ = self.0.set(responder);
-    }
-
-    /// Returns at once. The transport limits the requests in progress.
-    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
-        let Some(responder) = self.0.get().and_then(Weak::upgrade) else {
-            return replier.refuse("the node is starting");
-        };
-        match wire::decode::<Call>(body) {
-            Ok(call) => Runtime::run_task("validation for another node", async move {
-                match responder.respond(call).await {
-                    Ok(reply) => replier.reply(reply.into()),
-                    Err(why) => replier.refuse(why),
-                }
-            }),
-            Err(error) => replier.refuse(error),
-        }
     }
 }
 

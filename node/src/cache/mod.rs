@@ -53,7 +53,6 @@ mod walk;
 
 pub(crate) use evictor::Evictor;
 pub(crate) use login::{Login, Logins};
-pub(crate) use peers::CachePeers;
 pub(crate) use runner::Runner as CacheRunner;
 pub(crate) use server::{CacheServer, Door};
 pub(crate) use usage::{NamespaceActivity, WINDOW as ACTIVITY_WINDOW};

@@ -2,18 +2,19 @@
 //!
 //! Must never: change replicated state.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_core::{Blob, GroupId, NodeId, Runtime};
 use longshore_model::keys::StoredValue;
-use longshore_raft::transport::{Lane, Replier};
+use longshore_raft::transport::Lane;
 
 use super::reads::Need;
 use super::runner::{REPLY_BYTES_MAX, Runner};
-use crate::wire::{self, Kind, Message};
+use super::usage::Activity;
+use crate::wire::{self, Answer, Kind, Message, Responder};
 
 /// Most keys in one request.
 pub(super) const KEYS_MAX: usize = 1_024;
@@ -22,14 +23,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// [`Found`]. Without keys, it confirms that the replica is recent enough.
     Read { group: GroupId, namespace: String, keys: Vec<Blob>, need: Need },
     /// `u64`: the last applied entry. Refused while the node has writes of its own to merge.
     Confirm { group: GroupId },
     /// `()`. Clients have read these keys elsewhere, so the leader should not evict them.
     Hits { namespace: String, keys: Vec<Blob> },
-    /// [`Activity`](super::usage::Activity).
+    /// [`Activity`].
     Usage,
 }
 
@@ -44,10 +45,17 @@ pub(super) struct Found {
     pub(super) values: Vec<Option<StoredValue>>,
 }
 
-impl Call {
-    pub(super) fn read(group: GroupId, namespace: &str, keys: &[&Bytes], need: Need) -> Self {
+/// A call whose reply is [`Found`].
+pub(super) struct Read(Call);
+
+impl Read {
+    pub(super) fn new(group: GroupId, namespace: &str, keys: &[&Bytes], need: Need) -> Self {
         let keys = keys.iter().map(|key| Blob(Bytes::clone(key))).collect();
-        Self::Read { group, namespace: namespace.to_owned(), keys, need }
+        Self(Call::Read { group, namespace: namespace.to_owned(), keys, need })
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        wire::encode(&self.0)
     }
 }
 
@@ -62,45 +70,51 @@ impl Message for Call {
     }
 }
 
-/// Takes the requests of other nodes. One per node.
-#[derive(Default)]
-pub(crate) struct CachePeers(OnceLock<Weak<Runner>>);
+impl Responder for Runner {
+    type Call = Call;
+    const TASK: &'static str = "cache for another node";
 
-impl CachePeers {
-    /// Requests are refused until this call.
-    pub(crate) fn open(&self, runner: &Arc<Runner>) {
-        let _ = self.0.set(Arc::downgrade(runner));
-    }
-
-    /// Returns at once. The transport limits the requests in progress.
-    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
-        let Some(runner) = self.0.get().and_then(Weak::upgrade) else {
-            return replier.refuse("the node is starting");
-        };
-        let call = match wire::decode::<Call>(body) {
-            Ok(call) => call,
-            Err(error) => return replier.refuse(error),
-        };
-        Runtime::run_task("cache for another node", async move {
-            match Runtime::timeout(ANSWER_TIMEOUT, runner.answer(call)).await {
-                Ok(Some(reply)) => replier.reply(reply),
-                Ok(None) | Err(_) => replier.refuse("this node has no replica that can answer"),
-            }
-        });
+    fn answer(self: Arc<Self>, call: Call) -> Answer {
+        Box::pin(async move {
+            let reply = Runtime::timeout(ANSWER_TIMEOUT, self.answer_here(call)).await.ok().flatten();
+            reply.ok_or_else(|| "this node has no replica that can answer".to_owned())
+        })
     }
 }
 
 impl Runner {
     /// Asks any node, also this one. `None`: it refused, or did not answer in time.
-    pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: &Call, timeout: Duration) -> Option<T> {
+    async fn ask<T: Decode<()>>(&self, node: NodeId, call: &Call, timeout: Duration) -> Option<T> {
         let reply = match node == self.core.me {
-            true => Runtime::timeout(timeout, Box::pin(self.answer(call.clone()))).await.ok()??,
+            true => Runtime::timeout(timeout, Box::pin(self.answer_here(call.clone()))).await.ok()??,
             false => self.transport.request(node, Lane::Control, wire::encode(call), timeout).await.ok()?,
         };
         wire::decode_reply(&reply).ok()
     }
 
-    async fn answer(&self, call: Call) -> Option<Bytes> {
+    pub(super) async fn read_at(&self, node: NodeId, read: &Read, timeout: Duration) -> Option<Found> {
+        self.ask(node, &read.0, timeout).await
+    }
+
+    pub(super) async fn confirm_at(&self, node: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
+        self.ask(node, &Call::Confirm { group }, timeout).await
+    }
+
+    pub(super) async fn tell_hits(
+        &self,
+        node: NodeId,
+        namespace: String,
+        keys: Vec<Blob>,
+        timeout: Duration,
+    ) {
+        self.ask::<()>(node, &Call::Hits { namespace, keys }, timeout).await;
+    }
+
+    pub(super) async fn activity_at(&self, node: NodeId, timeout: Duration) -> Option<Activity> {
+        self.ask(node, &Call::Usage, timeout).await
+    }
+
+    async fn answer_here(&self, call: Call) -> Option<Bytes> {
         Some(match call {
             Call::Read { group, namespace, keys, need } => {
                 wire::encode_reply(&self.read_for_peer(group, &namespace, &keys, need).await?)
@@ -149,8 +163,8 @@ mod tests {
     #[test]
     fn calls_survive_encoding_within_their_limit() {
         let key = Bytes::from("k");
-        wire::tests::survives(&Call::read(GroupId(3), "a", &[&key], Need::AgeMs(Some(7))));
-        let many = wire::encode(&Call::read(GroupId(3), "a", &[&key; KEYS_MAX + 1], Need::Barrier));
+        wire::tests::survives(&Read::new(GroupId(3), "a", &[&key], Need::AgeMs(Some(7))).0);
+        let many = Read::new(GroupId(3), "a", &[&key; KEYS_MAX + 1], Need::Barrier).encode();
         assert!(wire::decode::<Call>(&many).is_err());
     }
 }

@@ -12,7 +12,7 @@ use longshore_model::partition::PartitionState;
 
 use super::failure::{failure, timed_out};
 use super::floors::Floor;
-use super::peers::{Call, Found, KEYS_MAX};
+use super::peers::{Found, KEYS_MAX, Read};
 use super::plan::{Action, View};
 use super::runner::{GroupRun, Runner};
 use super::scope::Scope;
@@ -25,7 +25,7 @@ const PEER_PAUSE: Duration = Duration::from_millis(50);
 
 /// How recent a replica must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Need {
+pub(crate) enum Need {
     /// It has applied everything that was committed before the read.
     Barrier,
     /// It has applied this entry.
@@ -195,7 +195,7 @@ impl Runner {
         if !values.is_empty() {
             return Ok(values);
         }
-        let call = Call::read(group, &scope.namespace, keys, need);
+        let call = Read::new(group, &scope.namespace, keys, need);
         let is_eventual = matches!(need, Need::AgeMs(_));
         loop {
             let asked = Instant::now();
@@ -217,9 +217,9 @@ impl Runner {
     }
 
     /// Asks the living replicas of a group one after another, its leader first.
-    pub(super) async fn ask_replicas(&self, group: GroupId, call: &Call) -> Option<Found> {
+    pub(super) async fn ask_replicas(&self, group: GroupId, call: &Read) -> Option<Found> {
         for node in self.router.living_replicas(group).into_iter().filter(|node| *node != self.core.me) {
-            if let Some(found) = self.ask(node, call, PEER_TIMEOUT).await {
+            if let Some(found) = self.read_at(node, call, PEER_TIMEOUT).await {
                 return Some(found);
             }
         }

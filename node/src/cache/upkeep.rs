@@ -10,7 +10,7 @@ use longshore_core::{Blob, FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::{CacheCommand, Command, Consistency, Eviction};
 use longshore_model::partition;
 
-use super::peers::{Call, KEYS_MAX};
+use super::peers::KEYS_MAX;
 use super::runner::Runner;
 use crate::ring::PartitionReplica;
 
@@ -51,8 +51,8 @@ impl Runner {
         if !replica.is_leader() || !has_history_until(u64::MAX) {
             return None;
         }
-        let (status, call) = (replica.status(), Call::Confirm { group });
-        let asked = status.voters.iter().map(|member| self.ask::<u64>(member.node, &call, STEP_TIMEOUT / 2));
+        let status = replica.status();
+        let asked = status.voters.iter().map(|member| self.confirm_at(member.node, group, STEP_TIMEOUT / 2));
         let confirmed = join_all(asked).await;
         // `None` is less than any index.
         let index = confirmed.into_iter().min()?.filter(|index| has_history_until(*index))?;
@@ -80,13 +80,12 @@ impl Runner {
                 }
             }
             for (leader, keys) in by_leader {
-                let call = |keys: &[Blob]| {
-                    (leader, Call::Hits { namespace: namespace.clone(), keys: keys.to_vec() })
-                };
+                let call =
+                    |keys: &[Blob]| self.tell_hits(leader, namespace.clone(), keys.to_vec(), STEP_TIMEOUT);
                 calls.extend(keys.chunks(KEYS_MAX).map(call));
             }
         }
-        join_all(calls.iter().map(|(leader, call)| self.ask::<()>(*leader, call, STEP_TIMEOUT))).await;
+        join_all(calls).await;
     }
 
     /// Gives a dictionary to each namespace of which this node has written enough values.

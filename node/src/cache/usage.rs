@@ -11,7 +11,6 @@ use futures_util::StreamExt;
 use longshore_core::{Blob, FormatLevel, Instant, NodeId};
 use parking_lot::Mutex;
 
-use super::peers::Call;
 use super::runner::Runner;
 
 /// Rates are those of the last complete period of this length.
@@ -232,7 +231,7 @@ impl Runner {
         let ask = |node: NodeId| async move {
             let may_ask =
                 node == self.core.me || (self.core.is_alive(node) && self.router.knows(FormatLevel::V0_9));
-            (node, if may_ask { self.ask::<Activity>(node, &Call::Usage, ASK_TIMEOUT).await } else { None })
+            (node, if may_ask { self.activity_at(node, ASK_TIMEOUT).await } else { None })
         };
         let mut answers = futures_util::stream::iter(nodes.into_iter().map(ask)).buffered(ASKED_AT_ONCE);
         let (mut all, mut silent) = (Activity::new(), Vec::new());

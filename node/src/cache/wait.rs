@@ -13,13 +13,12 @@ use longshore_raft::transport::{Lane, TransportError};
 use super::arguments::integer;
 use super::failure::failure;
 use super::near;
-use super::peers::{Call, Found};
+use super::peers::Read;
 use super::reads::Need;
 use super::reply::Reply;
 use super::runner::Runner;
 use super::scope::Scope;
 use crate::membership::formats::until_agreed;
-use crate::wire;
 
 /// The longest wait, also for the timeout 0. The node does not see a client leave meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -116,7 +115,7 @@ impl Runner {
         if node == self.core.me {
             return self.router.serving_replica(group).is_some();
         }
-        let call = wire::encode(&Call::read(group, "", &[], Need::Index(0)));
+        let call = Read::new(group, "", &[], Need::Index(0)).encode();
         let reply = self.transport.request(node, Lane::Control, call, ASK_TIMEOUT).await;
         !matches!(reply, Err(TransportError::Refused { .. }))
     }
@@ -131,8 +130,8 @@ impl Runner {
         deadline: Instant,
     ) -> Option<GroupId> {
         self.local_writes.until_merged(group, deadline).await.ok()?;
-        let call = Call::read(group, "", &[], index.map_or(Need::Barrier, Need::Index));
-        while self.ask::<Found>(node, &call, ASK_TIMEOUT).await.is_none() {
+        let call = Read::new(group, "", &[], index.map_or(Need::Barrier, Need::Index));
+        while self.read_at(node, &call, ASK_TIMEOUT).await.is_none() {
             Runtime::sleep(ASK_PAUSE).await;
         }
         Some(group)
@@ -144,10 +143,7 @@ impl Runner {
         let groups = self.router.groups().map_err(|error| failure(&error))?;
         let ages = groups.groups().map(|group| async move {
             let Some(replica) = self.router.serving_replica(group) else {
-                return self
-                    .ask_replicas(group, &Call::read(group, "", &[], Need::AgeMs(None)))
-                    .await?
-                    .age_ms;
+                return self.ask_replicas(group, &Read::new(group, "", &[], Need::AgeMs(None))).await?.age_ms;
             };
             if self.router.may_have_quorum(group) {
                 // If it fails, the age says so.

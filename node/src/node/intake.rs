@@ -10,7 +10,6 @@ use longshore_raft::transport::{Handler, Lane, Replier};
 
 use crate::audit::AuditServer;
 use crate::builds::Contexts;
-use crate::cache::CachePeers;
 use crate::engines::{EngineRpcServer, ExpectedContainers};
 use crate::history::History;
 use crate::images::Images;
@@ -18,13 +17,9 @@ use crate::lineage::Lineage;
 use crate::load::Loads;
 use crate::metrics::MetricsServer;
 use crate::operations::{Offers, ShutdownNotices};
-use crate::points::PointPeers;
-use crate::projects::ProjectPeers;
 use crate::recovery::Surveyor;
-use crate::scaling::ScalePeers;
 use crate::traces::Tracer;
-use crate::validation::ValidationPeers;
-use crate::wire::Kind;
+use crate::wire::{Kind, Responders};
 
 /// See the module's docs. One per node.
 pub(crate) struct MessageHandler {
@@ -42,11 +37,8 @@ pub(crate) struct MessageHandler {
     pub(crate) audit: Arc<AuditServer>,
     pub(crate) metrics: Arc<MetricsServer>,
     pub(crate) tracer: Arc<Tracer>,
-    pub(crate) cache: Arc<CachePeers>,
-    pub(crate) points: Arc<PointPeers>,
-    pub(crate) projects: Arc<ProjectPeers>,
-    pub(crate) scaling: Arc<ScalePeers>,
-    pub(crate) validation: Arc<ValidationPeers>,
+    /// For all other kinds.
+    pub(crate) responders: Responders,
 }
 
 impl Handler for MessageHandler {
@@ -75,12 +67,8 @@ impl Handler for MessageHandler {
             Some(Kind::History) => return self.history.receive(&body, replier),
             Some(Kind::Audit) => return self.audit.receive(&body, replier),
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
-            Some(Kind::Cache) => return self.cache.receive(&body, replier),
-            Some(Kind::Points) => return self.points.receive(&body, replier),
-            Some(Kind::Projects) => return self.projects.receive(&body, replier),
-            Some(Kind::Scaling) => return self.scaling.receive(&body, replier),
-            Some(Kind::Validation) => return self.validation.receive(&body, replier),
             Some(Kind::Image) => return self.images.receive(from, &body, replier),
+            Some(kind) => return self.responders.receive(kind, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };
         match taken {

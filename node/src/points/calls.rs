@@ -38,7 +38,7 @@ pub(crate) enum Duty {
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// `()`. A hint: the receiver reads the session's record.
     Look { session: SessionId, duty: Duty },
     /// `u64`: bytes that packs may still take.

@@ -11,7 +11,6 @@ use longshore_model::codec;
 use longshore_model::sessions::*;
 use longshore_volumes::{PackInfo, Round, SETTLED_AFTER, Scanner};
 
-use super::calls::Call;
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
@@ -81,8 +80,7 @@ impl Attempt {
     async fn announce(&self, point: &Point) -> Result<(), Failure> {
         let session = Session { points: Vec::new(), job: None, ..self.info.session.clone() };
         let news = Box::new(CatalogNews::Point { session, point: point.clone() });
-        let call = Call::Catalog { generation: self.points.generation(), news };
-        let noted = join_all(point.complete().map(|node| self.points.ask::<()>(node, call.clone()))).await;
+        let noted = join_all(point.complete().map(|node| self.points.tell_news(node, news.clone()))).await;
         noted.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 

@@ -14,7 +14,6 @@ use longshore_model::sessions::SessionInfo;
 use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Task};
 
 use super::Points;
-use super::calls::Call;
 pub(crate) use super::uncovered::Gap;
 use super::uncovered::uncovered;
 
@@ -259,9 +258,9 @@ impl Points {
                 by_node.entry(*node).or_default().push(group);
             }
         }
-        let asked = by_node.into_iter().map(|(node, groups)| {
-            Runtime::timeout(ASK_TIMEOUT, self.ask::<Vec<Gap>>(node, Call::Gaps { groups }))
-        });
+        let asked = by_node
+            .into_iter()
+            .map(|(node, groups)| Runtime::timeout(ASK_TIMEOUT, self.gaps_at(node, groups)));
         join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
     }
 }

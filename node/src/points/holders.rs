@@ -18,7 +18,7 @@ use longshore_model::sessions::{JobId, PointId};
 use longshore_volumes::{Pack, PackInfo};
 
 use super::Points;
-use super::calls::{Call, PACKS_MAX};
+use super::calls::PACKS_MAX;
 use super::failure::Failure;
 
 /// Holders of a point, if the fleet has that many other nodes.
@@ -132,7 +132,7 @@ impl Uploader {
     /// Returns false if no candidate is left.
     async fn add_holder(&mut self) -> bool {
         while let Some(node) = self.candidates.pop_front() {
-            match self.points.ask::<u64>(node, Call::Room).await {
+            match self.points.room_at(node).await {
                 Ok(0) => self.refusals.push(Failure::passing("no free space").at(&self.points.name(node))),
                 Err(failure) => self.refusals.push(failure),
                 Ok(_) => {
@@ -156,8 +156,8 @@ impl Uploader {
     fn start(&self, pack: Arc<Pack>) -> JoinHandle<Sent> {
         let (points, holders, job) = (Arc::clone(&self.points), self.holders.clone(), self.job);
         Runtime::spawn(async move {
-            let call = Call::Copy { job, pack: pack.info, from: vec![points.core.me] };
-            let copied = join_all(holders.iter().map(|node| points.ask::<()>(*node, call.clone()))).await;
+            let copy = |node: &NodeId| points.copy_to(*node, job, pack.info, vec![points.core.me]);
+            let copied = join_all(holders.iter().map(copy)).await;
             (pack, holders.into_iter().zip(copied).collect())
         })
     }
@@ -215,17 +215,16 @@ impl Uploader {
     ) -> Result<(), Failure> {
         longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
         for pack in packs.iter().filter(|_| self.rereads) {
-            self.points.ask::<bool>(node, Call::Check(*pack)).await?;
+            self.points.check_at(node, *pack).await?;
         }
         let mut missing: Vec<PackInfo> = Vec::new();
         for some in packs.chunks(PACKS_MAX) {
-            let call = Call::Missing { job: Some(self.job), packs: some.to_vec() };
-            missing.extend(self.points.ask::<Vec<PackInfo>>(node, call).await?);
+            missing.extend(self.points.missing_at(node, Some(self.job), some).await?);
         }
         let from: Vec<NodeId> = self.sources.iter().copied().filter(|other| *other != node).collect();
         let (mut done, total) = (0, missing.iter().map(|pack| u64::from(pack.bytes)).sum());
         let copies = stream::iter(missing).map(|pack| {
-            let copied = self.points.ask::<()>(node, Call::Copy { job: self.job, pack, from: from.clone() });
+            let copied = self.points.copy_to(node, self.job, pack, from.clone());
             async move { copied.await.map(|()| u64::from(pack.bytes)) }
         });
         let mut copies = copies.buffer_unordered(COPIES_AT_ONCE);

@@ -55,7 +55,6 @@ pub(crate) use catalog::CatalogPublisher;
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use payload::copy_name;
-pub(crate) use peers::PointPeers;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use validate::Restoration;
 

@@ -1,20 +1,24 @@
 //! Asks other nodes about packs, and answers them.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::Decode;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use longshore_core::{Blob, NodeId, Runtime};
+use longshore_core::{Blob, GroupId, NodeId, Runtime};
 use longshore_model::operations::SessionId;
-use longshore_raft::transport::{Lane, Replier, TransportError};
+use longshore_model::sessions::JobId;
+use longshore_raft::transport::{Lane, TransportError};
 use longshore_volumes::PackInfo;
 
 use super::Points;
 use super::calls::{Call, Digest, Duty, PIECE_BYTES};
+use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
-use crate::wire;
+use super::gaps::Gap;
+use super::validate::Restoration;
+use crate::wire::{self, Answer, Responder};
 
 /// Time limits of requests that move a pack or check many, of reads, and of all others.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,27 +31,12 @@ const PIECES_AHEAD: usize = 4;
 /// How often a request looks whether the other node has died.
 const ALIVE_POLL: Duration = Duration::from_millis(500);
 
-/// Takes the requests of other nodes. One per node.
-#[derive(Default)]
-pub(crate) struct PointPeers(OnceLock<Weak<Points>>);
+impl Responder for Points {
+    type Call = Call;
+    const TASK: &'static str = "recovery points for another node";
 
-impl PointPeers {
-    /// Requests are refused until this call.
-    pub(crate) fn open(&self, points: &Arc<Points>) {
-        let _ = self.0.set(Arc::downgrade(points));
-    }
-
-    /// Returns at once. The transport limits the requests in progress.
-    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
-        let Some(points) = self.0.get().and_then(Weak::upgrade) else {
-            return replier.refuse("the node is starting");
-        };
-        match wire::decode::<Call>(body) {
-            Ok(call) => Runtime::run_task("recovery points for another node", async move {
-                replier.reply(points.answer(call).await);
-            }),
-            Err(error) => replier.refuse(error),
-        }
+    fn answer(self: Arc<Self>, call: Call) -> Answer {
+        Box::pin(async move { Ok(self.answer_here(call).await) })
     }
 }
 
@@ -60,7 +49,7 @@ pub(super) struct NotCopied {
 
 impl Points {
     /// Asks any node, also this one. Failures begin with its name.
-    pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
+    async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let (lane, timeout) = match call {
             Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
             Call::Cover(_) | Call::Catalog { .. } => (Lane::Control, READ_TIMEOUT),
@@ -77,7 +66,7 @@ impl Points {
             }
         };
         let reply = match node == self.core.me {
-            true => Ok(Arc::clone(self).answer(call).await),
+            true => Ok(Arc::clone(self).answer_here(call).await),
             false => tokio::select! {
                 biased;
                 () = has_died => Err("it does not respond".to_owned()),
@@ -93,8 +82,68 @@ impl Points {
         reply.map_err(Failure::passing).flatten().map_err(|failure| failure.at(&self.name(node)))
     }
 
+    pub(super) async fn room_at(self: &Arc<Self>, node: NodeId) -> Result<u64, Failure> {
+        self.ask(node, Call::Room).await
+    }
+
+    pub(super) async fn missing_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        job: Option<JobId>,
+        packs: &[PackInfo],
+    ) -> Result<Vec<PackInfo>, Failure> {
+        self.ask(node, Call::Missing { job, packs: packs.to_vec() }).await
+    }
+
+    pub(super) async fn copy_to(
+        self: &Arc<Self>,
+        node: NodeId,
+        job: JobId,
+        pack: PackInfo,
+        from: Vec<NodeId>,
+    ) -> Result<(), Failure> {
+        self.ask(node, Call::Copy { job, pack, from }).await
+    }
+
+    pub(super) async fn check_at(self: &Arc<Self>, node: NodeId, pack: PackInfo) -> Result<bool, Failure> {
+        self.ask(node, Call::Check(pack)).await
+    }
+
+    /// Changes nothing there.
+    pub(crate) async fn validate_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        restoration: Restoration,
+    ) -> Result<(), Failure> {
+        self.ask(node, Call::Validate(Box::new(restoration))).await
+    }
+
+    pub(super) async fn gaps_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        groups: Vec<GroupId>,
+    ) -> Result<Vec<Gap>, Failure> {
+        self.ask(node, Call::Gaps { groups }).await
+    }
+
+    pub(super) async fn tell_news(
+        self: &Arc<Self>,
+        node: NodeId,
+        news: Box<CatalogNews>,
+    ) -> Result<(), Failure> {
+        self.ask(node, Call::Catalog { generation: self.generation(), news }).await
+    }
+
+    pub(super) async fn has_offered_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        generation: u64,
+    ) -> Result<bool, Failure> {
+        self.ask(node, Call::HasOffered(generation)).await
+    }
+
     /// Boxed, because some answers ask further nodes.
-    fn answer(self: Arc<Self>, call: Call) -> crate::docker::BoxFuture<'static, Bytes> {
+    fn answer_here(self: Arc<Self>, call: Call) -> crate::docker::BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let store = Arc::clone(&self.store);
             match call {

@@ -11,7 +11,7 @@ use longshore_model::sessions::Point;
 use longshore_volumes::{Chunk, Opener, PackInfo, PointKeys, Root, Tree};
 
 use super::Points;
-use super::calls::{Call, PACKS_MAX, PIECE_BYTES, RANGES_MAX};
+use super::calls::{PACKS_MAX, PIECE_BYTES, RANGES_MAX};
 use super::failure::{Failure, blocking};
 
 /// Chunks of trees that are read at a time: about 4 MiB.
@@ -165,7 +165,7 @@ impl Source {
             let (mut packs, mut silent) = (some.to_vec(), None);
             for node in &self.holders {
                 if !packs.is_empty() {
-                    match self.points.ask(*node, Call::Missing { job: None, packs: packs.clone() }).await {
+                    match self.points.missing_at(*node, None, &packs).await {
                         Ok(missing) => packs = missing,
                         Err(failure) => silent = Some(failure),
                     }

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::sessions::{Point, Session, SessionInfo, Task};
 
 use super::Points;
-use super::calls::Call;
 use super::failure::Failure;
 use super::gaps::mib;
 use super::payload::{Payload, SavedRun};
@@ -51,15 +49,6 @@ impl Points {
         let payload = Payload::of(&self.source(point).await?.root)?;
         let discards = payload.discards(present);
         Ok((payload.runs.into_iter().map(|run| run.plan).collect(), discards))
-    }
-
-    /// Lets `target` validate, without any change there.
-    pub(crate) async fn validate_at(
-        self: &Arc<Self>,
-        target: NodeId,
-        restoration: Restoration,
-    ) -> Result<(), Failure> {
-        self.ask(target, Call::Validate(Box::new(restoration))).await
     }
 
     /// `pulls`: gets the images that are missing.

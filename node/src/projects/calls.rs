@@ -13,7 +13,7 @@ use crate::wire::{self, Kind, Message};
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// `Option<Seen>`; none if the engine does not answer.
     Look { project: String, revision: u64 },
     /// `()`, at once. Later looks tell how far the host is.

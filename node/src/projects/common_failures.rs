@@ -9,7 +9,7 @@ use longshore_core::NodeId;
 use longshore_model::operations::{CopyState, Origin, SubOperationId};
 
 use super::Projects;
-use super::calls::{Call, Failing};
+use super::calls::Failing;
 
 /// After this time one container is restarted all the same: all of them may hang.
 const PATIENCE_MS: u64 = 600_000;
@@ -35,7 +35,7 @@ impl Projects {
         let (others, mut nodes): (Vec<_>, BTreeSet<NodeId>) =
             others.take(ASKED_MAX).map(|copy| (copy.part, copy.node)).unzip();
         nodes.insert(core.me);
-        let ask = |node| self.ask::<Failing>(node, Call::Failing(project.clone()));
+        let ask = |node| self.failing(node, project.clone());
         let answers = join_all(nodes.into_iter().map(ask)).await;
         is_common(origin.sub, &others, &answers.into_iter().flatten().flatten().collect())
     }

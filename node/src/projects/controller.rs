@@ -13,7 +13,6 @@ use longshore_model::operations::{CopyId, CopyState, SessionId};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
-use super::calls::Call;
 use super::publisher::Publisher;
 use super::{Outages, Projects};
 use crate::operations::{NodeOutage, Offer, Pool};
@@ -118,13 +117,13 @@ impl Projects {
         for (node, names) in std::mem::take(&mut plan.prepare) {
             let services = names.iter().filter_map(|name| info.project.service(name));
             let containers = services.map(|service| service.container.clone()).collect();
-            self.ask::<()>(node, Call::Prepare { revision: info.project.revision, containers }).await;
+            self.prepare(node, info.project.revision, containers).await;
         }
         if let Some(node) = plan.hand_over {
-            self.ask::<()>(node, Call::HandOver(name.to_string())).await;
+            self.hand_over(node, name).await;
         }
-        for Renewal { node, container, older_than_ms } in std::mem::take(&mut plan.restarts) {
-            self.ask::<()>(node, Call::Restart { container, older_than_ms }).await;
+        for renewal in std::mem::take(&mut plan.restarts) {
+            self.restart(renewal).await;
         }
         let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
         if is_outdated || !self.are_tended(&info, hosts, &plan.steps).await {
@@ -188,7 +187,7 @@ impl Projects {
         let mut steps = plan.steps.clone();
         if let (Some(Step::Fail { failure, .. }), Some((node, id))) = (steps.last_mut(), plan.failed.clone())
         {
-            failure.output = self.ask(node, Call::Output(id)).await.unwrap_or_default();
+            failure.output = self.last_output(node, id).await;
         }
         steps
     }

@@ -5,15 +5,11 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
 use longshore_core::{NodeId, Runtime};
-use longshore_model::container::ContainerSpec;
-use longshore_model::operations::{CopyId, SessionId};
+use longshore_model::operations::CopyId;
 use longshore_model::projects::{HostState, Hosts, ProjectInfo, Step};
 
 use super::Projects;
-use super::calls::Call;
 use crate::docker::EngineError;
-use crate::hosting::Survey;
-use crate::ports::Located;
 
 /// The hosts whose latest writes could make these steps wrong, and whether the project leaves them.
 fn concerned(info: &ProjectInfo, steps: &[Step]) -> (BTreeSet<NodeId>, bool) {
@@ -47,11 +43,6 @@ impl Projects {
         join_all(tended).await.into_iter().all(|is_done| is_done)
     }
 
-    /// Lets a host report all writes so far. `stops`: see [`Call::Tend`].
-    pub(crate) async fn tend(&self, node: NodeId, project: &SessionId, stops: bool) -> bool {
-        self.ask(node, Call::Tend { project: project.to_string(), stops }).await == Some(true)
-    }
-
     pub(super) async fn tend_here(&self, project: &str, stops: bool) -> Result<(), EngineError> {
         let (hosting, expected) = (&self.parts.hosting, &self.parts.expected);
         hosting.tend(project).await?;
@@ -74,22 +65,6 @@ impl Projects {
             }
         };
         try_join_all(hosting.awaiting_data(project).await?.into_iter().map(stop)).await.map(drop)
-    }
-
-    /// The error is a part of a sentence.
-    pub(crate) async fn survey(
-        &self,
-        node: NodeId,
-        project: &SessionId,
-        containers: Vec<ContainerSpec>,
-        compares: bool,
-    ) -> Result<Survey, String> {
-        let call = Call::Survey { project: project.to_string(), containers, compares };
-        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
-    }
-
-    pub(crate) async fn locate(&self, node: NodeId, folder: String) -> Option<Located> {
-        self.ask(node, Call::Locate(folder)).await?
     }
 
     /// Whether a client's folder is on this node's host.

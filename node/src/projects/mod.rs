@@ -37,7 +37,6 @@ use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
 pub(crate) use self::calls::Resolved;
-pub(crate) use self::peers::ProjectPeers;
 use crate::core::Core;
 use crate::engines::ExpectedContainers;
 use crate::hosting::{Hosting, ProxyState};

@@ -1,23 +1,25 @@
 //! Asks other nodes about projects, and answers them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::Decode;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
-use longshore_model::container::VolumeSpec;
+use longshore_model::container::{ContainerSpec, VolumeSpec};
 use longshore_model::image::ImageReference;
-use longshore_model::projects::{Project, Seen};
-use longshore_raft::transport::{Lane, Replier};
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{Project, Renewal, Seen};
+use longshore_raft::transport::Lane;
 
-use super::calls::{Call, Resolved};
+use super::calls::{Call, Failing, Resolved};
 use super::{LOOKS_AT_ONCE, Projects};
 use crate::credentials::allowed;
-use crate::hosting::ProxyState;
-use crate::wire;
+use crate::hosting::{GroupRoutes, ProxyState, ServiceNames, Survey};
+use crate::ports::Located;
+use crate::wire::{self, Answer, Responder};
 
 /// A plan waits for the slowest host. A dead one is noticed in about this time anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,33 +29,18 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
 /// A survey may fetch and compare the files of folders.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Takes the requests of other nodes. One per node.
-#[derive(Default)]
-pub(crate) struct ProjectPeers(OnceLock<Weak<Projects>>);
+impl Responder for Projects {
+    type Call = Call;
+    const TASK: &'static str = "projects for another node";
 
-impl ProjectPeers {
-    /// Requests are refused until this call.
-    pub(crate) fn open(&self, projects: &Arc<Projects>) {
-        let _ = self.0.set(Arc::downgrade(projects));
-    }
-
-    /// Returns at once. The transport limits the requests in progress.
-    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
-        let Some(projects) = self.0.get().and_then(Weak::upgrade) else {
-            return replier.refuse("the node is starting");
-        };
-        match wire::decode::<Call>(body) {
-            Ok(call) => Runtime::run_task("projects for another node", async move {
-                replier.reply(projects.answer(call).await);
-            }),
-            Err(error) => replier.refuse(error),
-        }
+    fn answer(self: Arc<Self>, call: Call) -> Answer {
+        Box::pin(async move { Ok(self.answer_here(call).await) })
     }
 }
 
 impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
-    pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
+    async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let timeout = match call {
             Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } | Call::Output(_) => {
                 CALL_TIMEOUT + SLOW_TIMEOUT
@@ -62,7 +49,7 @@ impl Projects {
             _ => CALL_TIMEOUT,
         };
         let reply = match node == self.parts.core.me {
-            true => Runtime::timeout(timeout, self.answer(call)).await.ok()?,
+            true => Runtime::timeout(timeout, self.answer_here(call)).await.ok()?,
             false => {
                 self.parts.transport.request(node, Lane::Control, wire::encode(&call), timeout).await.ok()?
             }
@@ -70,7 +57,57 @@ impl Projects {
         wire::decode_reply(&reply).ok()
     }
 
-    async fn answer(&self, call: Call) -> Bytes {
+    pub(super) async fn prepare(&self, node: NodeId, revision: u64, containers: Vec<ContainerSpec>) {
+        self.ask::<()>(node, Call::Prepare { revision, containers }).await;
+    }
+
+    pub(super) async fn hand_over(&self, node: NodeId, project: &SessionId) {
+        self.ask::<()>(node, Call::HandOver(project.to_string())).await;
+    }
+
+    pub(super) async fn restart(&self, Renewal { node, container, older_than_ms }: Renewal) {
+        self.ask::<()>(node, Call::Restart { container, older_than_ms }).await;
+    }
+
+    pub(super) async fn last_output(&self, node: NodeId, container: String) -> String {
+        self.ask(node, Call::Output(container)).await.unwrap_or_default()
+    }
+
+    pub(super) async fn failing(&self, node: NodeId, project: String) -> Option<Failing> {
+        self.ask(node, Call::Failing(project)).await
+    }
+
+    pub(super) async fn services_down(&self, node: NodeId) -> Option<ServiceNames> {
+        self.ask(node, Call::ServicesDown).await?
+    }
+
+    /// Returns whether the node has stored them.
+    pub(super) async fn send_routes(&self, node: NodeId, routes: GroupRoutes) -> bool {
+        self.ask(node, Call::Routes(routes)).await == Some(true)
+    }
+
+    /// Lets a host report all writes so far. `stops`: see [`Call::Tend`].
+    pub(crate) async fn tend(&self, node: NodeId, project: &SessionId, stops: bool) -> bool {
+        self.ask(node, Call::Tend { project: project.to_string(), stops }).await == Some(true)
+    }
+
+    /// The error is a part of a sentence.
+    pub(crate) async fn survey(
+        &self,
+        node: NodeId,
+        project: &SessionId,
+        containers: Vec<ContainerSpec>,
+        compares: bool,
+    ) -> Result<Survey, String> {
+        let call = Call::Survey { project: project.to_string(), containers, compares };
+        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+    }
+
+    pub(crate) async fn locate(&self, node: NodeId, folder: String) -> Option<Located> {
+        self.ask(node, Call::Locate(folder)).await?
+    }
+
+    async fn answer_here(&self, call: Call) -> Bytes {
         let hosting = &self.parts.hosting;
         match call {
             Call::Look { project, revision } => {

@@ -10,7 +10,6 @@ use longshore_model::projects::ProjectRoutes;
 use parking_lot::Mutex;
 
 use super::Projects;
-use super::calls::Call;
 use crate::hosting::GroupRoutes;
 use crate::ring::PartitionReplica;
 
@@ -79,8 +78,7 @@ impl Publisher {
             delivery.is_sending = true;
             let (projects, deliveries) = (Arc::clone(projects), Arc::clone(&self.deliveries));
             Runtime::run_task("send routes", async move {
-                let call = Call::Routes(GroupRoutes { group, age, projects: own });
-                let is_stored = projects.ask(node, call).await == Some(true);
+                let is_stored = projects.send_routes(node, GroupRoutes { group, age, projects: own }).await;
                 if !is_stored {
                     Runtime::sleep(RETRY_PAUSE).await;
                 }

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use longshore_core::membership::EngineReport;
 use longshore_core::{FormatLevel, Instant, NodeId};
 
-use super::calls::Call;
 use super::{LOOKS_AT_ONCE, Projects};
 use crate::hosting::ServiceNames;
 
@@ -56,7 +55,7 @@ impl Projects {
         let mut returned = Vec::from_iter(self.absences.lock().last.clone());
         returned.retain(|(node, _)| !self.is_away(*node));
         returned.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
-        let ask = |(node, _)| async move { (node, self.ask(node, Call::ServicesDown).await.flatten()) };
+        let ask = |(node, _)| async move { (node, self.services_down(node).await) };
         join_all(returned.into_iter().take(LOOKS_AT_ONCE).map(ask)).await
     }
 }

@@ -13,7 +13,7 @@ pub(super) const ANOMALIES_MAX: usize = 8;
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// [`Usages`] of the containers with these ids.
     Usage(Vec<String>),
     /// `bool`: the receiver knows that the run's policy needs this load of a user.
@@ -51,14 +51,14 @@ pub(crate) struct Status {
 
 /// How many means and samples a node has of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     pub(super) means: u32,
     pub(super) samples: u32,
 }
 
 /// All that a node remembers of a run's load.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub(super) struct Memory {
+pub(crate) struct Memory {
     pub(super) goal: Goal,
     pub(super) means: Vec<Mean>,
     /// With their ages in ms, oldest first.

@@ -12,7 +12,7 @@ use longshore_core::{NodeId, Runtime};
 use longshore_model::operations::{CopyState, Kept, KeptCopy};
 use longshore_model::scaling::{Goal, Hold, Reading, ScalePolicy};
 
-use super::calls::{CONTAINERS_MAX, Call, Usages};
+use super::calls::{CONTAINERS_MAX, Usages};
 use super::{Scaler, policy_of};
 
 /// Between two counts of processor time. A shorter time is too noisy, a longer one is not now.
@@ -73,7 +73,7 @@ impl Meter {
         by_node.retain(|node, _| scaler.parts.core.is_alive(*node));
         let asked = by_node.into_iter().map(|(node, mut ids)| async move {
             ids.truncate(CONTAINERS_MAX);
-            let usages: Usages = scaler.ask(node, Call::Usage(ids.clone())).await?;
+            let usages = scaler.usage_at(node, ids.clone()).await?;
             Some((node, ids, usages))
         });
         let before = std::mem::take(&mut self.0);

@@ -32,7 +32,6 @@ use longshore_storage::Disk;
 use parking_lot::Mutex;
 
 pub(crate) use calls::{Seen, Status};
-pub(crate) use peers::ScalePeers;
 
 use crate::core::Core;
 use crate::engines::ExpectedContainers;

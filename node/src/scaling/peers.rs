@@ -1,7 +1,7 @@
 //! Asks other nodes about the load of runs, and answers them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::Decode;
@@ -10,48 +10,33 @@ use futures_util::future::join_all;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::operations::{KEPT_MAX, OperationId};
 use longshore_model::scaling::Goal;
-use longshore_raft::transport::{Lane, Replier};
+use longshore_raft::transport::Lane;
 
-use super::calls::{Call, Extent, Seen, Status};
+use super::calls::{Call, Extent, Seen, Status, Usages};
 use super::track::Track;
 use super::{Scaler, policy_of};
-use crate::wire;
+use crate::wire::{self, Answer, Responder};
 
 /// A round waits for the slowest node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs whose memories a leader exchanges with one member in one round. Each has up to 100 KB.
 const EXCHANGES_MAX: usize = 16;
 
-/// Takes the requests of other nodes. One per node.
-#[derive(Default)]
-pub(crate) struct ScalePeers(OnceLock<Weak<Scaler>>);
+impl Responder for Scaler {
+    type Call = Call;
+    const TASK: &'static str = "load of runs for another node";
 
-impl ScalePeers {
-    /// Requests are refused until this call.
-    pub(crate) fn open(&self, scaler: &Arc<Scaler>) {
-        let _ = self.0.set(Arc::downgrade(scaler));
-    }
-
-    /// Returns at once. The transport limits the requests in progress.
-    pub(crate) fn receive(&self, body: &Bytes, replier: Replier) {
-        let Some(scaler) = self.0.get().and_then(Weak::upgrade) else {
-            return replier.refuse("the node is starting");
-        };
-        match wire::decode::<Call>(body) {
-            Ok(call) => Runtime::run_task("load of runs for another node", async move {
-                replier.reply(scaler.answer(call).await);
-            }),
-            Err(error) => replier.refuse(error),
-        }
+    fn answer(self: Arc<Self>, call: Call) -> Answer {
+        Box::pin(async move { Ok(self.answer_here(call).await) })
     }
 }
 
 impl Scaler {
     /// Asks any node, also this one. `None`: it does not answer in time.
-    pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
+    async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let lane = if matches!(call, Call::Exchange(..)) { Lane::Bulk } else { Lane::Control };
         let reply = match node == self.parts.core.me {
-            true => Runtime::timeout(CALL_TIMEOUT, self.answer(call)).await.ok()?,
+            true => Runtime::timeout(CALL_TIMEOUT, self.answer_here(call)).await.ok()?,
             false => {
                 self.parts.transport.request(node, lane, wire::encode(&call), CALL_TIMEOUT).await.ok()?
             }
@@ -59,7 +44,11 @@ impl Scaler {
         wire::decode_reply(&reply).ok()
     }
 
-    async fn answer(&self, call: Call) -> Bytes {
+    pub(super) async fn usage_at(&self, node: NodeId, containers: Vec<String>) -> Option<Usages> {
+        self.ask(node, Call::Usage(containers)).await
+    }
+
+    async fn answer_here(&self, call: Call) -> Bytes {
         let now_ms = self.now_ms();
         match call {
             Call::Usage(containers) => wire::encode_reply(&self.usage_here(containers).await),

@@ -16,9 +16,7 @@ use longshore_raft::transport::pki::Identity;
 use super::Service;
 use super::host_checks::host_findings;
 use super::problems::{Code, Problem};
-use super::validation::CALL_TIMEOUT;
 use super::views::name_of;
-use crate::validation::Call;
 
 const ASKED_AT_ONCE: usize = 64;
 /// No further node is asked after this time.
@@ -109,7 +107,7 @@ impl Service {
         let asked = stream::iter(members).map(|node| async move {
             let why = match self.core.is_alive(node) {
                 true if Instant::now() < deadline => {
-                    return self.ask(node, Call::Examine, CALL_TIMEOUT).await;
+                    return self.examine_at(node).await;
                 }
                 true => "there was no time to ask it",
                 false => "it does not respond",

@@ -14,7 +14,7 @@ use longshore_core::{FormatLevel, Instant, Runtime};
 use super::validation::CALL_TIMEOUT;
 use super::{Service, group_error, operation_watch};
 use crate::membership::formats::until_agreed;
-use crate::validation::{Call, Share, ShareWork};
+use crate::validation::{Share, ShareWork};
 
 /// Loads that one node sends at once.
 pub(super) const LOADS_MAX: usize = 4;
@@ -72,12 +72,10 @@ impl Service {
         let asked = shares.map(|(node, share)| async move {
             let sending = Duration::from_millis(share.over_ms.into());
             let timeout = sending + timeout_of(share) + SWEEP_TIMEOUT + CALL_TIMEOUT;
-            self.ask(node, Call::Load(share), timeout).await.unwrap_or_else(|MissingNode { node, why }| {
-                LoadResult {
-                    failed: share.count,
-                    error: Some(format!("{node}: {why}")),
-                    ..LoadResult::default()
-                }
+            self.load_at(node, share, timeout).await.unwrap_or_else(|MissingNode { node, why }| LoadResult {
+                failed: share.count,
+                error: Some(format!("{node}: {why}")),
+                ..LoadResult::default()
             })
         });
         let mut all = LoadResult::default();

@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::Service;
 use super::views::name_of;
-use crate::validation::{Call, Responder};
-use crate::wire;
+use crate::validation::{Call, Share};
+use crate::wire::{self, Answer, Responder};
 
 /// For a question that takes no work.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,8 +61,16 @@ fn json(reply: &impl Serialize) -> Result<Vec<u8>, String> {
     serde_json::to_vec(reply).map_err(|error| error.to_string())
 }
 
-#[async_trait]
 impl Responder for Service {
+    type Call = Call;
+    const TASK: &'static str = "validation for another node";
+
+    fn answer(self: Arc<Self>, call: Call) -> Answer {
+        Box::pin(async move { Ok(self.respond(call).await?.into()) })
+    }
+}
+
+impl Service {
     async fn respond(&self, call: Call) -> Result<Vec<u8>, String> {
         match call {
             Call::Examine => json(&self.examine_here().await),
@@ -79,11 +87,27 @@ impl Responder for Service {
             }
         }
     }
-}
 
-impl Service {
+    pub(super) async fn examine_at(&self, node: NodeId) -> Result<Vec<Finding>, MissingNode> {
+        self.ask(node, Call::Examine, CALL_TIMEOUT).await
+    }
+
+    pub(super) async fn vitals_at(&self, node: NodeId) -> Result<NodeVitals, MissingNode> {
+        self.ask(node, Call::Vitals, CALL_TIMEOUT).await
+    }
+
+    /// `lasts`: how long the load may take.
+    pub(super) async fn load_at(
+        &self,
+        node: NodeId,
+        share: Share,
+        lasts: Duration,
+    ) -> Result<LoadResult, MissingNode> {
+        self.ask(node, Call::Load(share), lasts).await
+    }
+
     /// Asks any node, also this one.
-    pub(super) async fn ask<T: DeserializeOwned>(
+    async fn ask<T: DeserializeOwned>(
         &self,
         node: NodeId,
         call: Call,

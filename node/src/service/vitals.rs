@@ -10,8 +10,6 @@ use longshore_core::{NodeId, Runtime};
 use longshore_storage::MinFreeSpace;
 
 use super::Service;
-use super::validation::CALL_TIMEOUT;
-use crate::validation::Call;
 
 /// A host with less of its memory or disk free gets no load.
 const FREE_PERCENT_MIN: u64 = 15;
@@ -41,8 +39,7 @@ impl Service {
             fleet_nodes: state.membership.members().count() as u32,
             ..Vitals::default()
         });
-        for reply in join_all(nodes.into_iter().map(|node| self.ask(node, Call::Vitals, CALL_TIMEOUT))).await
-        {
+        for reply in join_all(nodes.into_iter().map(|node| self.vitals_at(node))).await {
             match reply {
                 Ok(node) => vitals.nodes.push(node),
                 Err(missing) => vitals.missing.push(missing),

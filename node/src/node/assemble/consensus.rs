@@ -46,6 +46,7 @@ use crate::ports::{GatewayHost, HostProbe, Network, NodeOptions, Observer, OpenT
 use crate::recovery::{PendingRestart, Surveyor};
 use crate::ring::{Replicas, ReplicasOptions};
 use crate::traces::Tracer;
+use crate::wire::Responders;
 
 /// The open data folder.
 pub(super) struct Storage {
@@ -191,11 +192,7 @@ impl<'a> Connection<'a, '_> {
             audit: AuditServer::new(Arc::clone(&self.disk)),
             metrics: MetricsServer::new(),
             tracer: Arc::new(Tracer::new(self.node.identity.fleet(), &self.options.traces)),
-            cache: Arc::default(),
-            points: Arc::default(),
-            projects: Arc::default(),
-            scaling: Arc::default(),
-            validation: Arc::default(),
+            responders: Responders::default(),
         })
     }
 

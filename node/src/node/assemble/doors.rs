@@ -79,7 +79,7 @@ impl Base<'_> {
                 events.trace_ended(group, ended);
             }
         }));
-        intake.validation.open(Arc::downgrade(&service) as _);
+        intake.responders.open(&service);
         if let Some(collector) = collector {
             let resource = Resource { node: options.profile.name.clone(), version: options.version.clone() };
             let exporter = Exporter { tracer: core.tracer.clone(), collector, resource, stop: tasks.clone() };

@@ -100,7 +100,7 @@ impl Base<'_> {
         let cache = cache
             .await
             .map_err(|error| NodeError::Fatal(format!("cannot read the writes without a quorum: {error}")))?;
-        self.intake.cache.open(&cache);
+        self.intake.responders.open(&cache);
         Runtime::run_loop("evictor", Evictor { runner: cache.clone() }.run(tasks.clone()));
         run_until_stopped("cache upkeep", tasks, cache.clone().keep_up(has_ports));
         Ok(cache)

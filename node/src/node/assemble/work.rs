@@ -115,7 +115,7 @@ impl Base<'_> {
             (self.start_points(volumes, leases.clone(), lifecycle.clone()), self.start_scaler());
         self.keep_contexts(&points);
         let pools = self.start_operations(leases, lifecycle);
-        intake.projects.open(&projects);
+        intake.responders.open(&projects);
         run_until_stopped("project controller", tasks, projects.clone().run());
         Work { usage, points, scaler, pools, projects }
     }
@@ -183,7 +183,7 @@ impl Base<'_> {
             timings: self.options.point_timings,
             stop: self.tasks.clone(),
         });
-        self.intake.points.open(&points);
+        self.intake.responders.open(&points);
         run_until_stopped("revival", &self.tasks, points.clone().revive());
         run_until_stopped(
             "catalog",
@@ -209,7 +209,7 @@ impl Base<'_> {
             host: self.host.clone(),
             disk: self.disk.clone(),
         });
-        self.intake.scaling.open(&scaler);
+        self.intake.responders.open(&scaler);
         run_until_stopped("scaler", &self.tasks, scaler.clone().run());
         scaler
     }

@@ -40,7 +40,7 @@ const PENDING_MS_MAX: u64 = 600_000;
 /// A change of a node's copies.
 #[expect(clippy::large_enum_variant, reason = "a call has it in a box")]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum CatalogNews {
+pub(crate) enum CatalogNews {
     /// From the leader of the application's group.
     Entry(CatalogEntry),
     /// From the same: the node needs no other copies of this group, as of this age.

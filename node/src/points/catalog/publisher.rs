@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::CatalogNews;
 use crate::points::Points;
-use crate::points::calls::Call;
 use crate::ring::Replicas;
 
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
@@ -121,8 +120,7 @@ fn publish(points: &Arc<Points>, group: GroupId, led: &Led, node: NodeId) {
 
     Runtime::run_task("send copies of applications", async move {
         for news in news {
-            let call = Call::Catalog { generation: points.generation(), news: Box::new(news) };
-            if let Err(failure) = points.ask::<()>(node, call).await {
+            if let Err(failure) = points.tell_news(node, Box::new(news)).await {
                 tracing::debug!(%group, %failure, "cannot send the copy of an application; retrying");
                 Runtime::sleep(PASS_INTERVAL).await;
                 return drop(confirmed.lock().remove(&node));

@@ -9,7 +9,6 @@ use longshore_core::{FormatLevel, NodeId, Runtime};
 
 use super::Copy;
 use crate::points::Points;
-use crate::points::calls::Call;
 use crate::points::failure::{Failure, blocking};
 use crate::points::source::root_of;
 
@@ -31,7 +30,7 @@ impl Points {
         if self.offered.load(Ordering::Relaxed) < generation && self.router.knows(FormatLevel::V0_16) {
             let members: Vec<NodeId> =
                 self.core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
-            let asked = members.into_iter().map(|node| self.ask::<bool>(node, Call::HasOffered(generation)));
+            let asked = members.into_iter().map(|node| self.has_offered_at(node, generation));
             if join_all(asked).await.contains(&Ok(false)) {
                 return false;
             }

@@ -4,9 +4,13 @@
 //! Owns the list of kinds, and the limit on the memory that a decoded message may take. Must never:
 //! interpret a message.
 
+mod responders;
+
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_model::codec;
+
+pub(crate) use self::responders::{Answer, Responder, Responders};
 
 /// Memory limit of a decoded message. An encoded one has 4 MiB at most (`Lane::max_body_bytes`),
 /// and its lists take several times as much once decoded.
@@ -14,7 +18,7 @@ const READ_BYTES_MAX: usize = 64 << 20;
 
 /// The first byte of a message: its kind and its version. The relay uses 0xB0, and
 /// consensus 0xC0 to 0xCF.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Kind {
     /// Work that the receiver should do.
