@@ -16,7 +16,7 @@ pub fn stream(seed: u64, name: &str) -> SmallRng {
 }
 
 /// Duration of a call in microseconds: uniform between `min_us` and `max_us`, with rare outliers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Latency {
     pub min_us: u64,

@@ -62,7 +62,6 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
     };
     let think = Latency::even(1_000, 2_000);
     let load = Load {
-        applications: None,
         clients: 3,
         think,
         keys: 1,
@@ -72,14 +71,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         runs: 0,
         others: 1,
         timeout_ms: 1_000,
-        ring: None,
-        users: None,
-        cache: None,
-        points: None,
-        demands: Vec::new(),
-        validates: false,
-        deploys: false,
-        calms: Vec::new(),
+        ..Load::default()
     };
     Plan {
         description: None,

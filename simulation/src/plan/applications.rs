@@ -124,12 +124,13 @@ impl Order {
     }
 }
 
-/// Half of the fleets have 1 to 3 hosts. Returns the number of hosts, and of those that join late.
-pub(super) fn sizes(dice: &mut Dice, nodes: Option<u32>) -> (u64, u64) {
-    let usual =
-        if dice.percent(50) { dice.pick(&[1, 2, 2, 3, 3, 3]) } else { dice.pick(&[4, 4, 4, 5, 5, 6, 7]) };
-    let total = nodes.map_or(usual, u64::from);
-    (total, u64::from(total > 1 && dice.percent(15)))
+/// Half of the fleets have 1 to 3 hosts.
+pub(super) fn hosts(dice: &mut Dice) -> u64 {
+    if dice.percent(50) { dice.pick(&[1, 2, 2, 3, 3, 3]) } else { dice.pick(&[4, 4, 4, 5, 5, 6, 7]) }
+}
+
+pub(super) fn late(dice: &mut Dice, hosts: u64) -> u64 {
+    u64::from(hosts > 1 && dice.percent(15))
 }
 
 fn project(dice: &mut Dice, number: u64, hosts: &[HostId]) -> ProjectShape {

@@ -9,10 +9,7 @@ use super::essentials::{self, RequiredFaults};
 use super::fair::{check_fairness, tolerated_failures};
 use super::hold::Hold;
 use super::profile::Profile;
-use super::{
-    HostId, Plan, ScheduledFault, TransportKind, cache, hosts, points, recovery, scaling, shape, storm,
-    upgrade, validation,
-};
+use super::{HostId, Plan, ScheduledFault, TransportKind, shape};
 
 /// Default duration of the fault phase.
 pub const FAULT_MS: u64 = 120_000;
@@ -39,17 +36,8 @@ pub struct Options {
 
 /// Returns the plan of a seed. It is always the same, and always fair.
 pub fn expand(seed: u64, options: &Options) -> Plan {
-    let profile = options.profile;
-    let fault_ms = options
-        .fault_ms
-        .unwrap_or(match profile {
-            Profile::Cache => cache::FAULT_MS,
-            Profile::Applications => super::applications::FAULT_MS,
-            Profile::Points => points::FAULT_MS,
-            Profile::Scaling => scaling::FAULT_MS,
-            _ => FAULT_MS,
-        })
-        .max(FAULT_MIN_MS);
+    let (profile, recipe) = (options.profile, options.profile.recipe());
+    let fault_ms = options.fault_ms.unwrap_or(recipe.fault_ms).max(FAULT_MIN_MS);
     let nodes = options.nodes.map(|nodes| nodes.clamp(1, super::check::HOSTS_MAX as u32));
     let mut plan = Plan {
         description: None,
@@ -60,7 +48,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         load: shape::load(seed, profile),
         faults: Vec::new(),
         fault_ms,
-        settle_ms: if profile.uses_ring() { RING_SETTLE_MS } else { SETTLE_MS },
+        settle_ms: if recipe.uses_ring { RING_SETTLE_MS } else { SETTLE_MS },
         unhealed: Vec::new(),
         mutant: None,
         flip_payload: None,
@@ -73,8 +61,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         essentials = Some(needs);
         episodes.into_iter().for_each(|episode| add_episode(&mut plan, episode));
     }
-    let joiners = if profile == Profile::Hosts { Vec::new() } else { host_ids(&plan, |late| late) };
-    for host in joiners {
+    for host in host_ids(&plan, |late| late && recipe.late_hosts_join) {
         let at_ms = Dice::new(seed, &format!("late/{host}")).within(fault_ms / 20..=fault_ms * 3 / 5);
         let fault = super::Fault::Start { host };
         add_episode(
@@ -85,34 +72,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
     for (kind, often) in fault_kinds(seed, profile) {
         add_episodes(&mut plan, kind, often, essentials);
     }
-    if profile == Profile::Storm {
-        storm::draw(&mut plan);
-    } else if profile == Profile::Hosts {
-        hosts::draw(&mut plan);
-    } else if profile == Profile::Upgrade {
-        upgrade::draw(&mut plan);
-    } else if profile == Profile::Recovery {
-        recovery::draw(&mut plan);
-    } else if profile == Profile::Cache {
-        cache::draw(&mut plan);
-    } else if profile == Profile::Points {
-        for episode in points::episodes(&plan) {
-            try_to_add(&mut plan, episode, None);
-        }
-        points::draw(&mut plan);
-    } else if profile == Profile::Applications {
-        for episode in super::applications::draw(&mut plan) {
-            try_to_add(&mut plan, episode, None);
-        }
-    } else if profile == Profile::Scaling {
-        scaling::draw(&mut plan);
-    } else if matches!(profile, Profile::Validation | Profile::Projects) {
-        validation::draw(&mut plan);
-        (plan.load.validates, plan.load.deploys) =
-            (profile == Profile::Validation, profile == Profile::Projects);
-    } else if !matches!(profile, Profile::Calm | Profile::Ring | Profile::Runs) {
-        break_permanently(&mut plan, essentials);
-    }
+    (recipe.finish)(&mut plan, essentials);
     debug_assert_eq!(check_fairness(&plan), Ok(()));
     plan
 }
@@ -125,7 +85,7 @@ fn host_ids(plan: &Plan, is: impl Fn(bool) -> bool) -> Vec<HostId> {
 /// than a little of each.
 fn fault_kinds(seed: u64, profile: Profile) -> Vec<(Kind, u64)> {
     if profile != Profile::Swarm {
-        return profile.kinds().to_vec();
+        return profile.recipe().kinds.to_vec();
     }
     let dice = &mut Dice::new(seed, "swarm");
     let drawn: Vec<_> =
@@ -143,6 +103,13 @@ fn add_episodes(plan: &mut Plan, kind: Kind, often: u64, essentials: Option<Requ
         let context = EpisodeContext { fleet: &plan.fleet, fault_ms: plan.fault_ms, number };
         let episode = kind.draw(dice, &context);
         try_to_add(plan, episode, essentials);
+    }
+}
+
+/// Adds those episodes that leave the plan fair.
+pub(super) fn add_fair(episodes: Vec<Episode>, plan: &mut Plan) {
+    for episode in episodes {
+        try_to_add(plan, episode, None);
     }
 }
 
@@ -167,7 +134,7 @@ fn add_episode(plan: &mut Plan, episode: Episode) {
 }
 
 /// In some plans, breaks a minority of the hosts permanently.
-fn break_permanently(plan: &mut Plan, essentials: Option<RequiredFaults>) {
+pub(super) fn break_permanently(plan: &mut Plan, essentials: Option<RequiredFaults>) {
     let dice = &mut Dice::new(plan.seed, "unhealed");
     let founders = host_ids(plan, |late| !late);
     let most = tolerated_failures(founders.len()) as u64;

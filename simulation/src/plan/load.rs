@@ -7,7 +7,7 @@ use super::is_zero;
 use crate::random::Latency;
 
 /// What clients do during the whole run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Load {
     /// Number of clients. Each makes one call at a time, to one node. It switches to another node

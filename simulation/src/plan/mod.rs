@@ -17,6 +17,7 @@ mod hosts;
 mod load;
 mod points;
 pub mod profile;
+mod recipe;
 mod recovery;
 #[cfg(test)]
 mod regressions;

@@ -4,7 +4,7 @@ use super::dice::Dice;
 use super::profile::Profile;
 use super::{
     Calm, DiskShape, EngineShape, FleetShape, HostShape, Latency, Load, NetworkShape, RingLoad, RingPlan,
-    UserLoad, upgrade,
+    UserLoad,
 };
 
 /// Largest deviation of a clock's rate: 20 %.
@@ -30,7 +30,9 @@ pub(super) fn wall_off_ms(dice: &mut Dice) -> i64 {
 
 pub(super) fn fleet(seed: u64, profile: Profile, nodes: Option<u32>) -> FleetShape {
     let mut dice = Dice::new(seed, "shape");
-    let (total, late) = sizes(&mut dice, profile, nodes);
+    let recipe = profile.recipe();
+    let total = nodes.map_or((recipe.hosts)(&mut dice), u64::from);
+    let late = (recipe.late)(&mut dice, total);
     let zones = if profile != Profile::Calm && dice.percent(40) { dice.within(2..=3) } else { 0 };
     let mut hosts: Vec<HostShape> = (0..total)
         .map(|index| HostShape {
@@ -50,8 +52,8 @@ pub(super) fn fleet(seed: u64, profile: Profile, nodes: Option<u32>) -> FleetSha
     disks(seed, profile, &mut hosts);
     clocks(seed, profile, &mut hosts);
     engines(seed, profile, &mut hosts);
-    let ring = profile.uses_ring().then(|| ring(seed));
-    let version = (profile == Profile::Upgrade).then(|| upgrade::EARLIER.to_owned());
+    let ring = recipe.uses_ring.then(|| ring(seed));
+    let version = recipe.version.map(str::to_owned);
     let gossips = profile != Profile::Calm && version.is_none() && Dice::new(seed, "gossip").percent(40);
     let network = network(seed, profile);
     FleetShape { hosts, network, segment_bytes, snapshot_entries, version, gossips, ring }
@@ -86,44 +88,6 @@ fn ring_load(seed: u64) -> (RingLoad, Vec<Calm>) {
     (ring, calms)
 }
 
-/// Returns the number of hosts, and how many of them start late.
-fn sizes(dice: &mut Dice, profile: Profile, nodes: Option<u32>) -> (u64, u64) {
-    let usual = match profile {
-        Profile::Applications => return super::applications::sizes(dice, nodes),
-        Profile::Calm => 3,
-        // Large enough that hosts do not watch all others.
-        Profile::Membership if dice.percent(10) => dice.within(9..=12),
-        Profile::Membership => dice.within(1..=7),
-        Profile::Containers => dice.within(3..=4),
-        Profile::Runs => dice.within(3..=5),
-        Profile::Storm => 5,
-        // One of them waits for a cloned disk.
-        Profile::Hosts => dice.within(4..=6),
-        Profile::Ring => dice.within(3..=6),
-        Profile::Upgrade => dice.within(3..=5),
-        // With more than three, some have no replica of a group.
-        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation | Profile::Projects => {
-            dice.pick(&[3, 3, 4, 5])
-        }
-        Profile::Recovery => dice.pick(&[3, 5]),
-        Profile::Swarm if dice.percent(10) => dice.within(6..=7),
-        Profile::Network | Profile::Disk | Profile::Clock | Profile::Access | Profile::Swarm => {
-            dice.within(3..=5)
-        }
-    };
-    let total = nodes.map_or(usual, u64::from);
-    let late = match profile {
-        Profile::Hosts if total > 3 => 1,
-        Profile::Membership => dice.within(0..=total - 1),
-        // At least three hosts exist from the beginning: a partition of two cannot change the
-        // leader.
-        Profile::Swarm if total > 3 && dice.percent(40) => dice.within(1..=(total - 3).min(2)),
-        Profile::Ring if total > 3 && dice.percent(50) => dice.within(1..=(total - 3).min(2)),
-        _ => 0,
-    };
-    (total, late)
-}
-
 fn network(seed: u64, profile: Profile) -> NetworkShape {
     let dice = &mut Dice::new(seed, "network");
     if profile == Profile::Calm {
@@ -136,15 +100,11 @@ fn network(seed: u64, profile: Profile) -> NetworkShape {
         Latency { min_us, max_us, tail_ppm, tail_us: dice.magnitude(1_000..=100_000) }
     };
     let (near, far) = (latency(2_000), latency(30_000));
-    let mut chance = |percent: u64, most: u64| {
-        if dice.percent(percent) { dice.magnitude(10..=most) as u32 } else { 0 }
-    };
-    let (loss_ppm, duplicate_ppm, reorder_ppm) = match profile {
-        Profile::Network => (chance(70, 30_000), chance(70, 30_000), chance(70, 30_000)),
-        Profile::Swarm => (chance(40, 20_000), chance(40, 20_000), chance(40, 20_000)),
-        Profile::Recovery => (chance(50, 30_000), 0, 0),
-        _ => (chance(20, 1_000), 0, 0),
-    };
+    let [loss_ppm, duplicate_ppm, reorder_ppm] =
+        [0, 1, 2].map(|at| match profile.recipe().message_faults.get(at) {
+            Some(&(percent, most)) if dice.percent(percent) => dice.magnitude(10..=most) as u32,
+            _ => 0,
+        });
     NetworkShape { near, far, loss_ppm, duplicate_ppm, reorder_ppm }
 }
 
@@ -153,7 +113,7 @@ fn disks(seed: u64, profile: Profile, hosts: &mut [HostShape]) {
     if profile == Profile::Calm {
         return;
     }
-    let hangs = matches!(profile, Profile::Disk | Profile::Swarm);
+    let hangs = profile.recipe().has_slow_syncs;
     for host in hosts {
         let min_us = dice.magnitude(50..=1_000);
         let max_us = dice.magnitude(min_us..=5_000);
@@ -165,12 +125,10 @@ fn disks(seed: u64, profile: Profile, hosts: &mut [HostShape]) {
 
 fn clocks(seed: u64, profile: Profile, hosts: &mut [HostShape]) {
     let dice = &mut Dice::new(seed, "clocks");
-    let wild = match profile {
-        Profile::Calm => return,
-        Profile::Clock => true,
-        Profile::Swarm => dice.percent(40),
-        _ => false,
-    };
+    if profile == Profile::Calm {
+        return;
+    }
+    let wild = (profile.recipe().has_wild_clocks)(dice);
     for host in hosts {
         (host.drift_ppm, host.wall_ahead_ms) = if wild {
             (drift_ppm(dice), wall_off_ms(dice))
@@ -189,45 +147,14 @@ fn engines(seed: u64, profile: Profile, hosts: &mut [HostShape]) {
     for host in hosts {
         let min_us = dice.magnitude(500..=10_000);
         host.engine.step = Latency::even(min_us, dice.magnitude(min_us..=500_000));
-        host.engine.present = matches!(profile, Profile::Containers | Profile::Runs) || dice.percent(90);
-        if profile == Profile::Runs {
-            host.engine.step = Latency::even(100_000, dice.within(200_000..=1_500_000));
-            host.engine.reply = Latency::even(1_000, dice.magnitude(10_000..=2_000_000));
-        } else if profile == Profile::Swarm && dice.percent(30) {
-            host.engine.reply = Latency::even(1_000, dice.magnitude(2_000..=500_000));
-        }
-    }
-}
-
-/// Draws how often clients run containers. Rarely or never in most profiles, since a kept run costs
-/// time until the end.
-fn runs(seed: u64, profile: Profile) -> u64 {
-    let dice = &mut Dice::new(seed, "runs");
-    match profile {
-        // These profiles measure the cost of a run or need quiesced groups.
-        Profile::Calm | Profile::Storm | Profile::Hosts | Profile::Upgrade | Profile::Recovery => 0,
-        Profile::Access
-        | Profile::Cache
-        | Profile::Points
-        | Profile::Scaling
-        | Profile::Validation
-        | Profile::Projects
-        | Profile::Applications => 0,
-        Profile::Containers => dice.within(4..=12),
-        Profile::Runs => dice.within(20..=60),
-        Profile::Swarm => dice.within(0..=4),
-        _ => u64::from(dice.percent(30)),
+        (profile.recipe().engine)(dice, &mut host.engine);
     }
 }
 
 /// Draws the calls of users, for profiles that have some.
 fn users(seed: u64, profile: Profile) -> Option<UserLoad> {
     let dice = &mut Dice::new(seed, "users");
-    let has_users = match profile {
-        Profile::Access => true,
-        Profile::Swarm => dice.percent(25),
-        _ => false,
-    };
+    let has_users = (profile.recipe().has_users)(dice);
     let (think_us, changes_us) = (dice.magnitude(100_000..=1_000_000), dice.magnitude(1_000_000..=8_000_000));
     has_users.then(|| UserLoad {
         clients: dice.within(2..=4) as u32,
@@ -250,31 +177,15 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
             runs: 0,
             others: 1,
             timeout_ms: 5_000,
-            ring: None,
-            users: None,
-            cache: None,
-            points: None,
-            demands: Vec::new(),
-            validates: false,
-            deploys: false,
-            applications: None,
-            calms: Vec::new(),
+            ..Load::default()
         };
     }
     let clients = dice.within(2..=8);
     let mean_us = (clients * 1_000_000 / dice.magnitude(CALLS_PER_S)).clamp(20_000, 4_000_000);
     let min_us = dice.within(mean_us / 4..=mean_us);
-    let pulls = match profile {
-        Profile::Containers => dice.within(4..=20),
-        Profile::Runs => dice.within(0..=1),
-        // These profiles need quiesced groups, and operations would wake them.
-        Profile::Storm | Profile::Hosts | Profile::Upgrade | Profile::Recovery => 0,
-        Profile::Cache | Profile::Points | Profile::Scaling | Profile::Validation | Profile::Projects => 0,
-        Profile::Applications => 0,
-        Profile::Ring => Dice::new(seed, "ring pulls").within(0..=2),
-        _ => dice.within(0..=3),
-    };
-    let (ring, calms) = if profile.uses_ring() {
+    let recipe = profile.recipe();
+    let pulls = (recipe.pulls)(seed, dice);
+    let (ring, calms) = if recipe.uses_ring {
         let (ring, calms) = ring_load(seed);
         (Some(ring), calms)
     } else {
@@ -284,20 +195,15 @@ pub(super) fn load(seed: u64, profile: Profile) -> Load {
         clients: clients as u32,
         think: Latency::even(min_us, 2 * mean_us - min_us),
         keys: dice.within(1..=8) as u32,
-        writes: dice.within(if profile.uses_ring() { 5..=20 } else { 20..=80 }) as u32,
-        reads: dice.within(if profile.uses_ring() { 5..=20 } else { 10..=80 }) as u32,
+        writes: dice.within(if recipe.uses_ring { 5..=20 } else { 20..=80 }) as u32,
+        reads: dice.within(if recipe.uses_ring { 5..=20 } else { 10..=80 }) as u32,
         pulls: pulls as u32,
-        runs: runs(seed, profile) as u32,
+        runs: (recipe.runs)(&mut Dice::new(seed, "runs")) as u32,
         others: dice.within(0..=5) as u32,
         timeout_ms: dice.magnitude(1_000..=10_000),
         ring,
         users: users(seed, profile),
-        cache: None,
-        points: None,
-        demands: Vec::new(),
-        validates: false,
-        deploys: false,
-        applications: None,
         calms,
+        ..Load::default()
     }
 }
