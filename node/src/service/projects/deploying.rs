@@ -220,6 +220,9 @@ impl Service {
             return Err(conflict(format!("{} takes no new work", self.node_name(node)), "longshore node ls"));
         }
         let pins: BTreeSet<Pin> = services.iter().flat_map(model::Service::pins).collect();
+        if let Some(project) = known {
+            self.refuse_scattered_data(project, &pins, request, &hosts)?;
+        }
         let placed = known.iter().flat_map(|it| &it.data).find(|(pin, _)| pins.contains(pin));
         match placed.map(|(pin, node)| (pin, *node, hosts.state(*node))) {
             Some((_, _, HostState::Lost | HostState::Silent)) if request.move_without_data => {
@@ -260,6 +263,37 @@ impl Service {
         let found = deployment.found.first().map(|(_, node)| *node);
         let likely = [found, deployment.home, known.and_then(|it| it.home), Some(me)].into_iter().flatten();
         Ok(likely.chain(hosts.states.keys().copied()).find(is_ready).unwrap_or(me))
+    }
+
+    /// The data of a service stays behind if the project moves while the service is not in its file.
+    /// A deploy that needs it again would wait without end.
+    fn refuse_scattered_data(
+        &self,
+        project: &Project,
+        pins: &BTreeSet<Pin>,
+        request: &DeployRequest,
+        hosts: &model::Hosts,
+    ) -> Result<(), ApiError> {
+        let in_use = project.pins();
+        let needed = project.data.iter().filter(|(pin, _)| pins.contains(pin));
+        let (kept, returning): (Vec<_>, Vec<_>) = needed.partition(|(pin, _)| in_use.contains_key(pin));
+        let Some(&(_, &home)) = kept.first() else { return Ok(()) };
+        let Some((pin, &node)) = returning.into_iter().find(|(_, node)| **node != home) else {
+            return Ok(());
+        };
+        let is_away = |node| matches!(hosts.state(node), HostState::Lost | HostState::Silent);
+        if request.move_without_data && is_away(home) && is_away(node) {
+            return Ok(());
+        }
+        let (there, here) = (self.node_name(node), self.node_name(home));
+        let reunite = match is_away(node) {
+            true => format!("to keep it, bring {there} back first"),
+            false => format!("to keep it, first run `longshore session move {} --to {there}`", project.name),
+        };
+        Err(conflict(
+            format!("{pin} has stayed on {there}, and the project's other data is on {here}"),
+            format!("{reunite}; to begin with an empty one, give it another name in the file"),
+        ))
     }
 
     /// The volumes that exist already, as after `docker compose up`, and their node. `chosen`: only
