@@ -123,6 +123,11 @@ pub enum AppEvent {
         project: String,
         back_to_ms: Option<u64>,
     },
+    /// The fleet says that the project's data is on a host that is lost for good. A failover may
+    /// have brought it there, without a start.
+    Stranded {
+        project: String,
+    },
     /// The operator says that the host is off.
     DeclaredOff {
         host: HostId,

@@ -29,6 +29,8 @@ pub(super) struct Handling {
     pub(super) settled: u64,
     pub(super) wanted: Vec<String>,
     pub(super) was_removed: bool,
+    /// When its data was last seen to be on a lost host.
+    pub(super) stranded: Option<u64>,
     pub(super) max_loss: Option<u64>,
 }
 
@@ -112,6 +114,7 @@ impl Picture {
                 });
             }
             AppEvent::Removed { project } => handle(project, &|it| it.was_removed = true),
+            AppEvent::Stranded { project } => handle(project, &|it| it.stranded = Some(now)),
             AppEvent::Leased { project, max_loss_ms } => {
                 handle(project, &|it| it.max_loss = Some(*max_loss_ms))
             }

@@ -68,7 +68,8 @@ fn deadline(picture: &Picture, service: &ServiceId) -> Option<u64> {
     let writers =
         || picture.ended.iter().filter(|(it, _)| it.service.0 == service.0 && has_data(&it.service.1));
     let has_stranger = picture.running.values().any(|it| it.is_foreign && it.service.0 == service.0);
-    if has_stranger || writers().any(|(it, _)| is_damaged(it.host)) || picture.has_departures {
+    let lacks_data = writers().any(|(it, _)| is_damaged(it.host)) || project.stranded > Some(*ended);
+    if has_stranger || lacks_data || picture.has_departures {
         return None;
     }
     let failures = ends().filter(|(_, at)| at + 2 * PAUSE_MAX_MS > *ended).count() as u32;

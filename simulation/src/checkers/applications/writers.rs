@@ -48,7 +48,10 @@ impl Promise for OneWriter {
             let was_away_for_long = (span.0..=picture.now - PROCESS_AWAY_MS.min(picture.now))
                 .step_by(1_000)
                 .any(|from| picture.held(old.host, (from, from + PROCESS_AWAY_MS), |it| !it.has_node));
-            let is_wanted = picture.was_busy(project, span.0) || picture.has_departures;
+            // With automatic failover, the whole project leaves when its lease ends.
+            let has_lost_its_lease =
+                picture.projects[project].max_loss.is_some() && !picture.held(old.host, span, is_sound);
+            let is_wanted = picture.was_busy(project, span.0) || picture.has_departures || has_lost_its_lease;
             // A container that starts again on its own host is the one that was replaced.
             let is_restart =
                 picture.ended.iter().any(|(it, _)| it.service == new.service && it.host == new.host);

@@ -192,6 +192,9 @@ impl Operator<'_> {
             )
         });
         let (points, home) = (points.collect(), view.home.as_ref().and_then(|it| self.world.host_named(it)));
+        if home.is_some_and(|host| self.world.report_conditions()[host as usize - 1].is_lost) {
+            self.tell(AppEvent::Stranded { project: project.to_owned() });
+        }
         self.notes(project, |notes| (notes.points, notes.home) = (points, home.or(notes.home)));
         Ok(view)
     }
