@@ -1,51 +1,30 @@
 //! One Longshore node: what it does with its engine and with other nodes, and its side of the API.
 //!
-//! Imports: storage <- raft <- model <- node. Code reaches the outside world only through
-//! [`ports`].
+//! Code reaches the outside world only through [`ports`]. `docs/design/overview.md` has the order in
+//! which the modules may import each other.
 
 pub mod docker;
 pub mod logging;
 pub mod node;
 pub mod ports;
-mod stored;
 pub mod system;
-mod traces;
-mod usage;
-mod wire;
 
-mod audit;
-mod builds;
 mod cache;
-mod confinement;
+mod containers;
 mod core;
-mod counters;
-mod credentials;
-mod engines;
+mod fleet;
 mod gateway;
-mod history;
-mod hosting;
-mod images;
-mod inventory;
-mod leases;
-mod lineage;
-mod load;
-mod membership;
+mod host;
 mod metrics;
-mod node_store;
-mod observed_replica;
-mod operations;
-mod packing;
 mod points;
-mod policy;
 mod projects;
-mod recovery;
-mod ring;
 mod scaling;
 mod service;
-mod validation;
+mod telemetry;
+mod wire;
 
 #[cfg(test)]
 #[path = "../../tests/src/recorded.rs"]
 mod recorded;
 
-pub use node_store::{NodeStoreError, Owner, owner_of};
+pub use self::core::node_store::{NodeStoreError, Owner, owner_of};

@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of a crate do not import each other in cycles.
+//! Checks that modules do not import each other in cycles, or against their order.
 //!
 //! Like the rules in [`sources`](crate::sources), it parses Rust only roughly: it follows paths
 //! that begin with `crate::` or `super::`, and the re-exports of `lib.rs`.
@@ -10,31 +10,56 @@ use crate::sources::{Source, balanced, code_of, is_word};
 /// For each module, the modules that it names, each with the first place as `file:line`.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Returns the import cycles between the modules of one crate. `src` is the crate's source folder,
-/// with a trailing slash. Test code may import anything.
-pub fn cycles(sources: &[Source], src: &str) -> Vec<String> {
-    let files: Vec<(Vec<&str>, &Source)> = sources
+/// The imports between the children of `parent`, which is empty for the crate's root. `src` is the
+/// crate's source folder, with a trailing slash. Test code may import anything.
+fn imports(sources: &[Source], src: &str, parent: &[&str]) -> Imports {
+    let child = |path: &[&str]| path.strip_prefix(parent)?.first().map(|name| (*name).to_owned());
+    let files: Vec<(String, Vec<&str>, &Source)> = sources
         .iter()
-        .filter_map(|source| Some((module_of(source.path.strip_prefix(src)?)?, source)))
+        .filter_map(|source| {
+            let module = module_of(source.path.strip_prefix(src)?)?;
+            Some((child(&module)?, module, source))
+        })
         .collect();
     let root = sources.iter().find(|source| source.path.strip_prefix(src) == Some("lib.rs"));
     let reexports = root.map(|root| reexports(&code_of(&root.text))).unwrap_or_default();
-    let modules: BTreeSet<&str> = files.iter().map(|(module, _)| module[0]).collect();
-    let mut imports = Imports::new();
-    for (module, source) in &files {
+    let mut imports: Imports = files.iter().map(|(name, ..)| (name.clone(), BTreeMap::new())).collect();
+    for (name, module, source) in &files {
         let code = without_tests(&code_of(&source.text));
-        for (at, name) in names_from_root(&code, module.len()) {
-            let target = reexports.get(name).map_or(name, String::as_str);
-            if target != module[0] && modules.contains(target) {
-                let line = code[..at].matches('\n').count() + 1;
-                let seen = imports.entry(module[0].to_owned()).or_default();
-                seen.entry(target.to_owned()).or_insert_with(|| format!("{}:{line}", source.path));
+        for (at, mut path) in paths_from_root(&code, module) {
+            if let Some(origin) = path.first().and_then(|first| reexports.get(*first)) {
+                path.insert(0, origin);
+            }
+            if let Some(target) = child(&path).filter(|it| it != name && imports.contains_key(it)) {
+                let place = || format!("{}:{}", source.path, code[..at].matches('\n').count() + 1);
+                imports.entry(name.clone()).or_default().entry(target).or_insert_with(place);
             }
         }
     }
+    imports
+}
+
+/// Returns the imports of a crate's top-level modules from those that come later in `order`.
+pub fn against_the_order(sources: &[Source], src: &str, order: &[&str]) -> Vec<String> {
+    let rank = |name: &str| order.iter().position(|it| *it == name);
+    let mut violations = Vec::new();
+    for (module, targets) in imports(sources, src, &[]) {
+        let Some(own) = rank(&module) else {
+            violations.push(format!("{src}{module} has no place in the order"));
+            continue;
+        };
+        let later = targets.iter().filter(|(target, _)| rank(target) > Some(own));
+        violations.extend(later.map(|(target, place)| format!("{module} -> {target} ({place})")));
+    }
+    violations
+}
+
+/// Returns the import cycles between the children of a module; see [`imports`].
+pub fn cycles(sources: &[Source], src: &str, parent: &[&str]) -> Vec<String> {
+    let imports = imports(sources, src, parent);
     let mut violations = Vec::new();
     let mut reported = BTreeSet::new();
-    for module in modules {
+    for module in imports.keys().map(String::as_str) {
         let Some(cycle) = shortest_cycle(&imports, module).filter(|_| !reported.contains(module)) else {
             continue;
         };
@@ -59,7 +84,10 @@ fn module_of(path: &str) -> Option<Vec<&str>> {
 /// The names that `lib.rs` re-exports, each with the module that it comes from.
 fn reexports(root: &str) -> BTreeMap<String, String> {
     let uses = root.split("pub use ").skip(1).flat_map(paths);
-    uses.filter_map(|path| Some(((*path.last()?).to_owned(), (*path.first()?).to_owned()))).collect()
+    uses.filter_map(|path| {
+        Some(((*path.last()?).to_owned(), (*path.iter().find(|it| **it != "self")?).to_owned()))
+    })
+    .collect()
 }
 
 /// Removes code that is compiled only for tests, but keeps its line breaks.
@@ -83,9 +111,8 @@ fn without_tests(code: &str) -> String {
     kept + rest
 }
 
-/// The names that code uses from its crate's root, each with its position. `depth` is the depth of
-/// the code's module.
-fn names_from_root(code: &str, depth: usize) -> Vec<(usize, &str)> {
+/// The paths that the code of `module` uses, as from its crate's root, each with its position.
+fn paths_from_root<'a>(code: &'a str, module: &[&'a str]) -> Vec<(usize, Vec<&'a str>)> {
     let mut names = Vec::new();
     for anchor in ["crate::", "super::"] {
         for (at, _) in code.match_indices(anchor) {
@@ -93,12 +120,11 @@ fn names_from_root(code: &str, depth: usize) -> Vec<(usize, &str)> {
             if code[..at].ends_with(is_word) || before.ends_with("::") {
                 continue;
             }
-            let ups = if anchor == "crate::" { 1 } else { depth };
-            let from_root = paths(&code[at..]).into_iter().filter_map(|path| {
-                let is_up = path.iter().take(ups).all(|name| matches!(*name, "crate" | "super"));
-                path.get(ups).copied().filter(|_| is_up)
-            });
-            names.extend(from_root.map(|name| (at, name)));
+            for path in paths(&code[at..]) {
+                let ups = path.iter().take_while(|name| matches!(**name, "crate" | "super")).count();
+                let kept = if anchor == "crate::" { 0 } else { module.len().saturating_sub(ups) };
+                names.push((at, [&module[..kept], &path[ups..]].concat()));
+            }
         }
     }
     names

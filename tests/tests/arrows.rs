@@ -7,7 +7,7 @@ use std::process::Command;
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 use longshore_tests::binary::workspace;
-use longshore_tests::modules::cycles;
+use longshore_tests::modules::{against_the_order, cycles};
 use longshore_tests::sources::{
     LAYERS, LINES_MAX, MUTANTS, Source, all, code_of, dependency_violations, feature_violations,
     file_violations,
@@ -101,8 +101,35 @@ fn modules_have_no_import_cycles() {
     let (_, dirs) = packages();
     let sources = all(workspace(), &dirs);
     let violations: Vec<String> =
-        dirs.iter().flat_map(|dir| cycles(&sources, &format!("{dir}/src/"))).collect();
+        dirs.iter().flat_map(|dir| cycles(&sources, &format!("{dir}/src/"), &[])).collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn modules_of_the_node_keep_the_documented_order() {
+    let overview = std::fs::read_to_string(workspace().join("docs/design/overview.md")).unwrap();
+    let table = overview.split("\n\n").find(|block| block.starts_with("| Module | Contents |")).unwrap();
+    let order: Vec<&str> = table.lines().filter_map(|row| row.split('`').nth(1)).collect();
+    let sources = all(workspace(), &["node".to_owned()]);
+    let mut violations = against_the_order(&sources, "node/src/", &order);
+    for folder in ["telemetry", "host", "core", "fleet", "containers"] {
+        assert!(order.contains(&folder), "{folder} is gone");
+        violations.extend(cycles(&sources, "node/src/", &[folder]));
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn the_rules_for_order_and_folders_can_fail() {
+    let sources = [
+        Source::new("a/src/f/x/inner.rs", "use crate::f::y::Thing;"),
+        Source::new("a/src/f/y.rs", "use super::x::Item;\nuse crate::g;"),
+        Source::new("a/src/g.rs", ""),
+    ];
+    assert_eq!((cycles(&sources, "a/src/", &[]).len(), cycles(&sources, "a/src/", &["f"]).len()), (0, 1));
+    assert!(against_the_order(&sources, "a/src/", &["g", "f"]).is_empty());
+    assert_eq!(against_the_order(&sources, "a/src/", &["f", "g"]), ["f -> g (a/src/f/y.rs:2)"]);
+    assert_eq!(against_the_order(&sources, "a/src/", &["f"]), ["a/src/g has no place in the order"]);
 }
 
 #[test]
@@ -120,7 +147,7 @@ fn the_module_rule_can_fail() {
     ] {
         let y = Source::new("a/src/y.rs", &format!("//! Docs.\n{back}\n"));
         let z = Source::new("a/src/z/deep/mod.rs", "//! Docs.\npub struct Deep(super::super::x::Item);\n");
-        let violations = cycles(&[root.clone(), to_y.clone(), y, z], "a/src/");
+        let violations = cycles(&[root.clone(), to_y.clone(), y, z], "a/src/", &[]);
         assert_eq!(violations.len(), 1, "{back}");
         assert!(steps.iter().all(|step| violations[0].contains(step)), "{back}\ngave {violations:?}");
     }
@@ -139,8 +166,11 @@ fn the_module_rule_ignores_tests_and_imports_within_a_module() {
         ("a/src/main.rs", "use crate::x::Item;"),
         ("b/src/y.rs", "use crate::x::Item;"),
     ] {
-        let violations =
-            cycles(&[to_y.clone(), Source::new("a/src/y/mod.rs", ""), Source::new(path, code)], "a/src/");
+        let violations = cycles(
+            &[to_y.clone(), Source::new("a/src/y/mod.rs", ""), Source::new(path, code)],
+            "a/src/",
+            &[],
+        );
         assert!(violations.is_empty(), "{path}: {code}\ngave {violations:?}");
     }
 }
@@ -188,7 +218,7 @@ fn each_file_rule_can_fail() {
         ("node/api/src/client.rs", "use tokio_rustls::TlsConnector;", "names tokio_rustls"),
         ("node/src/join.rs", "use rcgen::KeyPair;", "names rcgen"),
         ("storage/src/log/mod.rs", "let db = sled::open(path);", "names sled"),
-        ("node/src/operations/mod.rs", "use bollard::Docker;", "names bollard"),
+        ("node/src/containers/operations/mod.rs", "use bollard::Docker;", "names bollard"),
         ("raft/core/src/voters.rs", "use tokio::sync::mpsc;", "pure code names tokio"),
         ("node/model/src/cache.rs", "use std::time::Instant;", "pure code names Instant"),
         ("node/model/src/cache.rs", "use std::time::{Duration, SystemTime};", "pure code names SystemTime"),

@@ -11,7 +11,7 @@ use super::plan::{Action, KeyTask, Shown, Update, refusal};
 use super::reply::Reply;
 use super::runner::{GroupRun, Runner};
 use super::scope::Scope;
-use crate::ring::PartitionRouterError;
+use crate::fleet::ring::PartitionRouterError;
 
 impl Runner {
     /// Runs the changes at the front of `run`, as many as fit into one command.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::failure::timed_out;
-use crate::ring::{Changed, PartitionRouter, PartitionRouterError};
+use crate::fleet::ring::{Changed, PartitionRouter, PartitionRouterError};
 
 /// Most commands that this node sends to one group at the same time. With two, the disk of the
 /// group's leader has always something to do.

@@ -13,7 +13,7 @@ use longshore_model::keys::{Choice, Condition, KeyCommand, Victim};
 use tokio_util::sync::CancellationToken;
 
 use super::runner::Runner;
-use crate::ring::{PartitionReplica, sweep};
+use crate::fleet::ring::{PartitionReplica, sweep};
 
 /// Interval of the checks while there are namespaces that evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);

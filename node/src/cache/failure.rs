@@ -5,8 +5,8 @@ use longshore_core::machine::GroupError;
 
 use super::plan::refusal;
 use super::reply::Reply;
-use crate::counters::KeyOutcome;
-use crate::ring::PartitionRouterError;
+use crate::fleet::ring::PartitionRouterError;
+use crate::telemetry::counters::KeyOutcome;
 
 /// Whether the group was out of reach, and the request certainly has no effect.
 pub(super) fn is_unavailable(error: &PartitionRouterError) -> bool {

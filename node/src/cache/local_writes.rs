@@ -27,7 +27,7 @@ use super::failure::{failure, timed_out};
 use super::journal::{AppendError, Journal};
 use super::reply::Reply;
 use crate::core::Core;
-use crate::ring::{PartitionRouter, PartitionRouterError, Rules};
+use crate::fleet::ring::{PartitionRouter, PartitionRouterError, Rules};
 use crate::wire;
 
 /// Most writes in one command.

@@ -16,7 +16,7 @@ use super::peers::{Found, KEYS_MAX, Read};
 use super::plan::{Action, View};
 use super::runner::{GroupRun, Runner};
 use super::scope::Scope;
-use crate::ring::{PartitionReplica, PartitionRouterError};
+use crate::fleet::ring::{PartitionReplica, PartitionRouterError};
 
 /// How long another replica may take before the next one is asked.
 const PEER_TIMEOUT: Duration = Duration::from_millis(600);

@@ -27,8 +27,8 @@ use super::reply::Reply;
 use super::scope::Scope;
 use super::usage::Usage;
 use crate::core::Core;
-use crate::counters::{KeyOutcome, KeyVerb};
-use crate::ring::PartitionRouter;
+use crate::fleet::ring::PartitionRouter;
+use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 
 /// See the module's docs.
 pub(super) const REPLY_BYTES_MAX: usize = 2 << 20;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::floors::NamespaceFloors;
 use super::slot_map::SlotMap;
 use super::usage::NamespaceUsage;
-use crate::ring::Rules;
+use crate::fleet::ring::Rules;
 
 /// For each group, the entry with the last write. `None`: it is not known.
 pub(super) type Written = BTreeMap<GroupId, Option<u64>>;

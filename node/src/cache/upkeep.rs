@@ -12,7 +12,7 @@ use longshore_model::partition;
 
 use super::peers::KEYS_MAX;
 use super::runner::Runner;
-use crate::ring::PartitionReplica;
+use crate::fleet::ring::PartitionReplica;
 
 /// Pause between two rounds if some namespace has settings, and otherwise.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -18,7 +18,7 @@ use super::reads::Need;
 use super::reply::Reply;
 use super::runner::Runner;
 use super::scope::Scope;
-use crate::membership::formats::until_agreed;
+use crate::fleet::membership::formats::until_agreed;
 
 /// The longest wait, also for the timeout 0. The node does not see a client leave meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(60);

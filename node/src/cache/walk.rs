@@ -19,7 +19,7 @@ use super::glob;
 use super::reply::{OK, Reply};
 use super::runner::Runner;
 use super::scope::Scope;
-use crate::ring::PartitionRouterError;
+use crate::fleet::ring::PartitionRouterError;
 
 /// Bits of the version in a cursor.
 const VERSION_BITS: u32 = 45;

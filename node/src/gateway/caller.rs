@@ -13,8 +13,8 @@ use longshore_model::policy::{
     ImageAction, Mode, Place, Text as PolicyText, Violation, check_texts, decide, recheck,
 };
 
+use crate::core::policy::ActivePolicy;
 use crate::docker::gateway::{FoundContainer, Refusal};
-use crate::policy::ActivePolicy;
 
 /// Decides who may do what, and remembers what was done.
 #[async_trait]

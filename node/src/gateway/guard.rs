@@ -13,10 +13,10 @@ use longshore_model::partition::EngineRequest;
 use longshore_model::policy::WhenFull;
 
 use super::caller::{Accepted, Caller, Guard, NotRecorded};
-use crate::audit::AuditReporter;
 use crate::core::Core;
 use crate::docker::gateway::Refusal;
-use crate::ring::PartitionRouter;
+use crate::fleet::audit::AuditReporter;
+use crate::fleet::ring::PartitionRouter;
 use crate::service::NodeGate;
 
 /// See the module's docs.

@@ -7,7 +7,7 @@ use longshore_model::access::Permission;
 use longshore_model::policy::ImageAction;
 
 use super::caller::Caller;
-use crate::confinement::{CONTAINERS_MAX, check_references};
+use crate::containers::confinement::{CONTAINERS_MAX, check_references};
 use crate::docker::gateway::{EngineLink, References, Refusal};
 use crate::ports::GatewayHost;
 

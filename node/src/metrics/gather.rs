@@ -19,14 +19,14 @@ use parking_lot::Mutex;
 use super::encode::{Labels, Series, Value};
 use super::families::{self as f, Family};
 use super::{runs, usage};
+use crate::containers::operations::{Pool, Pools};
 use crate::core::Core;
-use crate::counters::{EngineCall, KeyOutcome, KeyVerb, Outcome, Reason};
-use crate::operations::{Pool, Pools};
+use crate::fleet::ring::Replicas;
+use crate::host::usage::Tally;
 use crate::ports::{HostProbe, ProcessUsage};
-use crate::ring::Replicas;
 use crate::scaling::Scaler;
-use crate::traces::SpanOutcome;
-use crate::usage::Tally;
+use crate::telemetry::counters::{EngineCall, KeyOutcome, KeyVerb, Outcome, Reason};
+use crate::telemetry::traces::SpanOutcome;
 
 const ROLES: [&str; 3] = ["leader", "follower", "learner"];
 

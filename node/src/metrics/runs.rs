@@ -6,8 +6,8 @@ use longshore_model::operations::{CopyState, Kept};
 
 use super::encode::{Series, Value};
 use super::families as f;
-use crate::ring::Replicas;
-use crate::usage::RUNS_MAX;
+use crate::fleet::ring::Replicas;
+use crate::host::usage::RUNS_MAX;
 
 /// The label of the others. No run can have this name.
 pub(super) const OTHER: &str = "_other";

@@ -5,7 +5,7 @@ use longshore_api::config::ContainerMetrics;
 use super::encode::{Series, Value};
 use super::families::{self as f, Family};
 use super::runs::OTHER;
-use crate::usage::{Tally, Used};
+use crate::host::usage::{Tally, Used};
 
 type Named<'a> = Vec<(&'a str, Used)>;
 

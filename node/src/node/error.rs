@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use longshore_core::machine::GroupError;
 use longshore_storage::StorageError;
 
-use crate::lineage::Refused;
-use crate::node_store::{NodeStore, NodeStoreError};
-use crate::recovery::RestartError;
+use crate::core::lineage::Refused;
+use crate::core::node_store::{NodeStore, NodeStoreError};
+use crate::fleet::recovery::RestartError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {

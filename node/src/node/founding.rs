@@ -6,7 +6,7 @@ use longshore_raft::transport::pki::{Authority, NodeKey};
 
 use super::error::NodeError;
 use crate::core::Core;
-use crate::node_store::NodeStore;
+use crate::core::node_store::NodeStore;
 use crate::ports::NodeOptions;
 
 /// Commits the fleet's first command, unless this was done before a crash.

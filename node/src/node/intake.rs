@@ -8,17 +8,17 @@ use longshore_core::NodeId;
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::{Handler, Lane, Replier};
 
-use crate::audit::AuditServer;
-use crate::builds::Contexts;
-use crate::engines::{EngineRpcServer, ExpectedContainers};
-use crate::history::History;
-use crate::images::Images;
-use crate::lineage::Lineage;
-use crate::load::Loads;
+use crate::containers::builds::Contexts;
+use crate::containers::engines::{EngineRpcServer, ExpectedContainers};
+use crate::containers::operations::{Offers, ShutdownNotices};
+use crate::core::lineage::Lineage;
+use crate::fleet::audit::AuditServer;
+use crate::fleet::group_states::GroupStates;
+use crate::fleet::history::History;
+use crate::fleet::recovery::Surveyor;
+use crate::host::load::Loads;
 use crate::metrics::MetricsServer;
-use crate::operations::{Offers, ShutdownNotices};
-use crate::recovery::Surveyor;
-use crate::traces::Tracer;
+use crate::telemetry::traces::Tracer;
 use crate::wire::{Kind, Responders};
 
 /// See the module's docs. One per node.
@@ -29,7 +29,7 @@ pub(crate) struct MessageHandler {
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) rpc_server: Arc<EngineRpcServer>,
     pub(crate) history: Arc<History>,
-    pub(crate) images: Arc<Images>,
+    pub(crate) group_states: Arc<GroupStates>,
     pub(crate) contexts: Arc<Contexts>,
     pub(crate) loads: Arc<Loads>,
     pub(crate) lineage: Arc<Lineage>,
@@ -67,7 +67,7 @@ impl Handler for MessageHandler {
             Some(Kind::History) => return self.history.receive(&body, replier),
             Some(Kind::Audit) => return self.audit.receive(&body, replier),
             Some(Kind::Metrics) => return self.metrics.receive(&body, replier),
-            Some(Kind::Image) => return self.images.receive(from, &body, replier),
+            Some(Kind::Image) => return self.group_states.receive(from, &body, replier),
             Some(kind) => return self.responders.receive(kind, &body, replier),
             None => return self.router.on_request(from, lane, body, replier),
         };

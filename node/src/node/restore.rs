@@ -26,7 +26,7 @@ use longshore_storage::snapshot::SnapshotStore;
 use longshore_storage::{Disk, LogStore, StorageError};
 
 use super::files::{SNAPSHOT_DIR, log_config};
-use crate::node_store::{NodeStore, NodeStoreError};
+use crate::core::node_store::{NodeStore, NodeStoreError};
 use crate::ports::{NodeOptions, StartedCommitter};
 
 /// Number of log indexes that are skipped, because the old fleet may have used them after the

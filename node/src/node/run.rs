@@ -16,14 +16,14 @@ use super::assemble::assemble;
 use super::error::NodeError;
 use super::ignored_settings::GivenSettings;
 use super::start::{Start, start};
+use crate::containers::operations::ShutdownNotices;
 use crate::core::Core;
-use crate::history::History;
-use crate::inventory::Inventory;
-use crate::node_store::NodeStore;
-use crate::operations::ShutdownNotices;
+use crate::core::node_store::NodeStore;
+use crate::fleet::history::History;
+use crate::fleet::recovery::Surveyor;
+use crate::fleet::ring::Replicas;
+use crate::host::inventory::Inventory;
 use crate::ports::{NodeOptions, Ports, StartedCommitter};
-use crate::recovery::Surveyor;
-use crate::ring::Replicas;
 use crate::service::Service;
 
 /// How long a stopping leader waits for another node to take over.
@@ -79,7 +79,7 @@ pub(super) struct Running {
     pub(super) core: Arc<Core>,
     pub(super) replicas: Arc<Replicas>,
     pub(super) history: Arc<History>,
-    pub(super) hosting: Arc<crate::hosting::Hosting>,
+    pub(super) hosting: Arc<crate::containers::hosting::Hosting>,
     /// None without an engine.
     pub(super) inventory: Option<Arc<Inventory>>,
     pub(super) service: Arc<Service>,

@@ -10,8 +10,8 @@ use longshore_raft::transport::join::JoinError;
 use longshore_raft::transport::pki::{Authority, Identity, NodeKey};
 
 use super::error::NodeError;
-use crate::membership::join_protocol::{self, JoinRejection, JoinReply, JoinRequest};
-use crate::node_store::{NodeStore, StoredNode};
+use crate::core::node_store::{NodeStore, StoredNode};
+use crate::fleet::membership::join_protocol::{self, JoinRejection, JoinReply, JoinRequest};
 use crate::ports::{Network, NodeOptions, Seed};
 
 /// Pause between two join requests while the fleet answers, but cannot decide.

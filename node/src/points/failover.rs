@@ -42,7 +42,7 @@ impl Points {
         Some((epoch, self.core.group.with_state(|state| state.leases.state(home, epoch))))
     }
 
-    /// See [`Leases::can_fail_over`](crate::leases::Leases::can_fail_over).
+    /// See [`Leases::can_fail_over`](crate::containers::leases::Leases::can_fail_over).
     pub(crate) fn can_fail_over(&self) -> bool {
         self.leases.can_fail_over()
     }

@@ -5,10 +5,10 @@ use longshore_model::sessions::SessionError;
 use longshore_storage::blobs::BlobError;
 use longshore_volumes::PointError;
 
+use crate::containers::leases::LeaseError;
 use crate::docker::EngineError;
-use crate::leases::LeaseError;
+use crate::fleet::ring::PartitionRouterError;
 use crate::ports::VolumeError;
-use crate::ring::PartitionRouterError;
 
 /// See the module's docs.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, thiserror::Error)]

@@ -13,7 +13,7 @@ use longshore_model::operations::{Kept, SessionId};
 use longshore_model::sessions::{Point, PointId, Session, Stays};
 
 use super::Points;
-use crate::ring::Replicas;
+use crate::fleet::ring::Replicas;
 
 /// What a node has seen of a session with automatic failover.
 #[derive(Clone, Copy)]

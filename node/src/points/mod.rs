@@ -58,12 +58,12 @@ pub(crate) use payload::copy_name;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use validate::Restoration;
 
+use crate::containers::engines::{ExpectedContainers, Lifecycle};
+use crate::containers::leases::Leases;
 use crate::core::Core;
 use crate::docker::ContainerEngine;
-use crate::engines::{ExpectedContainers, Lifecycle};
-use crate::leases::Leases;
+use crate::fleet::ring::PartitionRouter;
 use crate::ports::{PointTimings, VolumeHost};
-use crate::ring::PartitionRouter;
 
 /// Scheduled points that a node takes at the same time.
 const SCHEDULED_AT_ONCE: usize = 2;

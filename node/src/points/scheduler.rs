@@ -20,7 +20,7 @@ use super::Points;
 use super::calls::Duty;
 use super::failover::{home_of, is_copying};
 use super::holders::HOLDERS;
-use crate::ring::Replicas;
+use crate::fleet::ring::Replicas;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// Holders and retained volumes are looked at in every so many passes.

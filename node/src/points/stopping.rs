@@ -14,8 +14,8 @@ use longshore_model::sessions::{Report, SessionInfo};
 use super::Points;
 use super::failure::Failure;
 use super::runner::Attempt;
+use crate::containers::engines::{Reserved, VERDICT_TIMEOUT};
 use crate::docker::{ContainerState, VolumeUser};
-use crate::engines::{Reserved, VERDICT_TIMEOUT};
 
 /// How long a job waits for a container that is being started or reconciled.
 const BUSY_MAX: Duration = Duration::from_secs(30);

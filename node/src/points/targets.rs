@@ -11,7 +11,7 @@ use longshore_model::operations::placement::{Candidate, eligible};
 use longshore_model::sessions::Point;
 
 use super::Points;
-use crate::operations::{candidate, unable};
+use crate::containers::operations::{candidate, unable};
 
 impl Points {
     /// The nodes that meet the requirements of all runs, the best first: those with enough memory,

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::gaps::mib;
 use super::payload::{Payload, SavedRun};
 use super::stopping::check_strangers;
-use crate::credentials::allowed;
+use crate::core::credentials::allowed;
 use crate::docker::EngineError;
 
 /// What must stay free on the engine's disk, for the containers and their logs.

@@ -8,7 +8,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{PINS_MAX, PROJECTS_MAX, SERVICES_MAX};
 
-use crate::hosting::GroupRoutes;
+use crate::containers::hosting::GroupRoutes;
 use crate::wire::{self, Kind, Message};
 
 /// A request. The names of the replies follow.

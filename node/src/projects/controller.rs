@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 
 use super::publisher::Publisher;
 use super::{Outages, Projects};
-use crate::operations::{NodeOutage, Offer, Pool};
-use crate::ring::PartitionReplica;
+use crate::containers::operations::{NodeOutage, Offer, Pool};
+use crate::fleet::ring::PartitionReplica;
 
 /// Intervals of the passes: while this node holds no project, while all run, and otherwise.
 const UNUSED_INTERVAL: Duration = Duration::from_secs(1);

@@ -37,11 +37,13 @@ use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
 pub(crate) use self::calls::Resolved;
+use crate::containers::engines::ExpectedContainers;
+use crate::containers::hosting::{Hosting, ProxyState};
+use crate::containers::operations::{
+    NodeOutage, Offers, OutageWatch, ShutdownNotices, candidate, open_parts, unable,
+};
 use crate::core::Core;
-use crate::engines::ExpectedContainers;
-use crate::hosting::{Hosting, ProxyState};
-use crate::operations::{NodeOutage, Offers, OutageWatch, ShutdownNotices, candidate, open_parts, unable};
-use crate::ring::{PartitionRouter, Replicas};
+use crate::fleet::ring::{PartitionRouter, Replicas};
 
 /// How long a host must be suspect before its projects move. It is suspect half a second after it
 /// was last heard.

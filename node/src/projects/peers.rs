@@ -16,8 +16,8 @@ use longshore_raft::transport::Lane;
 
 use super::calls::{Call, Failing, Resolved};
 use super::{LOOKS_AT_ONCE, Projects};
-use crate::credentials::allowed;
-use crate::hosting::{GroupRoutes, ProxyState, ServiceNames, Survey};
+use crate::containers::hosting::{GroupRoutes, ProxyState, ServiceNames, Survey};
+use crate::core::credentials::allowed;
 use crate::ports::Located;
 use crate::wire::{self, Answer, Responder};
 

@@ -10,8 +10,8 @@ use longshore_model::projects::ProjectRoutes;
 use parking_lot::Mutex;
 
 use super::Projects;
-use crate::hosting::GroupRoutes;
-use crate::ring::PartitionReplica;
+use crate::containers::hosting::GroupRoutes;
+use crate::fleet::ring::PartitionReplica;
 
 /// Pause after a node has not confirmed.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
-use crate::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind, ServiceNames};
+use crate::containers::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind, ServiceNames};
 use crate::recorded::{Records, each};
 use crate::wire;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use longshore_core::{Instant, NodeId, Runtime};
 
 use super::{Outages, Projects};
-use crate::operations::NodeOutage;
+use crate::containers::operations::NodeOutage;
 
 /// How long projects stay on a host of which only the proxy answers. Nothing restarts their
 /// containers meanwhile.

@@ -33,11 +33,11 @@ use parking_lot::Mutex;
 
 pub(crate) use calls::{Seen, Status};
 
+use crate::containers::engines::ExpectedContainers;
 use crate::core::Core;
-use crate::engines::ExpectedContainers;
-use crate::history::History;
+use crate::fleet::history::History;
+use crate::fleet::ring::{PartitionRouter, PartitionRouterError, Replicas};
 use crate::ports::HostProbe;
-use crate::ring::{PartitionRouter, PartitionRouterError, Replicas};
 use track::Track;
 
 /// Samples from other nodes can be older than this process.

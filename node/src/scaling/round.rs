@@ -13,8 +13,8 @@ use super::calls::{Extent, Status};
 use super::meter::{Meter, hindrance};
 use super::track::{Analysis, Track};
 use super::{Scaler, policy_of, store};
-use crate::history::Event;
-use crate::ring::PartitionReplica;
+use crate::fleet::history::Event;
+use crate::fleet::ring::PartitionReplica;
 
 /// A change of the load shows fully in the second round after it.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);

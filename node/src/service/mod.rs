@@ -5,69 +5,19 @@
 //! concerned.
 
 mod access;
-mod access_views;
 mod audit;
-mod audit_views;
-mod caller;
-mod checkup;
-mod choosing;
-mod contexts;
-mod control_contact;
-mod credentials;
-mod departure;
-mod disks;
-mod engines;
-mod entering;
-mod events;
-mod gate;
-mod groups;
+mod containers;
 mod health;
-mod host_checks;
-mod key_access;
 mod keys;
-mod last_hour;
-mod loading;
-mod metrics;
-mod mutes;
-mod namespaces;
 mod nodes;
-mod operation_watch;
 mod operations;
-mod output;
-mod overview;
-mod placing;
 mod points;
 mod policy;
-mod policy_checks;
-mod problems;
 mod projects;
-mod proof;
-mod recovery;
-mod refused_logins;
-mod request_rights;
-mod requested_work;
 mod ring;
-mod ring_plan;
-mod ring_watch;
-mod runs;
 mod scaling;
-mod scaling_views;
-mod secure_api;
-mod session_failover;
-mod session_jobs;
-mod session_views;
-mod sessions;
-mod snapshot;
-mod status;
-mod tokens;
-mod traces;
-mod troubles;
-mod user_authority;
 mod validation;
 mod views;
-mod vitals;
-mod volumes;
-mod waiting_work;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,29 +33,29 @@ use longshore_storage::MinFreeSpace;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::audit::{AuditClient, AuditReporter, Saver};
-use crate::builds::Contexts;
 use crate::cache::CacheRunner;
+use crate::containers::builds::Contexts;
+use crate::containers::engines::{Engines, ExpectedContainers};
+use crate::containers::operations::{Offers, RecentPlacements};
 use crate::core::Core;
-use crate::engines::{Engines, ExpectedContainers};
-use crate::history::HistoryClient;
+use crate::fleet::audit::{AuditClient, AuditReporter, Saver};
+use crate::fleet::history::HistoryClient;
+use crate::fleet::recovery::Surveyor;
+use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::metrics::MetricsClient;
-use crate::operations::{Offers, RecentPlacements};
 use crate::points::Points;
 use crate::ports::HostProbe;
 use crate::projects::Projects;
-use crate::recovery::Surveyor;
-use crate::ring::{PartitionRouter, Replicas};
 use crate::scaling::Scaler;
-use caller::Caller;
-pub(crate) use checkup::Exposure;
-use control_contact::ControlContact;
-pub(crate) use gate::NodeGate;
-pub(crate) use last_hour::LastHour;
-use overview::Overviews;
-use policy_checks::{OpenSessions, WARNING_REPORTS_MAX};
+use access::caller::Caller;
+use access::control_contact::ControlContact;
+pub(crate) use access::gate::NodeGate;
+pub(crate) use health::last_hour::LastHour;
+use health::overview::Overviews;
+use operations::traces::EndedOperations;
+use policy::checks::{OpenSessions, WARNING_REPORTS_MAX};
 use scaling::ReportedRuns;
-use traces::EndedOperations;
+pub(crate) use validation::checkup::Exposure;
 use views::name_of;
 
 /// How long a listing waits for a quorum before it shows the local state.
@@ -188,7 +138,7 @@ impl Service {
             ended: Arc::default(),
             warning_reports: Arc::new(Semaphore::new(WARNING_REPORTS_MAX)),
             snapshots: Arc::new(Semaphore::new(1)),
-            loads: Arc::new(Semaphore::new(loading::LOADS_MAX)),
+            loads: Arc::new(Semaphore::new(validation::loading::LOADS_MAX)),
             left,
         }
     }

@@ -9,7 +9,7 @@ use longshore_model::control::ControlState;
 use longshore_model::operations as model;
 
 use crate::core::Core;
-use crate::load::ReportedLoad;
+use crate::host::load::ReportedLoad;
 use longshore_api::types::*;
 
 pub(super) fn role(status: &GroupStatus, node: &NodeRecord) -> NodeRole {

@@ -31,10 +31,10 @@ use super::notify;
 use super::projects::LocalHost;
 use super::secure_api::TlsPort;
 use super::volumes::LocalVolumes;
+use crate::core::node_store::NodeStore;
 use crate::docker::{BollardEngine, ContainerEngine};
 use crate::logging::LogHandle;
 use crate::node::{Event, Exit, Node, NodeError, Start};
-use crate::node_store::NodeStore;
 use crate::ports::{
     ApiEndpoint, CachePort, GatewayHost, NodeOptions, OpenTables, PointTimings, Ports, StartedCommitter,
     VERSION,

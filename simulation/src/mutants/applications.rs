@@ -34,7 +34,7 @@ pub(super) const STOP_WITHOUT_A_VERDICT: Mutant = Mutant {
     name: "stop-without-a-verdict",
     description: "a host stops its containers while their group does not answer",
     class: BugClass::WantedRemoved,
-    plant: InjectionPoint::Hook(&["node/src/engines/container_reconciler.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/engines/container_reconciler.rs"]),
     exposed_by: "The loss of a quorum.",
     profiles: &[Profile::Applications],
 };

@@ -25,7 +25,7 @@ pub(super) const ROUTE_TO_ANY_CONTAINER: Mutant = Mutant {
     name: "route-to-any-container",
     description: "a container gets connections before it has passed the health gate",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/src/hosting/agent.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/hosting/agent.rs"]),
     exposed_by: "A version that crashes.",
     profiles: &[Profile::Projects],
 };
@@ -55,7 +55,7 @@ pub(super) const FORGET_ANONYMOUS_VOLUMES: Mutant = Mutant {
     name: "forget-anonymous-volumes",
     description: "each container gets new anonymous volumes",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/src/hosting/data/anonymous.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/hosting/data/anonymous.rs"]),
     exposed_by: "An update of a database whose volume has no name.",
     profiles: &[Profile::Projects],
 };

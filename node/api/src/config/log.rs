@@ -80,6 +80,30 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("longshore_client", "longshore_api"),
     ("longshore_api::api", "longshore_api"),
     ("longshore_api::client", "longshore_api::http_client"),
+    ("longshore_node::traces", "longshore_node::telemetry::traces"),
+    ("longshore_node::inventory", "longshore_node::host::inventory"),
+    ("longshore_node::load", "longshore_node::host::load"),
+    ("longshore_node::lineage", "longshore_node::core::lineage"),
+    ("longshore_node::policy", "longshore_node::core::policy"),
+    ("longshore_node::audit", "longshore_node::fleet::audit"),
+    ("longshore_node::history", "longshore_node::fleet::history"),
+    ("longshore_node::membership", "longshore_node::fleet::membership"),
+    ("longshore_node::recovery", "longshore_node::fleet::recovery"),
+    ("longshore_node::ring", "longshore_node::fleet::ring"),
+    ("longshore_node::builds", "longshore_node::containers::builds"),
+    ("longshore_node::engines", "longshore_node::containers::engines"),
+    ("longshore_node::hosting", "longshore_node::containers::hosting"),
+    ("longshore_node::leases", "longshore_node::containers::leases"),
+    ("longshore_node::operations", "longshore_node::containers::operations"),
+    ("longshore_node::service::refused_logins", "longshore_node::service::access::refused_logins"),
+    ("longshore_node::service::secure_api", "longshore_node::service::access::secure_api"),
+    ("longshore_node::service::output", "longshore_node::service::containers::output"),
+    ("longshore_node::service::troubles", "longshore_node::service::health::troubles"),
+    ("longshore_node::service::departure", "longshore_node::service::nodes::departure"),
+    ("longshore_node::service::snapshot", "longshore_node::service::nodes::snapshot"),
+    ("longshore_node::service::traces", "longshore_node::service::operations::traces"),
+    ("longshore_node::service::session_failover", "longshore_node::service::points::failover"),
+    ("longshore_node::service::policy_checks", "longshore_node::service::policy::checks"),
 ];
 
 /// Repeats each directive for a moved target under its new name. `EnvFilter` uses the last directive
@@ -129,6 +153,8 @@ mod tests {
             ("longshore_client::api::middleware=debug", "longshore_api::server", false),
             ("longshore_api=off,longshore_client=debug", "longshore_api::server", false),
             ("info,longshore_raft=debug", "longshore_api::server", false),
+            ("longshore_node::ring::replicas=debug", "longshore_node::fleet::ring::replicas", true),
+            ("debug,longshore_node::hosting=off", "longshore_node::containers::hosting::agent", false),
         ] {
             let used: Targets = LogFilter::parse(filter).unwrap().env_filter().to_string().parse().unwrap();
             assert_eq!(used.would_enable(target, &Level::DEBUG), logs, "{filter} for {target}");

@@ -21,31 +21,31 @@ use longshore_storage::{Disk, LogStore, StreamId, StreamState};
 use tokio_util::sync::CancellationToken;
 
 use super::{Base, disk_floor};
-use crate::audit::AuditServer;
-use crate::builds::Contexts;
+use crate::containers::builds::Contexts;
+use crate::containers::engines::{EngineRpcServer, ExpectedContainers};
+use crate::containers::operations::{Offers, ShutdownNotices};
 use crate::core::Core;
-use crate::counters::Counters;
+use crate::core::lineage::{Lineage, PeerGatekeeper};
+use crate::core::node_store::{NodeStore, StoredNode};
+use crate::core::observed_replica::{ObservedPeers, ObservedReplica};
+use crate::core::policy::PolicyCache;
 use crate::docker::ContainerEngine;
-use crate::engines::{EngineRpcServer, ExpectedContainers};
-use crate::history::History;
-use crate::images::Images;
-use crate::inventory::Inventory;
-use crate::lineage::{Lineage, PeerGatekeeper};
-use crate::load::Loads;
-use crate::membership::admission::Admission;
+use crate::fleet::audit::AuditServer;
+use crate::fleet::group_states::GroupStates;
+use crate::fleet::history::History;
+use crate::fleet::membership::admission::Admission;
+use crate::fleet::recovery::{PendingRestart, Surveyor};
+use crate::fleet::ring::{Replicas, ReplicasOptions};
+use crate::host::inventory::Inventory;
+use crate::host::load::Loads;
 use crate::metrics::MetricsServer;
 use crate::node::error::NodeError;
 use crate::node::files::{SNAPSHOT_DIR, log_config};
 use crate::node::founding::found;
 use crate::node::intake::MessageHandler;
-use crate::node_store::{NodeStore, StoredNode};
-use crate::observed_replica::{ObservedPeers, ObservedReplica};
-use crate::operations::{Offers, ShutdownNotices};
-use crate::policy::PolicyCache;
 use crate::ports::{GatewayHost, HostProbe, Network, NodeOptions, Observer, OpenTables, StartedCommitter};
-use crate::recovery::{PendingRestart, Surveyor};
-use crate::ring::{Replicas, ReplicasOptions};
-use crate::traces::Tracer;
+use crate::telemetry::counters::Counters;
+use crate::telemetry::traces::Tracer;
 use crate::wire::Responders;
 
 /// The open data folder.
@@ -163,7 +163,7 @@ impl<'a> Connection<'a, '_> {
             },
         );
         intake.surveyor.open(&core, &replicas);
-        intake.images.take_from(Arc::clone(&replicas));
+        intake.group_states.take_from(Arc::clone(&replicas));
         let (Self { options, disk, host, .. }, tasks) = (self, CancellationToken::new());
         Runtime::run_loop("compactor", compactor.run(tasks.clone()));
         Ok(Base { options, core, replicas, transport, intake, inventory, disk, host, tasks })
@@ -188,7 +188,7 @@ impl<'a> Connection<'a, '_> {
             loads: Loads::new(me, inventory.is_some()),
             lineage: Arc::clone(&storage.lineage),
             surveyor: Surveyor::new(Arc::clone(&storage.log), storage.snapshots.clone(), self.store.clone()),
-            images: Images::new(),
+            group_states: GroupStates::new(),
             audit: AuditServer::new(Arc::clone(&self.disk)),
             metrics: MetricsServer::new(),
             tracer: Arc::new(Tracer::new(self.node.identity.fleet(), &self.options.traces)),

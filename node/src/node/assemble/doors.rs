@@ -11,16 +11,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::work::Work;
 use super::{Base, disk_floor, run_until_stopped};
-use crate::audit::{AuditClient, Saver};
 use crate::cache::{CacheRunner, CacheServer, Door};
-use crate::engines::Engines;
+use crate::containers::engines::Engines;
+use crate::fleet::audit::{AuditClient, Saver};
+use crate::fleet::history::HistoryClient;
 use crate::gateway::{Gateway, NodeGuard};
-use crate::history::HistoryClient;
 use crate::metrics::{MetricsClient, Sources};
 use crate::node::secure_api::{SecureApiServer, Served};
 use crate::ports::{ApiEndpoint, CachePort, GatewayHost, SecureApi, TraceCollector};
 use crate::service::{Exposure, LastHour, NodeGate, Service, ServiceDependencies};
-use crate::traces::{Exporter, Resource};
+use crate::telemetry::traces::{Exporter, Resource};
 
 /// The address of the API without TLS, if other hosts can reach it.
 pub(super) fn open_api(doors: &[ApiEndpoint]) -> Option<IpAddr> {

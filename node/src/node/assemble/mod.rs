@@ -21,11 +21,11 @@ use super::intake::MessageHandler;
 use super::run::Running;
 use super::start::Started;
 use crate::core::Core;
-use crate::inventory::Inventory;
-use crate::membership::renew_certificate;
-use crate::node_store::NodeStore;
+use crate::core::node_store::NodeStore;
+use crate::fleet::membership::renew_certificate;
+use crate::fleet::ring::{PartitionRouter, Replicas};
+use crate::host::inventory::Inventory;
 use crate::ports::{HostProbe, NodeOptions, Ports, Seed, StartedCommitter};
-use crate::ring::{PartitionRouter, Replicas};
 use crate::service::Exposure;
 
 /// A node that takes part in consensus: what all its other parts are built on.

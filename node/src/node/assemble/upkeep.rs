@@ -5,17 +5,19 @@ use std::sync::Arc;
 use longshore_core::Runtime;
 
 use super::{Base, disk_floor, run_until_stopped};
-use crate::audit::{AuditClient, FleetGroups, Saver};
 use crate::cache::{CacheRunner, Evictor};
-use crate::load::Sampler;
-use crate::membership::{
+use crate::core::node_store::NodeStore;
+use crate::fleet::audit::{AuditClient, FleetGroups, Saver};
+use crate::fleet::membership::{
     LoadBroadcaster, MembershipReconciler, ProfilePublisher, follow_level, follow_members, report_positions,
     watch_clock,
 };
+use crate::fleet::ring::{
+    LeaderBalancer, ReplicaMover, RingPlanner, Sweeper, raise_levels, tell_policy_revision,
+};
+use crate::host::load::Sampler;
 use crate::node::error::NodeError;
-use crate::node_store::NodeStore;
 use crate::ports::{Network, Seed};
-use crate::ring::{LeaderBalancer, ReplicaMover, RingPlanner, Sweeper, raise_levels, tell_policy_revision};
 use crate::service::LastHour;
 
 impl Base<'_> {

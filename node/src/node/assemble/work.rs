@@ -8,20 +8,20 @@ use longshore_raft::transport::pki::Identity;
 use parking_lot::Mutex;
 
 use super::{Base, disk_floor, run_until_stopped};
-use crate::builds::BuildRunner;
+use crate::containers::builds::BuildRunner;
+use crate::containers::engines::{ContainerReconciler, Lifecycle};
+use crate::containers::hosting::{Hosting, HostingParts};
+use crate::containers::leases::{LeaseWatch, Leases};
+use crate::containers::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
 use crate::docker::{EngineListener, listen};
-use crate::engines::{ContainerReconciler, Lifecycle};
-use crate::hosting::{Hosting, HostingParts};
-use crate::inventory::Inventory;
-use crate::leases::{LeaseWatch, Leases};
-use crate::load::ImageWatch;
-use crate::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
+use crate::host::inventory::Inventory;
+use crate::host::load::ImageWatch;
+use crate::host::usage::{Tally, UsageSampler};
 use crate::points::CatalogPublisher;
 use crate::points::{Points, PointsOptions, Scheduler};
 use crate::ports::{Fence, ProjectHost, VolumeHost};
 use crate::projects::{ProjectParts, Projects};
 use crate::scaling::{Scaler, ScalerParts};
-use crate::usage::{Tally, UsageSampler};
 
 /// Those of these parts that the API and the metrics need.
 pub(super) struct Work {

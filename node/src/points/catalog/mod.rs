@@ -30,7 +30,7 @@ pub(crate) use self::publisher::CatalogPublisher;
 use super::calls::Digest;
 use super::failure::Failure;
 use super::{Duty, Points};
-use crate::stored::{Stored, file_of};
+use crate::core::stored::{Stored, file_of};
 
 const CATALOG: Stored = Stored { dir: "catalog", magic: b"LSC1", bytes_max: 32 << 20 };
 

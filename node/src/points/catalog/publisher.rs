@@ -12,8 +12,8 @@ use longshore_model::partition::{CatalogEntry, PartitionState};
 use parking_lot::Mutex;
 
 use super::CatalogNews;
+use crate::fleet::ring::Replicas;
 use crate::points::Points;
-use crate::ring::Replicas;
 
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// In a fleet of this size, the loss of one host can empty a group, so all have every copy.

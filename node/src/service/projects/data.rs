@@ -12,10 +12,10 @@ use longshore_model::projects::{self as model, *};
 use longshore_model::sessions::{Session, rename_volume};
 
 use super::{conflict, invalid};
-use crate::hosting::Survey;
+use crate::containers::hosting::Survey;
 use crate::ports::{FolderState, Located};
 use crate::service::Service;
-use crate::service::contexts::unsent;
+use crate::service::operations::contexts::unsent;
 use crate::service::views::list_names;
 
 /// A deploy while it is prepared.

@@ -13,7 +13,7 @@ use longshore_model::projects::{self as model, *};
 use super::builds::builds_of;
 use super::data::{DataPlan, share_sources};
 use super::{changes, compose, conflict, invalid, neighbours, networks, project_error};
-use crate::membership::formats::until_agreed;
+use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
 

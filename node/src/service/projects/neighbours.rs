@@ -8,7 +8,7 @@ use longshore_model::projects::{
 };
 
 use crate::service::Service;
-use crate::service::sessions::parse_session;
+use crate::service::points::sessions::parse_session;
 use crate::service::views::list_names;
 
 /// The projects besides `name`.

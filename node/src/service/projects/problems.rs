@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::operations::Kept;
 
-use crate::hosting::{PortRemark, RemarkKind, ServiceNames};
-use crate::ring::PartitionReplica;
+use crate::containers::hosting::{PortRemark, RemarkKind, ServiceNames};
+use crate::fleet::ring::PartitionReplica;
 use crate::service::Service;
-use crate::service::problems::{Code, Problem};
+use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
 
 impl Service {

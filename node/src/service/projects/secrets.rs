@@ -9,8 +9,8 @@ use longshore_model::projects::ProjectInfo;
 use zeroize::Zeroizing;
 
 use super::invalid;
-use crate::credentials::seal_project_secret;
-use crate::membership::formats::until_agreed;
+use crate::core::credentials::seal_project_secret;
+use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
 

@@ -16,9 +16,9 @@ use super::builds::{builds_of, built_name, is_same_build};
 use super::secrets::secret_mount;
 use super::{compose, invalid};
 use crate::service::Service;
-use crate::service::contexts::unsent;
-use crate::service::placing::named;
-use crate::service::requested_work::run_spec;
+use crate::service::operations::contexts::unsent;
+use crate::service::operations::placing::named;
+use crate::service::operations::requested_work::run_spec;
 
 /// A service's name on the engine.
 fn container_name(project: &SessionId, request: &ServiceRequest) -> String {

@@ -1,0 +1,212 @@
+//! Provides the relative paths that a service can write to: the user's own folder, or a copy.
+
+use std::io;
+use std::sync::Arc;
+
+use longshore_core::Runtime;
+use longshore_model::container::{
+    ContainerSpec, FolderMount, FolderSource, ServiceSetup, Spot, folder_volume, volume_folder, written_path,
+};
+use longshore_volumes::VolumeFiles;
+
+use super::ledger::Sent;
+use super::merge::{self, Changes, Fingerprint, Manifest, Present};
+use super::{Hosting, failed};
+use crate::containers::hosting::options::{add, bind};
+use crate::docker::EngineError;
+use crate::ports::{FolderState, Located, Place, Sequential};
+
+/// Most files that the message about a conflict names.
+const NAMED_MAX: usize = 5;
+
+/// The name of the volume that has the folder `path` of a service.
+pub(super) fn volume_of(setup: &ServiceSetup, path: &str) -> String {
+    let stored = setup.data.volume_at(&Spot::Folder(path.to_owned()));
+    stored.map_or_else(|| folder_volume(&setup.project, path), str::to_owned)
+}
+
+fn place_of(volume: &str) -> Result<Place, EngineError> {
+    let (project, path) =
+        volume_folder(volume).ok_or_else(|| failed(volume, "it is no folder of a project"))?;
+    Ok(Place::Data { project: project.to_owned(), path: path.to_owned() })
+}
+
+/// A sentence for the user. `None`: there is no conflict.
+fn conflict(source: &FolderSource, changes: &Changes) -> Option<String> {
+    let (folder, more) = (written_path(&source.path), changes.conflicts.len().saturating_sub(NAMED_MAX));
+    let name = |path: &String| if source.is_file { folder.clone() } else { format!("{folder}/{path}") };
+    let names = changes.conflicts.iter().take(NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!names.is_empty()).then(|| format!("both you and a container have changed {names}{more}"))
+}
+
+async fn reading<T: Send + 'static>(
+    volume: &str,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, EngineError> {
+    Runtime::blocking(work).await.flatten().map_err(|error| failed(format!("cannot use {volume}"), error))
+}
+
+impl Hosting {
+    /// Adds the folders of a service to `spec`.
+    pub(in crate::containers::hosting) async fn mount_folders(
+        &self,
+        spec: &mut ContainerSpec,
+        setup: &ServiceSetup,
+    ) -> Result<(), EngineError> {
+        if setup.folders.is_empty() {
+            return Ok(());
+        }
+        let _turn = self.turn(&setup.project).await;
+        for source in &setup.data.sources {
+            self.provide(setup, source).await?;
+        }
+        let has_selinux = self.parts.host.confinement().await?.has_selinux;
+        for folder in &setup.folders {
+            let (Located { path, state }, FolderMount { target, read_only, .. }) =
+                (self.locate_mount(setup, folder).await?, folder);
+            // A point has no labels, so the engine must label a restored folder.
+            let label = if has_selinux && state == FolderState::Own { ",z" } else { "" };
+            let access = if *read_only { "ro" } else { "rw" };
+            // With `-v`, the engine creates a missing path, as it does for Compose.
+            match path.contains(':') || target.contains(':') {
+                true => bind(spec, &path, target, *read_only),
+                false => add(spec, "volume", format!("{path}:{target}:{access}{label}")),
+            }
+        }
+        Ok(())
+    }
+
+    async fn locate_mount(&self, setup: &ServiceSetup, folder: &FolderMount) -> Result<Located, EngineError> {
+        let stored = setup.data.stores.iter().filter_map(|store| match &store.spot {
+            Spot::Folder(path) => Some(path),
+            Spot::Volume(_) => None,
+        });
+        let mut tops = setup.data.sources.iter().map(|source| &source.path).chain(stored);
+        let top = tops.find(|top| folder.is_within(top)).unwrap_or(&folder.path);
+        let volume = volume_of(setup, top);
+        if self.data_host().locate(&volume).await?.state == FolderState::Missing {
+            self.place(&place_of(&volume)?, folder.seed.as_ref().filter(|_| *top == folder.path)).await?;
+        }
+        let Located { path, state } = self.data_host().locate(&volume).await?;
+        Ok(Located { path: path + &folder.path[top.len()..], state })
+    }
+
+    async fn provide(&self, setup: &ServiceSetup, source: &FolderSource) -> Result<(), EngineError> {
+        let (host, volume) = (self.data_host(), volume_of(setup, &source.path));
+        let is_stored = setup.data.volume_at(&Spot::Folder(source.path.clone())).is_some();
+        let is_restored = is_stored && volume != folder_volume(&setup.project, &source.path);
+        let own = source.in_place.as_ref().filter(|(node, _)| *node == self.parts.core.me && !is_restored);
+        let (own, found) = (own.map(|(_, path)| path.as_str()), host.locate(&volume).await?);
+        match found.state {
+            // A restore or a move has made it, from the files that this service had then.
+            FolderState::Own if is_restored && self.sent(&volume).await.is_none() => {
+                // No node may have the archive of an old point. The folder has all that is needed.
+                let _ = self.note_sent(&volume, source).await;
+                return Ok(());
+            }
+            FolderState::Own => return self.bring(&volume, source, true).await,
+            FolderState::InPlace if is_stored => return Ok(()),
+            FolderState::InPlace | FolderState::Missing => {}
+        }
+        if found.state == FolderState::Missing || own != Some(&found.path) {
+            host.link(&volume, own).await?;
+        }
+        self.note_sent(&volume, source).await?;
+        // A single file is in place only if it is data: an editor would replace it under its mount.
+        if own.is_some() && (!source.is_file || is_stored || self.is_folder_written(&volume).await?) {
+            return Ok(());
+        }
+        host.link(&volume, None).await?;
+        self.place(&place_of(&volume)?, source.archive.as_ref()).await.map(drop)
+    }
+
+    async fn manifest_of(&self, source: &FolderSource) -> Result<Manifest, EngineError> {
+        let Some(archive) = &source.archive else { return Ok(Manifest::new()) };
+        let content = Sequential::new(self.archive(archive).await?);
+        reading(&written_path(&source.path), move || merge::manifest(content)).await
+    }
+
+    async fn note_sent(&self, volume: &str, source: &FolderSource) -> Result<(), EngineError> {
+        let archive = source.archive.as_ref().map_or([0; 32], |archive| archive.digest);
+        let manifest = self.manifest_of(source).await?;
+        self.save_sent(volume, Sent { archive, manifest, changing: Vec::new() }).await
+    }
+
+    /// `None`: the folder has the user's files already, or never gets any.
+    async fn plan_merge(&self, volume: &str, source: &FolderSource) -> Result<Option<Merge>, EngineError> {
+        let Some(archive) = source.archive.as_ref().filter(|_| !source.is_data) else { return Ok(None) };
+        let sent = self.sent(volume).await.unwrap_or_default();
+        let is_own = self.data_host().locate(volume).await?.state == FolderState::Own;
+        let is_due = is_own && (sent.archive != archive.digest || !sent.changing.is_empty());
+        let Some(files) = self.data_host().files(volume).await?.filter(|_| is_due) else { return Ok(None) };
+        let new = self.manifest_of(source).await?;
+        let planned = reading(volume, move || {
+            let changes = Present::of(&*files)?.changes(&sent.manifest, &new, &sent.changing)?;
+            Ok(Merge { files, sent, new, changes })
+        });
+        planned.await.map(Some)
+    }
+
+    /// What keeps the user's files from being brought, as a sentence.
+    pub(super) async fn conflict_in(
+        &self,
+        volume: &str,
+        source: &FolderSource,
+    ) -> Result<Option<String>, EngineError> {
+        Ok(self.plan_merge(volume, source).await?.and_then(|merge| conflict(source, &merge.changes)))
+    }
+
+    /// Brings the files that the user has changed. `is_strict`: fails if a container has changed one
+    /// of them. Otherwise that one stays as it is.
+    pub(super) async fn bring(
+        &self,
+        volume: &str,
+        source: &FolderSource,
+        is_strict: bool,
+    ) -> Result<(), EngineError> {
+        let (Some(merge), Some(archive)) = (self.plan_merge(volume, source).await?, &source.archive) else {
+            return Ok(());
+        };
+        let Merge { files, sent, new, changes } = merge;
+        if let Some(reason) = conflict(source, &changes).filter(|_| is_strict) {
+            return Err(EngineError::Host { reason });
+        }
+        self.save_sent(volume, Sent { changing: changes.paths.iter().cloned().collect(), ..sent }).await?;
+        let content = Sequential::new(self.archive(archive).await?);
+        let confinement = self.parts.host.confinement().await?;
+        let applied = reading(volume, move || {
+            Present::of(&*files)?.apply(&changes.paths, &new, content, confinement).map(|()| new)
+        });
+        let sent = Sent { archive: archive.digest, manifest: applied.await?, changing: Vec::new() };
+        self.data.unwritten.lock().remove(volume);
+        self.save_sent(volume, sent).await
+    }
+
+    /// `None`: there is no such volume. Fails with [`EngineError::Host`] if the node cannot read it.
+    pub(super) async fn fingerprint(&self, volume: &str) -> Result<Option<Fingerprint>, EngineError> {
+        let Some(files) = self.data_host().files(volume).await? else { return Ok(None) };
+        reading(volume, move || Fingerprint::of(&*files)).await.map(Some)
+    }
+
+    /// Whether it has other files than those that the user has sent.
+    pub(super) async fn is_folder_written(&self, volume: &str) -> Result<bool, EngineError> {
+        let Some(now) = self.fingerprint(volume).await? else { return Ok(false) };
+        if self.data.unwritten.lock().get(volume) == Some(&now) {
+            return Ok(false);
+        }
+        let Some(files) = self.data_host().files(volume).await? else { return Ok(false) };
+        let sent = self.sent(volume).await.unwrap_or_default();
+        let is_written = reading(volume, move || Present::of(&*files)?.differs_from(&sent.manifest)).await?;
+        self.data.unwritten.lock().extend((!is_written).then(|| (volume.to_owned(), now)));
+        Ok(is_written)
+    }
+}
+
+/// A folder, what it has got, what it should get, and the difference.
+struct Merge {
+    files: Arc<dyn VolumeFiles>,
+    sent: Sent,
+    new: Manifest,
+    changes: Changes,
+}

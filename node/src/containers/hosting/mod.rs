@@ -1,0 +1,151 @@
+//! What a node does on its own host for the containers of projects. See `docs/design/projects.md`.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`setup`] | networks, files, secrets and images for a new container |
+//! | [`preparation`] | images and files in advance, when a leader asks for them |
+//! | [`compose`] | the labels, names and copied files that Docker Compose would give it |
+//! | [`containers`] | what the engine shows of them |
+//! | [`data`] | anonymous volumes, relative paths, and the take-over from Compose |
+//! | [`health`] | early health checks, and which containers get connections |
+//! | [`failed`] | which services lack a working container here |
+//! | [`namespaces`] | whether the owner of a shared namespace has restarted |
+//! | [`table`] | the routes that leaders have sent |
+//! | [`stable`] | the stable addresses of names, and where they lead |
+//! | [`remarks`] | what the proxy has found, in words |
+//! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
+//!
+//! Must never: create or start a container of the fleet, or remove data.
+
+mod agent;
+mod compose;
+mod containers;
+mod data;
+mod failed;
+mod health;
+mod namespaces;
+mod options;
+mod preparation;
+mod remarks;
+mod setup;
+mod stable;
+
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use longshore_core::Instant;
+use longshore_model::container::Restart;
+use longshore_raft::transport::pki::Identity;
+use longshore_storage::Disk;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+pub(crate) use self::agent::ProxyState;
+pub(crate) use self::data::{Survey, VolumeOwner};
+pub(crate) use self::failed::ServiceNames;
+pub(crate) use self::namespaces::Namespaces;
+pub(crate) use self::remarks::{PortRemark, RemarkKind};
+pub(crate) use self::table::GroupRoutes;
+use crate::containers::builds::BuildRunner;
+use crate::core::Core;
+use crate::docker::{Container, ContainerEngine, EngineError};
+use crate::fleet::ring::PartitionRouter;
+use crate::ports::{InUse, ProjectHost};
+
+/// Labels of the containers of projects.
+pub(crate) const PROJECT_LABEL: &str = "dev.longshore.project";
+pub(crate) const SERVICE_LABEL: &str = "dev.longshore.service";
+const VERSION_LABEL: &str = "dev.longshore.version";
+const RESTART_LABEL: &str = "dev.longshore.restart";
+/// The proxy reaches this container on ports of the loopback address.
+const LOOPBACK_LABEL: &str = "dev.longshore.loopback";
+const RESTARTS: [(Restart, &str); 3] =
+    [(Restart::No, "no"), (Restart::OnFailure, "on-failure"), (Restart::Always, "always")];
+
+/// Images and archives that a host fetches in advance at a time.
+const PREPARATIONS_MAX: usize = 3;
+
+/// The parts of the node that hosting uses.
+pub(crate) struct HostingParts {
+    pub(crate) core: Arc<Core>,
+    pub(crate) router: PartitionRouter,
+    pub(crate) builds: Arc<BuildRunner>,
+    pub(crate) host: Arc<dyn ProjectHost>,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// Lets the container reconciler look.
+    pub(crate) reconcile: Box<dyn Fn() + Send + Sync>,
+    /// Where peers reach this node.
+    pub(crate) address: std::net::SocketAddr,
+    /// Where it listens for them. That differs behind NAT.
+    pub(crate) listen: std::net::SocketAddr,
+    pub(crate) identity: Identity,
+    pub(crate) proxy: longshore_api::config::ProxyConfig,
+}
+
+/// See the module's docs. One per node.
+pub(crate) struct Hosting {
+    parts: HostingParts,
+    table: table::Table,
+    local: containers::Local,
+    data: data::DataState,
+    checks: health::Checks,
+    failures: Mutex<failed::Failures>,
+    /// Containers that get no connections, because they are about to be stopped.
+    withdrawn: Mutex<BTreeSet<String>>,
+    /// Held while the proxy gets routes, so that older ones cannot follow newer ones.
+    routing: tokio::sync::Mutex<()>,
+    /// As of the proxy's last answer.
+    proxy: Mutex<ProxyState>,
+    broken_ways: Mutex<remarks::BrokenWays>,
+    /// Held while something is set up, and exclusively while something is removed.
+    changing: tokio::sync::RwLock<()>,
+    /// What containers have needed a moment ago, by project. They may not exist yet.
+    recently_used: Mutex<BTreeMap<String, (Instant, InUse)>>,
+    promised: Mutex<stable::Promised>,
+    /// The engine has listed its containers since the node has started.
+    has_listed: std::sync::atomic::AtomicBool,
+    preparations: Mutex<preparation::Preparations>,
+    preparing: Semaphore,
+    building: Mutex<preparation::Building>,
+    wake: Notify,
+}
+
+impl Hosting {
+    pub(crate) fn new(parts: HostingParts) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
+            table: Default::default(),
+            local: Default::default(),
+            data: Default::default(),
+            checks: Default::default(),
+            failures: Mutex::default(),
+            withdrawn: Mutex::default(),
+            routing: Default::default(),
+            proxy: Mutex::default(),
+            broken_ways: Mutex::default(),
+            changing: Default::default(),
+            recently_used: Mutex::default(),
+            promised: Mutex::default(),
+            has_listed: false.into(),
+            preparations: Mutex::default(),
+            building: Mutex::default(),
+            preparing: Semaphore::new(PREPARATIONS_MAX),
+            wake: Notify::new(),
+        })
+    }
+
+    fn engine(&self) -> Result<&Arc<dyn ContainerEngine>, EngineError> {
+        self.parts.core.engine.as_ref().ok_or(EngineError::Disabled)
+    }
+}
+
+/// Which exits of a copy the fleet answers with a restart.
+pub(crate) fn restart_of(container: &Container) -> Restart {
+    let label = container.labels.get(RESTART_LABEL);
+    RESTARTS
+        .iter()
+        .find(|(_, word)| label.is_some_and(|it| it == word))
+        .map_or(Restart::OnFailure, |(restart, _)| *restart)
+}

@@ -1,0 +1,121 @@
+//! The routes of all projects, as the leaders of their groups have sent them.
+//!
+//! A node stores them before it confirms them. So no leader has to repeat them, and a node that
+//! starts without a quorum still serves all ports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_model::projects::{Neighbour, ProjectRoutes};
+use parking_lot::Mutex;
+
+use super::Hosting;
+use crate::core::stored::Stored;
+
+/// The limit is more than a message can have.
+const ROUTES: Stored = Stored { dir: "routes", magic: b"LSR1", bytes_max: 8 << 20 };
+
+/// The routes of one group, for one node.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct GroupRoutes {
+    pub(crate) group: GroupId,
+    /// Of the group's state. A deposed leader may still send older routes.
+    pub(crate) age: (u64, LogTime),
+    pub(crate) projects: Vec<ProjectRoutes>,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    groups: Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
+    /// Rises after each change.
+    version: AtomicU64,
+    saving: tokio::sync::Mutex<()>,
+}
+
+impl Table {
+    pub(super) fn groups(&self) -> Vec<Arc<GroupRoutes>> {
+        self.groups.lock().values().cloned().collect()
+    }
+
+    /// Whether this node has ever had routes.
+    pub(super) fn was_used(&self) -> bool {
+        !self.groups.lock().is_empty()
+    }
+
+    /// Returns false if newer ones are known.
+    fn insert(&self, routes: GroupRoutes) -> bool {
+        let mut groups = self.groups.lock();
+        let is_new = groups.get(&routes.group).is_none_or(|known| known.age <= routes.age);
+        if is_new {
+            groups.insert(routes.group, Arc::new(routes));
+            self.version.fetch_add(1, Ordering::SeqCst);
+        }
+        is_new
+    }
+}
+
+impl Hosting {
+    /// The projects that have a host and a network, by name.
+    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+        let groups = self.table.groups();
+        let projects = groups.iter().flat_map(|group| &group.projects);
+        let mut all: Vec<Neighbour> = projects.filter_map(ProjectRoutes::neighbour).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    /// The names of the deployed projects of these groups.
+    pub(crate) fn routed_projects(&self, groups: &[GroupId]) -> Vec<String> {
+        let all = self.table.groups();
+        let projects = all.iter().filter(|it| groups.contains(&it.group)).flat_map(|it| &it.projects);
+        projects.filter(|it| !it.services.is_empty()).map(|it| it.name.clone()).collect()
+    }
+
+    /// The second host with all images of a project.
+    pub(crate) fn standby_of(&self, project: &str) -> Option<NodeId> {
+        let groups = self.table.groups();
+        let routes = groups.iter().flat_map(|it| &it.projects).find(|it| it.name == project)?;
+        routes.services.iter().find_map(|it| it.site.0.as_ref()?.standby)
+    }
+
+    /// The hosts of the containers in the routes.
+    pub(crate) fn routed_hosts(&self) -> BTreeSet<NodeId> {
+        let groups = self.table.groups();
+        let services = groups.iter().flat_map(|it| &it.projects).flat_map(|it| &it.services);
+        services.flat_map(|it| &it.admitted).map(|(node, _)| *node).collect()
+    }
+
+    /// Changes with [`Self::neighbours`].
+    pub(crate) fn routes_version(&self) -> u64 {
+        self.table.version.load(Ordering::SeqCst)
+    }
+
+    /// A damaged file counts as missing: leaders send their routes again to a node that returns.
+    pub(super) async fn load_routes(&self) {
+        for (_, routes) in ROUTES.read_all(&self.parts.disk).await {
+            self.table.insert(routes);
+        }
+    }
+
+    /// Returns whether this node has the routes, also after a crash.
+    pub(crate) async fn take_routes(&self, routes: GroupRoutes) -> bool {
+        let group = routes.group;
+        if !self.table.insert(routes) {
+            return false;
+        }
+        self.wake.notify_one();
+        // A container may have been replaced while this node was away.
+        (self.parts.reconcile)();
+        let _saving = self.table.saving.lock().await;
+        let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
+        let saved =
+            Runtime::blocking(move || ROUTES.save(&*disk, &group.to_string(), &*newest)).await.flatten();
+        saved
+            .inspect_err(|error| tracing::debug!(%group, %error, "cannot store the routes of projects"))
+            .is_ok()
+    }
+}

@@ -1,0 +1,8 @@
+//! The work on this host's engine, and how the fleet hands it out.
+
+pub(crate) mod builds;
+pub(crate) mod confinement;
+pub(crate) mod engines;
+pub(crate) mod hosting;
+pub(crate) mod leases;
+pub(crate) mod operations;

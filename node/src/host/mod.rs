@@ -1,0 +1,5 @@
+//! What this host has and uses.
+
+pub(crate) mod inventory;
+pub(crate) mod load;
+pub(crate) mod usage;

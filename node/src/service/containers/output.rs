@@ -1,0 +1,261 @@
+//! Live output of containers, and of commands in them, from any node's engine.
+
+use async_trait::async_trait;
+use data_encoding::BASE64;
+use futures_util::stream::{self, StreamExt};
+use longshore_api::service::{ApiStream, OutputService};
+use longshore_api::types::*;
+use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_model::access::Permission;
+use longshore_model::audit::{EventKind, Subject};
+use tokio::sync::mpsc;
+
+use super::engines::call_error;
+use super::entering::entry_of;
+use crate::containers::engines::{EngineCall, EngineStream, OutputPiece, StreamEnd, StreamInput};
+use crate::docker::{Container, ExecSpec, Input, LogQuery, Process, Stream, Talk, TerminalSize};
+use crate::fleet::membership::formats::until_agreed;
+use crate::service::views::name_of;
+use crate::service::{Service, group_error};
+
+/// Most containers whose output one request can read.
+const CONTAINERS_MAX: usize = 256;
+/// Most lines that can be requested of each container.
+const TAIL_MAX: u32 = 1_000_000;
+
+/// Most pieces of input in one message to another node. A piece has at most 64 KiB.
+const INPUT_AT_ONCE: usize = 16;
+/// Most pieces of input that wait to be sent.
+const INPUT_AHEAD: usize = 32;
+
+/// A container, and the stream of its output.
+struct Source {
+    stream: EngineStream,
+    node: String,
+    container: String,
+    ended: bool,
+}
+
+#[async_trait]
+impl OutputService for Service {
+    async fn logs(&self, name: String, query: LogsQuery) -> Result<ApiStream<OutputView>, ApiError> {
+        let LogsQuery { follow, tail, since_ms, last_s, timestamps, on } = query;
+        if tail.is_some_and(|tail| tail > TAIL_MAX) {
+            let message = format!("at most {TAIL_MAX} lines can be requested");
+            return Err(ApiError::new(ErrorCode::Invalid, message).hint("omit the number to get all lines"));
+        }
+        let found = self.containers_named(&[name], on.as_deref(), false).await?;
+        if found.len() > CONTAINERS_MAX {
+            let message = format!(
+                "the name matches {} containers; at most {CONTAINERS_MAX} can be read at once",
+                found.len()
+            );
+            return Err(ApiError::new(ErrorCode::Invalid, message)
+                .hint("give the name of one container, or a node with --on"));
+        }
+        if since_ms.is_some() && last_s.is_some() {
+            return Err(ApiError::new(ErrorCode::Invalid, "since_ms and last_s cannot be combined"));
+        }
+        for (node, container) in &found {
+            self.permit_container(Permission::Logs, *node, container).await?;
+        }
+        let since_unix_s = match last_s {
+            Some(last_s) => -i64::from(last_s),
+            None => i64::try_from(since_ms.unwrap_or(0) / 1_000).unwrap_or(i64::MAX),
+        };
+        let query = LogQuery { follow, tail, since_unix_s, timestamps };
+        let mut sources = Vec::new();
+        for (node, container) in &found {
+            let call = EngineCall::Logs { container: container.id.clone(), query: query.clone() };
+            sources.push(self.source(*node, container, call).await?.boxed());
+        }
+        Ok(self.while_permitted(Permission::Logs, Box::pin(stream::select_all(sources))))
+    }
+
+    async fn exec(&self, name: String, request: ExecRequest) -> Result<ApiStream<OutputView>, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.exec(name, request).await;
+        }
+        let on = request.on.clone();
+        let command = command(request)?;
+        let (node, container) = self.container_to_enter(name, on).await?;
+        check_running(&container)?;
+        self.record_entry((EventKind::Exec, Subject::command(&container.name, &command.command))).await?;
+        let call = EngineCall::Exec { container: container.id.clone(), command };
+        let output = Box::pin(self.source(node, &container, call).await?);
+        Ok(self.while_permitted(Permission::Exec, output))
+    }
+
+    async fn attach(
+        &self,
+        name: String,
+        request: AttachRequest,
+        input: ApiStream<InputView>,
+    ) -> Result<ApiStream<OutputView>, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.attach(name, request, input).await;
+        }
+        let AttachRequest { exec, terminal, files } = request;
+        until_agreed(&self.core, FormatLevel::V0_3).await.map_err(group_error)?;
+        let (node, container) = self.container_to_enter(name, exec.on.clone()).await?;
+        let process = match files {
+            Some(FilesView::Read { path }) => Process::Read { path },
+            Some(FilesView::Write { folder }) => Process::Write { folder },
+            None if exec.command.is_empty() => Process::Main,
+            None => {
+                check_running(&container)?;
+                Process::Command(command(exec)?)
+            }
+        };
+        self.record_entry(entry_of(&container.name, &process)).await?;
+        let talk = Talk { process, terminal: terminal.map(size) };
+        let call = EngineCall::Talk { container: container.id.clone(), talk };
+        let stream = self.work.engines.open(node, call).await.map_err(call_error)?;
+        Runtime::run_task("process input", forward_input(input, stream.typist()));
+        let output = Box::pin(self.output_views(stream, node, &container));
+        Ok(self.while_permitted(Permission::Exec, output))
+    }
+}
+
+/// Forwards input to the process, in messages of all pieces that are ready.
+async fn forward_input(mut input: ApiStream<InputView>, mut typist: StreamInput) {
+    // Keeps reading while earlier input is being sent.
+    let (ahead, mut waiting) = mpsc::channel(INPUT_AHEAD);
+    Runtime::run_task("read process input", async move {
+        // An error ends the input like a normal end. The process decides what that means.
+        while let Some(Ok(next)) = input.next().await {
+            let Some(next) = parse_input(next) else { continue };
+            if ahead.send(next).await.is_err() {
+                return;
+            }
+        }
+    });
+    loop {
+        let mut pieces = Vec::new();
+        let is_all = waiting.recv_many(&mut pieces, INPUT_AT_ONCE).await == 0;
+        if let Err(error) = typist.send(pieces, is_all).await {
+            tracing::debug!(%error, "the process no longer reads its input");
+            return;
+        }
+        if is_all {
+            return;
+        }
+    }
+}
+
+fn parse_input(input: InputView) -> Option<Input> {
+    match input {
+        InputView::Data { data } => BASE64.decode(data.as_bytes()).ok().map(Input::Bytes),
+        InputView::Size(view) => Some(Input::Size(size(view))),
+        InputView::Leave => Some(Input::Leave),
+    }
+}
+
+fn size(view: TerminalSizeView) -> TerminalSize {
+    TerminalSize { rows: view.rows, columns: view.columns }
+}
+
+fn check_running(container: &Container) -> Result<(), ApiError> {
+    match container.state.is_up() {
+        true => Ok(()),
+        false => {
+            let message = format!("container {} is not running", container.name);
+            Err(ApiError::new(ErrorCode::Conflict, message).hint("`longshore op logs` shows its output"))
+        }
+    }
+}
+
+fn command(request: ExecRequest) -> Result<ExecSpec, ApiError> {
+    let ExecRequest { command, env, user, working_dir, on: _ } = request;
+    if command.first().is_none_or(String::is_empty) {
+        return Err(ApiError::new(ErrorCode::Invalid, "the command is missing"));
+    }
+    match env.iter().find(|var| var.is_empty() || var.starts_with('=')) {
+        Some(bad) => {
+            Err(ApiError::new(ErrorCode::Invalid, format!("{bad:?} is not a variable such as LEVEL=debug")))
+        }
+        None => Ok(ExecSpec { command, env, user, working_dir, ..ExecSpec::default() }),
+    }
+}
+
+impl Service {
+    /// The container with this name, if the client may run commands in it and copy its files.
+    async fn container_to_enter(
+        &self,
+        name: String,
+        on: Option<String>,
+    ) -> Result<(NodeId, Container), ApiError> {
+        let found = self.containers_named(std::slice::from_ref(&name), on.as_deref(), true).await?;
+        let [(node, container)] = &found[..] else {
+            let names: Vec<&str> = found.iter().map(|(_, container)| container.name.as_str()).collect();
+            let message = format!("{name:?} matches several containers: {}", names.join(", "));
+            return Err(ApiError::new(ErrorCode::Conflict, message).hint("give the name of one container"));
+        };
+        self.permit_container(Permission::Exec, *node, container).await?;
+        Ok((*node, container.clone()))
+    }
+
+    async fn source(
+        &self,
+        node: NodeId,
+        container: &Container,
+        call: EngineCall,
+    ) -> Result<impl futures_util::Stream<Item = Result<OutputView, ApiError>> + Send + use<>, ApiError> {
+        let stream = self.work.engines.open(node, call).await.map_err(call_error)?;
+        Ok(self.output_views(stream, node, container))
+    }
+
+    /// Converts the output of a stream for the API.
+    fn output_views(
+        &self,
+        stream: EngineStream,
+        node: NodeId,
+        container: &Container,
+    ) -> impl futures_util::Stream<Item = Result<OutputView, ApiError>> + Send + use<> {
+        let name = self.core.group.with_state(|state| name_of(state, node));
+        let source = Source { stream, node: name, container: container.name.clone(), ended: false };
+        stream::unfold(source, Source::next).flat_map(stream::iter)
+    }
+}
+
+impl Source {
+    /// The next items. There may be none, so that a disconnected client is noticed.
+    async fn next(mut self) -> Option<(Vec<Result<OutputView, ApiError>>, Self)> {
+        if self.ended {
+            return None;
+        }
+        let views = match self.stream.more().await {
+            Ok((pieces, end)) => {
+                let mut views: Vec<_> = pieces.into_iter().map(|piece| self.piece(piece)).collect();
+                self.ended = end.is_some();
+                match end {
+                    None | Some(StreamEnd::Done) => {}
+                    Some(StreamEnd::Exit(code)) => views.push(OutputView::Exit { code }),
+                    Some(StreamEnd::Failed(error)) => views.push(self.lost(error.message)),
+                }
+                views
+            }
+            Err(error) => {
+                self.ended = true;
+                vec![self.lost(error.message)]
+            }
+        };
+        Some((views.into_iter().map(Ok).collect(), self))
+    }
+
+    fn piece(&self, piece: OutputPiece) -> OutputView {
+        OutputView::Piece {
+            node: self.node.clone(),
+            container: self.container.clone(),
+            stream: match piece.stream {
+                Stream::Stdout => OutputStream::Stdout,
+                Stream::Stderr => OutputStream::Stderr,
+            },
+            data: BASE64.encode(&piece.bytes),
+        }
+    }
+
+    fn lost(&self, why: String) -> OutputView {
+        OutputView::Lost { node: self.node.clone(), container: self.container.clone(), why }
+    }
+}

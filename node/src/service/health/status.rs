@@ -1,0 +1,336 @@
+//! This node's status and health.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+use data_encoding::HEXLOWER;
+use futures_util::future::join;
+use longshore_api::service::StatusService;
+use longshore_api::types::*;
+use longshore_core::detector::PeerState;
+use longshore_core::machine::{GroupStatus, Role};
+use longshore_core::membership::{EngineReport, NodeRecord};
+use longshore_core::{FormatLevel, Instant, NodeId};
+use longshore_model::control::ControlState;
+
+use super::problems::{Code, Problem};
+use super::{Member, rate, scores};
+use crate::fleet::ring::PartitionReplica;
+use crate::metrics::HealthSource;
+use crate::service::Service;
+use crate::service::points::point_problems;
+use crate::service::points::views::unprotected;
+use crate::service::views::{engine_view, leader_name, list_names, role};
+
+/// A leader that gets no reply from a majority for this long cannot commit.
+const QUORUM_SILENCE_MS: u64 = 1_500;
+/// A shorter silence of all peers is no problem yet.
+const SILENCE_MS: u64 = 3_000;
+/// Beyond this clock skew, log lines and absolute times are hard to follow.
+const SKEW_WARNING_MS: i64 = 5_000;
+/// Memory is low if less than one part of this many is free.
+const MEMORY_LOW_PART: u64 = 20;
+
+#[async_trait]
+impl StatusService for Service {
+    async fn status(&self) -> Result<StatusView, ApiError> {
+        let (problems, mut gaps) = (self.problems_without_far_gaps().await, self.work.points.gaps_here());
+        gaps.extend(self.work.points.gaps_afar().await);
+        gaps.sort_by(|a, b| (!a.is_failure, &a.session).cmp(&(!b.is_failure, &b.session)));
+        Ok(StatusView {
+            unprotected: gaps.into_iter().map(unprotected).collect(),
+            ..self.status_with(&problems)
+        })
+    }
+
+    async fn health(&self) -> Result<HealthView, ApiError> {
+        let status = self.control_status();
+        let mut reasons: Vec<String> = no_quorum(&status).map(str::to_owned).into_iter().collect();
+        if status.applied < status.committed {
+            reasons.push("this node is catching up".to_owned());
+        }
+        if let Some(fatal) = &status.fatal {
+            reasons.push(fatal.clone());
+        }
+        self.core.group.with_state(|state| match state.membership.get(self.core.me) {
+            None => reasons.push("this node has not received its admission to the fleet yet".to_owned()),
+            Some(me) => {
+                if let EngineReport::Unavailable { reason } = &me.engine {
+                    reasons.push(reason.clone());
+                }
+            }
+        });
+        Ok(HealthView { live: status.fatal.is_none(), ready: reasons.is_empty(), reasons })
+    }
+
+    async fn fleet_health(&self) -> Result<FleetHealth, ApiError> {
+        Ok(self.health_with(self.problems().await))
+    }
+}
+
+impl HealthSource for Service {
+    fn health_here(&self) -> (BTreeMap<Component, u8>, BTreeSet<&'static str>) {
+        let problems = self.own_problems();
+        let active = problems.iter().filter(|problem| !problem.is_muted);
+        (scores(problems.iter()), active.map(|problem| problem.code.name()).collect())
+    }
+}
+
+impl Service {
+    /// A replica without a vote holds no election, so it remembers a leader that has died.
+    fn control_status(&self) -> GroupStatus {
+        let mut status = self.core.group.status();
+        status.leader.take_if(|leader| self.core.peer_state(leader.node) == PeerState::Failed);
+        status
+    }
+
+    /// The status of this node, with these problems as warnings.
+    pub(super) fn status_with(&self, problems: &[Problem]) -> StatusView {
+        let status = self.control_status();
+        let warnings = problems.iter().filter(|problem| self.is_warning(problem));
+        let warnings: Vec<String> = warnings.map(|problem| problem.sentence()).collect();
+        let running = |(_, replica): (_, PartitionReplica)| {
+            replica.with_state(|machine| machine.operations().active().count())
+        };
+        let operations_running = self.replicas.all().into_iter().map(running).sum::<usize>() as u32;
+        let (applied_index, digest) = self.core.group.digest();
+        let clock_skew_max_ms = self.clock_skew_ms();
+        self.core.group.with_state(|state| {
+            let me = state.membership.get(self.core.me);
+            let members: Vec<_> = state.membership.members().collect();
+            let alive = members.iter().filter(|n| self.core.peer_state(n.id) == PeerState::Alive).count();
+            StatusView {
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                fleet: self.core.fleet.to_string(),
+                node_id: self.core.me.to_string(),
+                name: me.map_or_else(String::new, |n| n.profile.name.clone()),
+                address: me.map_or_else(String::new, |n| n.profile.address.to_string()),
+                role: me.map_or(NodeRole::None, |n| role(&status, n)),
+                leader: leader_name(state, &status),
+                term: status.term,
+                applied_index: applied_index.unwrap_or(0),
+                committed_index: status.committed.max(applied_index).unwrap_or(0),
+                digest: HEXLOWER.encode(&digest),
+                formats: self.core.formats.agreed().release().unwrap_or_default().to_owned(),
+                voters: status.voters.len() as u32,
+                nodes_alive: alive as u32,
+                nodes_total: members.len() as u32,
+                operations_running,
+                engine: engine_view(me.map_or(&EngineReport::Unknown, |n| &n.engine)),
+                uptime_ms: (Instant::now() - self.core.started).as_millis() as u64,
+                clock_skew_max_ms,
+                warnings,
+                unprotected: Vec::new(),
+            }
+        })
+    }
+
+    /// The health of a fleet with these problems.
+    pub(super) fn health_with(&self, problems: Vec<Problem>) -> FleetHealth {
+        let members: Vec<Member> = self.core.group.with_state(|state| {
+            let member = |node: &NodeRecord| Member {
+                id: node.id,
+                name: node.profile.name.clone(),
+                peer: self.core.peer_state(node.id),
+            };
+            state.membership.members().map(member).collect()
+        });
+        rate(&members, problems, self.mutes())
+    }
+
+    /// Everything that an operator must know about, as far as this node knows.
+    pub(in crate::service) async fn problems(&self) -> Vec<Problem> {
+        let (mut problems, gaps) =
+            (self.problems_without_far_gaps().await, self.work.points.gaps_afar().await);
+        problems.extend(self.with_mutes(point_problems(&gaps).collect()));
+        problems
+    }
+
+    /// The same without sessions in groups that have no replica here.
+    async fn problems_without_far_gaps(&self) -> Vec<Problem> {
+        let mut problems = self.problems_here();
+        let (of_volumes, of_returns) = join(self.volume_problems(), self.return_problems(&problems)).await;
+        problems.extend(of_volumes.into_iter().chain(of_returns));
+        self.with_mutes(problems)
+    }
+
+    /// The same without those of volumes and of hosts that have just returned: asks no other node.
+    pub(crate) fn problems_here(&self) -> Vec<Problem> {
+        let status = self.control_status();
+        let ring = self.ring_problems();
+        let lacks_a_quorum =
+            self.router.has_lost_control() || ring.iter().any(|it| it.code == Code::GroupsWithoutQuorum);
+        let audit = self.audit_problems();
+        let policy = self
+            .core
+            .policy()
+            .err()
+            .map(|error| Problem::new(Code::PolicyUnreadable, error.to_string(), "").of([self.core.me]));
+        let skew = self.clock_skew_ms().filter(|ms| ms.abs() >= SKEW_WARNING_MS);
+        let mut problems = consensus_problems(&status, self.core.me);
+        problems.extend(point_problems(&self.work.points.gaps_here()));
+        self.core.group.with_state(|state| {
+            problems.extend(self.upgrade_problem(state));
+            problems.extend(self.peer_problem(state, lacks_a_quorum));
+            problems.extend(self.engine_problems(state));
+            problems.extend(skew.map(|ms| skew_problem(ms).of([self.core.me])));
+            problems.extend(self.clock_problem());
+            problems.extend(policy);
+            problems.extend(self.disk_problems(state));
+            problems.extend(self.memory_problem(state));
+            problems.extend(self.secure_api_problem(state));
+        });
+        problems.extend(self.project_problems());
+        problems.extend(self.broken_links());
+        let afar = self.troubles_afar(&problems);
+        problems.extend(afar);
+        let waiting = self.waiting_work();
+        self.with_mutes(problems.into_iter().chain(ring).chain(audit).chain(waiting).collect())
+    }
+
+    /// The problems of this node and of the whole fleet, without those of other nodes.
+    pub(in crate::service) fn own_problems(&self) -> Vec<Problem> {
+        let mut problems = self.problems_here();
+        problems.retain(|problem| problem.nodes.is_empty() || problem.nodes.contains(&self.core.me));
+        problems
+    }
+
+    /// `status` is about one node: the engines of others are in `node ls` and `health`.
+    fn is_warning(&self, problem: &Problem) -> bool {
+        match problem.code {
+            Code::EngineAway | Code::MemoryLow => problem.nodes.contains(&self.core.me),
+            // It has a place of its own.
+            Code::NotProtected => false,
+            _ => true,
+        }
+    }
+
+    /// Largest measured difference between the wall clocks of this node and of a peer.
+    fn clock_skew_ms(&self) -> Option<i64> {
+        self.core.group.with_state(|state| {
+            let others = state.membership.members().filter(|node| node.id != self.core.me);
+            let skews = others.filter_map(|node| self.core.clock_skew_ms(node.id));
+            skews.max_by_key(|ms| ms.unsigned_abs())
+        })
+    }
+
+    fn clock_problem(&self) -> Option<Problem> {
+        let error = self.core.valid_from.clock_error()?;
+        let (what, remedy) = error.rsplit_once("; ").unwrap_or((&error, ""));
+        Some(Problem::new(Code::ClockWrong, what, remedy).of([self.core.me]))
+    }
+
+    fn peer_problem(&self, state: &ControlState, lacks_a_quorum: bool) -> Option<Problem> {
+        if let Some(lost) = self.nobody_answers(state) {
+            return Some(lost);
+        }
+        let is_away = |node: NodeId| match self.core.peer_state(node) {
+            PeerState::Alive => false,
+            // It may have been off for long before this node has started.
+            PeerState::Suspect => self.core.monitor.last_heard_ms(node).is_none(),
+            PeerState::Failed => true,
+        };
+        let failed = state.membership.members().filter(|node| is_away(node.id));
+        let (ids, names): (Vec<NodeId>, Vec<&str>) = failed.map(|n| (n.id, n.profile.name.as_str())).unzip();
+        (!ids.is_empty()).then(|| {
+            let what = format!("not responding: {}", names.join(", "));
+            let remedy = match lacks_a_quorum {
+                true => "bring them back; if that is not possible, see `longshore recover plan`".to_owned(),
+                false => format!("bring them back, or remove them, as with `longshore node rm {}`", names[0]),
+            };
+            Problem::new(Code::NodesAway, what, remedy).of(ids)
+        })
+    }
+
+    fn engine_problems(&self, state: &ControlState) -> Vec<Problem> {
+        let members = state.membership.members().filter(|node| self.core.is_alive(node.id));
+        let away = members.filter_map(|node| match &node.engine {
+            EngineReport::Unavailable { reason } => {
+                Some(Problem::new(Code::EngineAway, reason.clone(), "").of([node.id]))
+            }
+            _ => None,
+        });
+        away.collect()
+    }
+
+    fn memory_problem(&self, state: &ControlState) -> Option<Problem> {
+        let is_low = |node: &&NodeRecord| {
+            let load = self.core.loads.of(node.id).map(|seen| seen.load);
+            load.is_some_and(|load| load.memory_free_bytes < load.memory_bytes / MEMORY_LOW_PART)
+        };
+        let low = state.membership.members().filter(is_low);
+        let (ids, names): (Vec<NodeId>, Vec<&str>) = low.map(|n| (n.id, n.profile.name.as_str())).unzip();
+        (!ids.is_empty()).then(|| {
+            let what = format!("less than 5 % of the memory is free on: {}", list_names(&names));
+            Problem::new(Code::MemoryLow, what, "stop or limit containers there, or add hosts").of(ids)
+        })
+    }
+
+    /// Names the nodes that keep the fleet from using the newest formats that this node knows.
+    fn upgrade_problem(&self, state: &ControlState) -> Option<Problem> {
+        let known = self.core.formats.known();
+        let is_older = |node: &&NodeRecord| FormatLevel::known_by(&node.profile.version) < known;
+        let older = state.membership.members().filter(is_older);
+        let (ids, older): (Vec<NodeId>, Vec<String>) =
+            older.map(|node| (node.id, format!("{} ({})", node.profile.name, node.profile.version))).unzip();
+        let release = known.release().filter(|_| !older.is_empty())?;
+        let remedy = format!("install longshore {release} or later on {}", older.join(", "));
+        Some(Problem::new(Code::UpgradeUnfinished, "the upgrade is not finished", remedy).of(ids))
+    }
+}
+
+impl Service {
+    /// What to do if no peer answers. The addresses of the peers or of this node may have changed.
+    fn nobody_answers(&self, state: &ControlState) -> Option<Problem> {
+        let mut peers = state.membership.members().filter(|node| node.id != self.core.me).peekable();
+        peers.peek()?;
+        let mut known = Vec::new();
+        for peer in peers {
+            let silent_ms = self.core.monitor.last_heard_ms(peer.id);
+            if self.core.peer_state(peer.id) == PeerState::Alive
+                || silent_ms.is_some_and(|ms| ms < SILENCE_MS)
+            {
+                return None;
+            }
+            let address = self.core.lineage.address_of(peer.id).unwrap_or(peer.profile.address);
+            known.push(format!("{} {address}", peer.profile.name));
+        }
+        let known: Vec<&str> = known.iter().map(String::as_str).collect();
+        let what = format!("no peer answers at its last known address: {}", list_names(&known));
+        let remedy = "if addresses have changed, list a new one under `[join] peers` in this node's \
+                      longshore.toml and restart it";
+        Some(Problem::new(Code::AllPeersAway, what, remedy))
+    }
+}
+
+fn consensus_problems(status: &GroupStatus, me: NodeId) -> Vec<Problem> {
+    let no_leader = status.leader.is_none().then(|| {
+        let what = "there is no leader: changes wait until a majority of the voters is reachable";
+        let remedy = "if nodes will not return, see `longshore recover plan`";
+        Problem::new(Code::NoLeader, what, remedy)
+    });
+    let stopped = status.fatal.as_ref().map(|fatal| {
+        let what = format!("this node's replica of the control group has stopped: {fatal}");
+        Problem::new(Code::ReplicaStopped, what, "see its log, and restart it").of([me])
+    });
+    no_leader.into_iter().chain(stopped).collect()
+}
+
+fn skew_problem(ms: i64) -> Problem {
+    let what = format!("the clocks of this host and a peer are {} s apart", ms.abs() / 1_000);
+    Problem::new(Code::ClockSkew, what, "set them with NTP; the fleet itself does not depend on it")
+}
+
+/// Why no change can be committed at the moment.
+fn no_quorum(status: &GroupStatus) -> Option<&'static str> {
+    let alone = status.role == Role::Leader
+        && status.voters.len() > 1
+        && status.quorum_ack_ms.is_none_or(|ms| ms > QUORUM_SILENCE_MS);
+    match status.leader {
+        None => Some("there is no leader: changes wait until a majority of the voters is reachable"),
+        Some(_) if alone => {
+            Some("no majority of the voters answers this leader: changes wait until one does")
+        }
+        Some(_) => None,
+    }
+}

@@ -1,0 +1,117 @@
+//! `--failover auto`: checks the setting, and lets an operator hasten a failover that has begun.
+
+use longshore_api::types::*;
+use longshore_core::FormatLevel;
+use longshore_model::control::{Command, LeaseCommand};
+use longshore_model::sessions::{Job, Session, SessionInfo, Step, Task};
+
+use crate::fleet::membership::formats::until_agreed;
+use crate::service::{Service, group_error};
+
+/// The new limit of the loss, if the edit changes it. `Some(None)`: manual failover.
+pub(super) fn failover_change(
+    edit: &SessionEdit,
+    before: Option<&Session>,
+) -> Result<Option<Option<u64>>, ApiError> {
+    let policy = before.and_then(|session| session.policy);
+    let was = before.and_then(|session| Some(session.failover.as_ref()?.max_loss_ms));
+    let is_kept = edit.keep_schedule && policy.is_some();
+    let wanted = match edit.failover.filter(|_| !is_kept) {
+        Some(FailoverMode::Auto { max_loss_ms }) => Some(max_loss_ms),
+        Some(FailoverMode::Manual) => None,
+        None => was.filter(|_| !edit.no_points),
+    };
+    let given = edit.points.filter(|_| !is_kept).map(|schedule| schedule.every_ms);
+    let every_ms = given.or(policy.map(|policy| policy.every_ms)).filter(|_| !edit.no_points);
+    let invalid = |message: &str, hint: &str| Err(ApiError::new(ErrorCode::Invalid, message).hint(hint));
+    match (wanted, every_ms) {
+        (Some(_), None) => invalid("automatic failover needs recovery points", "add --points every=15m"),
+        (Some(max_loss_ms), Some(every_ms)) if max_loss_ms <= every_ms => invalid(
+            "the most that a failover may lose must be more than the time between two points",
+            "raise --max-loss, or lower `every` of --points",
+        ),
+        _ => Ok((wanted != was).then_some(wanted)),
+    }
+}
+
+impl Service {
+    /// Asks the session's home, or else a node that could become it.
+    pub(super) async fn check_guard(&self, info: Option<&SessionInfo>) -> Result<(), ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_11).await.map_err(group_error)?;
+        let (points, home) = (&self.work.points, info.and_then(|info| info.home().ok().flatten()));
+        let any = || points.targets(&[], None, None).ok()?.first().copied();
+        points.cover_at(home.or_else(any).unwrap_or(self.core.me), None).await.map_err(|failure| {
+            ApiError::new(ErrorCode::Conflict, format!("automatic failover needs a guard: {failure}"))
+                .hint("nothing was changed")
+        })?;
+        if !self.work.points.can_fail_over() {
+            let message = "automatic failover needs three hosts, and three replicas of each group";
+            return Err(ApiError::new(ErrorCode::Conflict, message).hint(
+        "leave out `--failover auto`; `longshore status` names the command that takes over from a lost host",
+    ));
+        }
+        Ok(())
+    }
+
+    /// If the home misses this, it finds out later by itself.
+    pub(super) async fn tell_guard(&self, info: Option<&SessionInfo>) {
+        let Some((info, home)) = info.and_then(|info| Some((info, info.home().ok()??))) else { return };
+        if let Err(failure) = self.work.points.cover_at(home, Some(info.session.name.clone())).await {
+            tracing::debug!(session = %info.session.name, %failure, "cannot tell the guard of a session");
+        }
+    }
+
+    /// The automatic failover that a manual one with these options would only repeat. An operator's
+    /// word that the host is off ends its wait.
+    pub(super) async fn hasten<'a>(
+        &self,
+        info: &'a SessionInfo,
+        asked: &JobSubmission,
+    ) -> Result<Option<&'a Job>, ApiError> {
+        let Some(job @ Job { task: Task::AutoFailover { epoch }, home: Some(node), .. }) = &info.session.job
+        else {
+            return Ok(None);
+        };
+        let source = job.source.as_ref().map(|point| point.id.to_string());
+        let is_same = asked.to.is_none() && (asked.point.is_none() || asked.point == source);
+        if asked.kind != JobKind::Failover || !is_same || job.step == Step::Verify {
+            return Ok(None);
+        }
+        if asked.confirmed_off && !asked.dry_run && !self.work.points.responds(*node) {
+            let close = Command::Lease(LeaseCommand::Close { node: *node, epoch: *epoch, doubt: None });
+            // It is refused only if the lease is closed already.
+            self.core.group.propose(close).await.map_err(group_error)?;
+            self.record_in(&info.session.name, "fence").await;
+        }
+        Ok(Some(job))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_model::sessions::PointPolicy;
+
+    use super::*;
+
+    #[test]
+    fn limit_of_the_loss_must_fit_the_schedule() {
+        let mut session = Session::named("shop".parse().unwrap());
+        let auto = |max_loss_ms| SessionEdit {
+            failover: Some(FailoverMode::Auto { max_loss_ms }),
+            ..Default::default()
+        };
+        assert!(
+            failover_change(&auto(90_000), Some(&session))
+                .unwrap_err()
+                .message
+                .contains("needs recovery points")
+        );
+        session.policy =
+            Some(PointPolicy { every_ms: 60_000, keep_ms: 600_000, consistency: Default::default() });
+        let change = |edit: SessionEdit| failover_change(&edit, Some(&session)).ok();
+        assert_eq!(change(auto(90_000)), Some(Some(Some(90_000))));
+        assert_eq!(change(auto(60_000)), None);
+        assert_eq!(change(SessionEdit { no_points: true, ..auto(90_000) }), None);
+        assert_eq!(change(SessionEdit { keep_schedule: true, ..auto(90_000) }), Some(None));
+    }
+}

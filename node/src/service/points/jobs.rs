@@ -1,0 +1,362 @@
+//! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
+
+use longshore_api::types::*;
+use longshore_core::{NodeId, Runtime};
+use longshore_model::access::Permission;
+use longshore_model::control::LeaseState;
+use longshore_model::operations::{RunPlan, SESSION_BYTES_MAX, SessionId};
+use longshore_model::sessions::*;
+
+use super::sessions::session_error;
+use super::views::{consistency_of, job_name, kind_of};
+use crate::points::{Duty, Failure, Restoration};
+use crate::service::Service;
+use crate::service::keys::router_error;
+
+/// Most nodes that are asked whether they can take a session.
+const TARGETS_TRIED: usize = 3;
+
+/// A job that has not begun.
+struct Draft {
+    /// The session that will have the job.
+    info: SessionInfo,
+    task: Task,
+    /// The point to restore, and its view.
+    source: Option<(Point, PointView)>,
+    /// The nodes that it may go to, the best first.
+    targets: Vec<NodeId>,
+    runs: Vec<RunPlan>,
+    discards: Vec<String>,
+}
+
+pub(in crate::service) fn failed(failure: Failure) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, failure.text)
+}
+
+fn conflict(message: String) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, message)
+}
+
+fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
+    SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now: like.now }
+}
+
+fn test_session(of: &SessionId) -> Result<SessionId, ApiError> {
+    let suffix = format!(".test-{:04x}", Runtime::random_u64() as u16);
+    let name = of.as_str().trim_start_matches('~');
+    super::sessions::parse_session(&format!(
+        "{}{suffix}",
+        &name[..name.len().min(SESSION_BYTES_MAX - suffix.len())]
+    ))
+}
+
+impl Draft {
+    fn new(info: SessionInfo, task: Task) -> Self {
+        let runs = info.runs.iter().map(RunPlan::of).collect();
+        Self { info, task, source: None, targets: Vec::new(), runs, discards: Vec::new() }
+    }
+
+    fn name(&self) -> &SessionId {
+        &self.info.session.name
+    }
+
+    fn home(&self) -> Result<Option<NodeId>, ApiError> {
+        self.info.home().map_err(|error| session_error(self.name(), error))
+    }
+
+    fn needed_home(&self) -> Result<NodeId, ApiError> {
+        self.home()?.ok_or_else(|| session_error(self.name(), SessionError::NoVolumes))
+    }
+}
+
+impl Service {
+    pub(in crate::service) async fn submit_job(
+        &self,
+        name: SessionId,
+        asked: JobSubmission,
+    ) -> Result<JobPlan, ApiError> {
+        // The containers that it stops may belong to other users.
+        let is_harmless = asked.kind == JobKind::Point && asked.consistency != Some(PointConsistency::Stop);
+        let need = if is_harmless { Permission::Run } else { Permission::Admin };
+        self.permit_in(need, &name).await?;
+        self.linearize().await?;
+        if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {
+            self.tend_project(&name).await;
+        }
+        let draft = match asked.kind {
+            JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked)?,
+            JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,
+            JobKind::Move => self.draft_move(self.known_session(&name, false).await?, &asked)?,
+            JobKind::Failover => self.draft_failover(self.known_session(&name, true).await?, &asked).await?,
+            JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?)?,
+            JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
+        };
+        self.check_project(&draft).await?;
+        if let Some(job) = self.hasten(&draft.info, &asked).await? {
+            let name = (!asked.dry_run).then(|| job_name(job.id));
+            return Ok(JobPlan { job: name, ..self.plan_of(&draft, job.target)? });
+        }
+        // That of a silent node would only end later.
+        let stuck = draft.info.session.job.as_ref().filter(|job| !self.work.points.responds(job.node()));
+        if draft.info.session.job.is_some() && stuck.is_none() && !asked.dry_run {
+            return Err(session_error(draft.name(), SessionError::Busy));
+        }
+        let target = self.first_able(&draft).await?;
+        let mut plan = self.plan_of(&draft, target)?;
+        if asked.dry_run {
+            return Ok(plan);
+        }
+        if let Some(job) = stuck {
+            let why = format!("{} does not respond", self.node_name(job.node()));
+            self.change_session(draft.name(), "cancel", SessionChange::Cancel { job: job.id, why }).await?;
+        }
+        let request = JobRequest {
+            is_bounded: false.into(),
+            may_retarget: asked.to.is_none() && matches!(asked.kind, JobKind::Move | JobKind::Failover),
+            checked: Some((draft.home()?, draft.info.session.version)),
+            task: draft.task,
+            source: draft.source.map(|(point, _)| point),
+            target: Some(target),
+        };
+        plan.job = Some(self.begin(&draft.info.session.name, request).await?);
+        Ok(plan)
+    }
+
+    /// Containers of a project only run while the project is deployed.
+    async fn check_project(&self, draft: &Draft) -> Result<(), ApiError> {
+        let is_of_a_project = draft.runs.iter().any(|run| run.spec.container.service.is_some());
+        if !is_of_a_project || !matches!(draft.task, Task::Restore | Task::Undo) {
+            return Ok(());
+        }
+        let (name, project) = (draft.name(), self.router.project(draft.name()).await.map_err(router_error)?);
+        if project.is_some_and(|info| !info.project.services.is_empty()) {
+            return Ok(());
+        }
+        let again = match &draft.source {
+            Some((point, _)) => format!("longshore point restore {} --force", point.id),
+            None => format!("longshore session undo {name}"),
+        };
+        Err(conflict(format!("the project {name} is not deployed, so nothing would use its volumes"))
+            .hint(format!("deploy its compose file, and then run `{again}`")))
+    }
+
+    /// Returns the job's name.
+    pub(in crate::service) async fn begin(
+        &self,
+        name: &SessionId,
+        request: JobRequest,
+    ) -> Result<String, ApiError> {
+        let verb = request.task.name();
+        let first = match request.task.steps()[0] {
+            Step::Capture => request.checked.and_then(|(home, _)| home),
+            _ => request.target,
+        };
+        match self.change_session(name, verb, SessionChange::Begin(Box::new(request))).await? {
+            SessionReply::Begun(job) => {
+                first.into_iter().for_each(|node| self.work.points.remind(node, name, Duty::Job));
+                Ok(job_name(job))
+            }
+            other => Err(ApiError::new(ErrorCode::Internal, format!("unexpected reply to a job: {other:?}"))),
+        }
+    }
+
+    fn plan_of(&self, draft: &Draft, target: NodeId) -> Result<JobPlan, ApiError> {
+        let name = |run: &RunPlan| match draft.task {
+            Task::Copy | Task::Test => crate::points::copy_name(run.name(), draft.name()),
+            _ => run.name().to_owned(),
+        };
+        Ok(JobPlan {
+            job: None,
+            session: draft.name().to_string(),
+            kind: kind_of(&draft.task),
+            from: draft.home()?.map(|node| self.node_name(node)),
+            to: self.node_name(target),
+            point: draft.source.as_ref().map(|(_, view)| view.clone()),
+            runs: draft.runs.iter().map(name).collect(),
+            discards: draft.discards.clone(),
+            along: Vec::new(),
+        })
+    }
+
+    /// A move has no point yet that its target could check.
+    async fn first_able(&self, draft: &Draft) -> Result<NodeId, ApiError> {
+        let mut refusals = Vec::new();
+        for node in draft.targets.iter().take(TARGETS_TRIED) {
+            if matches!(draft.task, Task::Point { .. } | Task::Move) {
+                return Ok(*node);
+            }
+            let point = draft.source.as_ref().map(|(point, _)| point.clone());
+            let restoration = Restoration { session: draft.name().clone(), task: draft.task.clone(), point };
+            match self.work.points.validate_at(*node, restoration).await {
+                Ok(()) => return Ok(*node),
+                Err(failure) => refusals.push(failure.text),
+            }
+        }
+        Err(conflict(refusals.join("; ")).hint("nothing was changed"))
+    }
+
+    /// The node that the client has named, or else all that can take the runs.
+    fn targets_for(
+        &self,
+        draft: &Draft,
+        to: Option<&str>,
+        avoid: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, ApiError> {
+        let point = draft.source.as_ref().map(|(point, _)| point).or(draft.info.session.newest());
+        let named = to.map(|node| self.resolve(node)).transpose()?;
+        if let Some(home) = named.filter(|_| named == avoid) {
+            return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
+        }
+        let able = self.work.points.targets(&draft.runs, point, avoid);
+        let able = able.map_err(|why| conflict(format!("no node can take {}: {why}", draft.name())))?;
+        match named {
+            None => Ok(able),
+            Some(node) if able.contains(&node) => Ok(vec![node]),
+            Some(node) => {
+                let name = self.node_name(node);
+                let why = "it does not respond, is drained, or lacks what the runs require";
+                Err(conflict(format!("{name} cannot take {}: {why}", draft.name()))
+                    .hint(format!("see `longshore node inspect {name}`")))
+            }
+        }
+    }
+
+    fn check_responds(&self, draft: &Draft, home: NodeId) -> Result<NodeId, ApiError> {
+        let silent = || {
+            let (name, host) = (draft.name(), self.node_name(home));
+            let named =
+                draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
+            let named =
+                named.map(|(point, _)| format!("longshore session failover {name} --point {}", point.id));
+            let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
+            conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
+                Some(command) => format!("bring it up elsewhere with `{command}`"),
+                None => format!("bring {host} back: no other node that responds has a recovery point"),
+            })
+        };
+        self.work.points.responds(home).then_some(home).ok_or_else(silent)
+    }
+
+    fn draft_point(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
+        let usual = info.session.policy.map(|policy| policy.consistency).unwrap_or_default();
+        let consistency = asked.consistency.map_or(usual, consistency_of);
+        let draft = Draft::new(
+            info,
+            Task::Point { reason: PointReason::Manual, label: asked.label.clone(), consistency },
+        );
+        Ok(Draft { targets: vec![self.check_responds(&draft, draft.needed_home()?)?], ..draft })
+    }
+
+    fn draft_move(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
+        let draft = Draft::new(info, Task::Move);
+        let home = self.check_responds(&draft, draft.needed_home()?)?;
+        Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
+    }
+
+    fn draft_undo(&self, info: SessionInfo) -> Result<Draft, ApiError> {
+        let draft = Draft::new(info, Task::Undo);
+        draft.home()?.map(|home| self.check_responds(&draft, home)).transpose()?;
+        let previous = draft.info.session.previous.clone().filter(|(_, until)| draft.info.now < *until);
+        match previous {
+            Some((Generation { home: Some(node), runs, .. }, _)) => {
+                Ok(Draft { targets: vec![node], runs, ..draft })
+            }
+            _ => Err(session_error(draft.name(), SessionError::NothingToUndo)),
+        }
+    }
+
+    /// The named point or else the session's newest, with the session that has it.
+    async fn point_to_restore(
+        &self,
+        name: &SessionId,
+        id: Option<&str>,
+    ) -> Result<(SessionInfo, Point), ApiError> {
+        let (info, point) = match id {
+            Some(id) => self.known_point(id).await?,
+            None => {
+                let info = self.known_session(name, false).await?;
+                let none = || conflict(format!("{name} has no intact recovery point"));
+                let newest = self.work.points.usual_point(&info.session).cloned();
+                let hint = match info.session.points.is_empty() {
+                    true => "it has none at all: only the disk of its host has its data".to_owned(),
+                    false => format!("see `longshore point ls {name}`"),
+                };
+                (info, newest.ok_or_else(|| none().hint(hint))?)
+            }
+        };
+        self.permit_in(Permission::Admin, &info.session.name).await?;
+        Ok((info, point))
+    }
+
+    async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
+        let (runs, discards) = self.work.points.preview(&point, &draft.info).await.map_err(failed)?;
+        let discards = if matches!(draft.task, Task::Copy | Task::Test) { Vec::new() } else { discards };
+        let view = self.point_view(owner, &point);
+        Ok(Draft { source: Some((point, view)), runs, discards, ..draft })
+    }
+
+    async fn draft_restore(&self, name: SessionId, asked: &JobSubmission) -> Result<Draft, ApiError> {
+        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        let draft = match (asked.kind, self.session(&name, true).await?) {
+            (JobKind::Test, _) => Draft::new(without_record(test_session(&name)?, &owner), Task::Test),
+            (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
+            (_, None) => Draft::new(without_record(name, &owner), Task::Copy),
+            (_, Some(_)) => {
+                return Err(
+                    conflict(format!("the session {name} exists")).hint("choose a new name for the copy")
+                );
+            }
+        };
+        let draft = self.with_source(draft, &owner, point).await?;
+        if !draft.discards.is_empty() && !asked.force && !asked.dry_run {
+            let changes = draft.discards.join(", ");
+            return Err(conflict(format!("{} has changed since the point: {changes}", draft.name()))
+                .hint("use --force to discard that, or --as NAME to restore a copy"));
+        }
+        let targets = match (draft.home()?, &asked.to) {
+            (None, to) => self.targets_for(&draft, to.as_deref(), None)?,
+            (Some(home), Some(to)) if self.resolve(to)? != self.check_responds(&draft, home)? => {
+                return Err(conflict(format!(
+                    "{} is restored where it runs, on {}",
+                    draft.name(),
+                    self.node_name(home)
+                ))
+                .hint(format!("move it afterwards with `longshore session move {}`", draft.name())));
+            }
+            (Some(home), _) => vec![self.check_responds(&draft, home)?],
+        };
+        Ok(Draft { targets, ..draft })
+    }
+
+    async fn draft_failover(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
+        let mut draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
+        let (name, home) = (draft.name().clone(), draft.needed_home()?);
+        if asked.confirmed_off {
+            self.until_alive_or_failed(home).await;
+        }
+        let host = self.node_name(home);
+        let lease = self.work.points.lease_of(&draft.info.session, home);
+        let ending = lease.filter(|(_, state)| *state != LeaseState::Open).map(|(epoch, _)| epoch);
+        match (self.work.points.responds(home), asked.confirmed_off) {
+            // The end of the lease proves what the operator would have to confirm.
+            (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
+            (true, true) => {
+                let hint = format!("`longshore session move {name}` loses nothing");
+                return Err(conflict(format!("{host} is not off: it has just responded")).hint(hint));
+            }
+            (false, false) if !asked.dry_run => {
+                let message = format!("{host} does not respond, and may still run the containers of {name}");
+                return Err(conflict(message).hint(format!(
+                    "make sure that {host} is off, then run `longshore session failover {name} --confirmed-off`"
+                )));
+            }
+            _ => {}
+        }
+        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        if owner.session.name != name {
+            return Err(session_error(&name, SessionError::NoPoint(point.id)));
+        }
+        let draft = self.with_source(draft, &owner, point).await?;
+        Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
+    }
+}

@@ -1,0 +1,140 @@
+//! Recovery points that exist: listings, changes, exports and imports.
+
+mod failover;
+mod jobs;
+pub(super) mod sessions;
+pub(super) mod views;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use longshore_api::service::{ApiStream, PointService};
+use longshore_api::types::*;
+use longshore_model::access::Permission;
+use longshore_model::sessions::*;
+
+use self::jobs::failed;
+use self::sessions::parse_session;
+use super::Service;
+use super::health::problems::{Code, Problem};
+use super::keys::router_error;
+use crate::points::{Duty, Failure, Gap};
+
+/// Most problems about points. `longshore session ls` shows all.
+const PROBLEMS_MAX: usize = 8;
+
+#[async_trait]
+impl PointService for Service {
+    async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError> {
+        let name = parse_session(&session)?;
+        let info =
+            match self.work.points.last_known(&name).filter(|_| self.router.lost_group_of(&name).is_some()) {
+                Some(info) => info,
+                None => self.known_session(&name, false).await?,
+            };
+        Ok(info.session.points.iter().map(|point| self.point_view(&info, point)).collect())
+    }
+
+    async fn inspect_point(&self, id: String) -> Result<PointView, ApiError> {
+        self.known_point(&id).await.map(|(info, point)| self.point_view(&info, &point))
+    }
+
+    async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError> {
+        let verb = if pinned { "pin" } else { "unpin" };
+        let (info, point) = self.change_point(&id, verb, PointChange::Pin(pinned)).await?;
+        Ok(PointView { pinned, ..self.point_view(&info, &point) })
+    }
+
+    async fn remove_point(&self, id: String) -> Result<PointView, ApiError> {
+        let (info, point) = self.change_point(&id, "remove", PointChange::Remove).await?;
+        Ok(self.point_view(&info, &point))
+    }
+
+    async fn verify_point(&self, id: String) -> Result<PointView, ApiError> {
+        let (info, point) = self.change_point(&id, "verify", PointChange::Check).await?;
+        for holder in &point.holders {
+            self.work.points.remind(holder.node, &info.session.name, Duty::Keep);
+        }
+        self.inspect_point(id).await
+    }
+
+    async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.export_point(id, as_tar).await;
+        }
+        let (info, point) = self.known_point(&id).await?;
+        self.permit_in(Permission::Admin, &info.session.name).await?;
+        let pieces = self.work.points.export(&point, as_tar).await.map_err(failed)?;
+        self.record_in(&info.session.name, &format!("export {}", point.id)).await;
+        let warn =
+            move |failure: &Failure| tracing::warn!(point = %point.id, %failure, "an export has failed");
+        Ok(pieces.inspect_err(warn).map_err(failed).boxed())
+    }
+
+    async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.import_point(pieces).await;
+        }
+        self.until_sessions_are_known().await?;
+        let pieces = pieces.map_err(|error| Failure { text: error.message, may_pass: false }).boxed();
+        let imported = self.work.points.import(pieces).await.map_err(|failure| {
+            let code = if failure.may_pass { ErrorCode::Conflict } else { ErrorCode::Invalid };
+            ApiError::new(code, failure.text).hint("nothing was changed")
+        })?;
+        self.permit_in(Permission::Admin, &imported.session).await?;
+        let (source, target) = (Some(imported.point.clone()), Some(self.core.me));
+        let request = JobRequest {
+            task: Task::Import,
+            source,
+            target,
+            is_bounded: false.into(),
+            may_retarget: false,
+            checked: None,
+        };
+        Ok(JobPlan {
+            job: Some(self.begin(&imported.session, request).await?),
+            session: imported.session.to_string(),
+            kind: JobKind::Import,
+            to: self.node_name(self.core.me),
+            ..JobPlan::default()
+        })
+    }
+}
+
+/// The gaps that are failures.
+pub(super) fn point_problems(gaps: &[Gap]) -> impl Iterator<Item = Problem> {
+    let problem = |gap: &Gap| Problem::new(Code::NotProtected, &gap.what, format!("run `{}`", gap.hint));
+    gaps.iter().filter(|gap| gap.is_failure).take(PROBLEMS_MAX).map(problem)
+}
+
+impl Service {
+    pub(super) async fn known_point(&self, id: &str) -> Result<(SessionInfo, Point), ApiError> {
+        let hint = "`longshore point ls SESSION` lists the points";
+        let id: PointId = id.parse().map_err(|why| ApiError::new(ErrorCode::Invalid, why).hint(hint))?;
+        self.until_sessions_are_known().await?;
+        let found = self.router.sessions(id.0.partition, SessionRead::OfPoint(id)).await;
+        let found = found.map_err(router_error)?.pop().and_then(|info| {
+            let point = info.session.point(id)?.clone();
+            Some((info, point))
+        });
+        found.ok_or_else(|| {
+            ApiError::new(ErrorCode::NotFound, SessionError::NoPoint(id).to_string()).hint(hint)
+        })
+    }
+
+    /// Returns the point as it was.
+    async fn change_point(
+        &self,
+        id: &str,
+        verb: &str,
+        change: PointChange,
+    ) -> Result<(SessionInfo, Point), ApiError> {
+        let confirmed = self.confirmed().await?;
+        let this = confirmed.as_ref().unwrap_or(self);
+        let (info, point) = this.known_point(id).await?;
+        this.permit_in(Permission::Admin, &info.session.name).await?;
+        let change = SessionChange::Points { points: vec![point.id], change };
+        this.change_session(&info.session.name, &format!("{verb} {}", point.id), change).await?;
+        Ok((info, point))
+    }
+}

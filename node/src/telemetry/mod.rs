@@ -1,0 +1,4 @@
+//! What a node counts and traces about its own work.
+
+pub(crate) mod counters;
+pub(crate) mod traces;
