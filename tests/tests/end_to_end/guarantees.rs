@@ -197,6 +197,34 @@ fn pruned_volume_is_named_on_every_node_and_nothing_starts_empty() {
 }
 
 #[test]
+fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_data_back() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::of(2, "behind"));
+    let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
+    let shop = Shop::deploy(&hosts, 0, 0);
+    let without = std::fs::read_to_string(&shop.file).expect("the file exists");
+    let archive = server("archive", "echo old", "    volumes: ['old:/old']\n");
+    let with = without.replace("volumes: {data: {}", &format!("{archive}volumes: {{data: {{}}, old: {{}}"));
+    let deploy = |text: &str| {
+        hosts.write("shop0/compose.yaml", text);
+        shop.update(&hosts, 0, "1").run()
+    };
+    deploy(&with).ok();
+    docker(&hosts, 0, &["exec", "shop0-archive", "sh", "-c", "echo kept > /old/note"]);
+    deploy(&without).ok();
+    hosts.run(0, "session move shop0 --to p2").ok();
+
+    let hint = "session move shop0 --to p1";
+    deploy(&with).fails(1, &["shop0_old has stayed on p1"], &[hint]);
+    hosts.run(0, hint).ok();
+    deploy(&with).ok();
+    shop.await_answer(&hosts, 1, "1", "kept");
+    assert_eq!(docker(&hosts, 0, &["exec", "shop0-archive", "cat", "/old/note"]), "kept");
+}
+
+#[test]
 fn broken_link_and_stalled_guard_kill_nothing_and_a_failover_keeps_the_last_deploy() {
     if !have(Tool::Docker) {
         return;
