@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::{Instant, Runtime};
-use longshore_model::operations::CopyState;
+use longshore_model::operations::{CopyState, Kept};
 use longshore_model::sessions::*;
 use longshore_volumes::{Filler, Piece, Tree, VolumeFiles};
 
@@ -26,6 +26,8 @@ const VALUES_BYTES_MAX: usize = 256 << 10;
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
 /// A container without a health check must run for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(2);
+/// From then on, a restore also asks whether the project still wants what it waits for.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
 const HEALTH_POLL: Duration = Duration::from_millis(200);
 
 fn bytes_of(pieces: &[Piece]) -> u64 {
@@ -157,24 +159,30 @@ impl Attempt {
         Ok(Report::Switch(plans))
     }
 
-    /// Switches back if the containers do not become healthy, and after a test.
+    /// Switches back if the containers do not become healthy, and after a test. A failover stays once
+    /// a container has run: that may have accepted writes, and the old host is lost.
     pub(super) async fn verify(&self) -> Result<Report, Failure> {
-        let (deadline, mut seen) = (Instant::now() + HEALTHY_WITHIN, BTreeMap::new());
+        let (began, mut seen) = (Instant::now(), BTreeMap::new());
         let mut why = String::new();
         // An earlier attempt that holds the runs was about to switch back.
         let error = loop {
             if self.job.holds_runs {
                 break Some("the node was interrupted while it switched back".to_owned());
             }
-            match self.unready(&mut seen).await {
+            match self.unready(&mut seen, began.elapsed() > SLOW_AFTER).await {
                 Ok(None) => break None,
                 Ok(Some(unready)) => why = unready,
                 // That says nothing about the containers.
                 Err(failure) if failure.may_pass => {}
                 Err(failure) => return Err(failure),
             }
-            if Instant::now() > deadline && !why.is_empty() {
-                break Some(format!("after {} s, {why}", HEALTHY_WITHIN.as_secs()));
+            if began.elapsed() > HEALTHY_WITHIN && !why.is_empty() {
+                let error = format!("after {} s, {why}", HEALTHY_WITHIN.as_secs());
+                if self.job.task.is_failover() && !seen.is_empty() {
+                    let here = self.points.name(self.job.target);
+                    return Err(Failure::lasting(format!("{error}; it stays on {here}")));
+                }
+                break Some(error);
             }
             self.begin(format!("waiting: {why}"), 0);
             Runtime::sleep(HEALTH_POLL).await;
@@ -187,10 +195,20 @@ impl Attempt {
     }
 
     /// Why a container is not ready. `seen`: the process of each, and since when it is known.
-    async fn unready(&self, seen: &mut BTreeMap<String, (u32, Instant)>) -> Result<Option<String>, Failure> {
+    async fn unready(
+        &self,
+        seen: &mut BTreeMap<String, (u32, Instant)>,
+        is_slow: bool,
+    ) -> Result<Option<String>, Failure> {
         let (info, (host, _)) = (self.reread(false).await?, self.points.host()?);
         let (users, mut unready) = (host.users(&info.volumes()).await?, None);
-        for run in info.runs.iter().filter(|run| !run.stopped) {
+        let project = if is_slow { self.points.router.project(&info.session.name).await? } else { None };
+        // A deploy or a rollback since the switch has dropped its service, so it will not start.
+        let is_dropped = |run: &Kept| {
+            let both = project.as_ref().zip(run.service());
+            both.is_some_and(|(known, setup)| known.project.service(&setup.service).is_none())
+        };
+        for run in info.runs.iter().filter(|run| !run.stopped && !is_dropped(run)) {
             let name = run.spec.container_name(run.run, 0);
             let user = match &run.copies[0].state {
                 CopyState::Up { container, .. } => users.iter().find(|user| user.id == *container),

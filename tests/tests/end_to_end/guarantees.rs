@@ -54,6 +54,13 @@ impl Shop {
         docker(hosts, home, &["exec", &self.container(), "sh", "-c", &format!("echo {note} > /data/note")]);
     }
 
+    /// Its file with a second service, which has a volume of its own.
+    fn with_archive(&self, says: &str) -> String {
+        let archive = server("archive", says, "    volumes: ['old:/old']\n");
+        let text = std::fs::read_to_string(&self.file).expect("the file exists");
+        text.replace("volumes: {data: {}", &format!("{archive}volumes: {{data: {{}}, old: {{}}"))
+    }
+
     fn container(&self) -> String {
         format!("{}-db", self.name)
     }
@@ -205,8 +212,7 @@ fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_dat
     let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
     let shop = Shop::deploy(&hosts, 0, 0);
     let without = std::fs::read_to_string(&shop.file).expect("the file exists");
-    let archive = server("archive", "echo old", "    volumes: ['old:/old']\n");
-    let with = without.replace("volumes: {data: {}", &format!("{archive}volumes: {{data: {{}}, old: {{}}"));
+    let with = shop.with_archive("echo old");
     let deploy = |text: &str| {
         hosts.write("shop0/compose.yaml", text);
         shop.update(&hosts, 0, "1").run()
@@ -222,6 +228,29 @@ fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_dat
     deploy(&with).ok();
     shop.await_answer(&hosts, 1, "1", "kept");
     assert_eq!(docker(&hosts, 0, &["exec", "shop0-archive", "cat", "/old/note"]), "kept");
+}
+
+#[test]
+fn failover_with_one_sick_service_keeps_the_writes_of_the_others() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, mut hosts) = (machine::lock_shared(), Hosts::start("sick"));
+    let (_guard, shop) = (start_guard(&hosts.fleet.peers[2]), Shop::deploy(&hosts, 0, 2));
+    hosts.fleet.wait_ring_settled();
+    hosts.write("shop0/compose.yaml", &shop.with_archive("test -e /old/sick && sleep 600; echo old"));
+    shop.update(&hosts, 0, "1").run().ok();
+    docker(&hosts, 2, &["exec", "shop0-archive", "sh", "-c", "echo > /old/sick"]);
+    hosts.run(0, "point create shop0").ok();
+    lose(&mut hosts, 2);
+    await_text(&hosts, 0, "status", "longshore session failover shop0");
+
+    hosts.run(0, "session failover shop0 --to p1 --confirmed-off --yes --detach").ok();
+    shop.await_answer(&hosts, 0, "1", "kept");
+    shop.write(&hosts, 0, "new");
+    let has_ended = || hosts.run(0, "session inspect shop0").stdout.contains("after 60 s, shop0-archive");
+    eventually("the failover to give up", 2 * WAIT, has_ended);
+    shop.await_answer(&hosts, 0, "1", "new");
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl Task {
         matches!(self, Self::Failover { is_off: true } | Self::AutoFailover { .. })
     }
 
-    pub(crate) fn is_failover(&self) -> bool {
+    pub fn is_failover(&self) -> bool {
         matches!(self, Self::Failover { .. } | Self::AutoFailover { .. })
     }
 
