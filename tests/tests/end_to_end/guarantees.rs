@@ -215,7 +215,7 @@ fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_dat
     let with = shop.with_archive("echo old");
     let deploy = |text: &str| {
         hosts.write("shop0/compose.yaml", text);
-        shop.update(&hosts, 0, "1").run()
+        shop.update(&hosts, 0, "1").arg("--prune").run()
     };
     deploy(&with).ok();
     docker(&hosts, 0, &["exec", "shop0-archive", "sh", "-c", "echo kept > /old/note"]);
