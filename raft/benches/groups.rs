@@ -8,12 +8,15 @@
 //! `cargo bench -p longshore-raft --bench groups [-- GROUPS [ROUNDS]]` measures 256 groups, with 20
 //! rounds of commands in each, unless told otherwise.
 
+mod clocks;
+
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use clocks::{cpu_time, now};
 use futures_util::future::join_all;
 use longshore_core::detector::DetectorConfig;
 use longshore_core::machine::{ApplyContext, Member, StateMachine};
@@ -194,21 +197,6 @@ impl Fleet {
         join_all(self.groups.iter().flatten().map(|group| group.shutdown())).await;
         join_all(self.transports.iter().map(|transport| transport.close())).await;
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "this measures real time")]
-fn now() -> Instant {
-    Instant::now()
-}
-
-/// CPU time of all threads of this process.
-fn cpu_time() -> Duration {
-    let of_thread = |task: std::fs::DirEntry| -> Option<u64> {
-        let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
-        text.split(' ').next()?.parse().ok()
-    };
-    let tasks = std::fs::read_dir("/proc/self/task").expect("/proc is readable");
-    Duration::from_nanos(tasks.flatten().filter_map(of_thread).sum())
 }
 
 fn rss_kib() -> usize {

@@ -3,11 +3,14 @@
 //!
 //! All nodes run in this process, and CPU time is that of all its threads.
 
+mod clocks;
+
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use clocks::{cpu_time, now};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use longshore_core::{FleetId, NodeId};
 use longshore_raft::transport::gatekeeper::AllowAllPeers;
@@ -52,21 +55,6 @@ fn start_nodes(size: u64) -> Vec<Node> {
         (1..).map(NodeId).zip(nodes.iter().map(|n| n.local_addr())).collect();
     nodes.iter().for_each(|n| n.set_peers(peers.clone(), vec![]));
     nodes
-}
-
-#[expect(clippy::disallowed_methods, reason = "this measures real time")]
-fn now() -> Instant {
-    Instant::now()
-}
-
-/// CPU time of all threads of this process.
-fn cpu_time() -> Duration {
-    let of_thread = |task: std::fs::DirEntry| -> Option<u64> {
-        let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
-        text.split(' ').next()?.parse().ok()
-    };
-    let tasks = std::fs::read_dir("/proc/self/task").expect("/proc is readable");
-    Duration::from_nanos(tasks.flatten().filter_map(of_thread).sum())
 }
 
 fn quantile(sorted: &[Duration], q: f64) -> Duration {

@@ -165,11 +165,6 @@ impl Verdict {
         }
     }
 
-    /// Whether a property of the product was violated.
-    pub const fn is_violation(self) -> bool {
-        matches!(self, Self::Safety | Self::Liveness)
-    }
-
     pub const fn name(self) -> &'static str {
         match self {
             Self::Pass => "passed",

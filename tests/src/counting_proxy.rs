@@ -19,8 +19,10 @@ use hyper_util::rt::TokioIo;
 use longshore_model::image::ImageReference;
 use parking_lot::Mutex;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
+
+use crate::acceptor::Acceptor;
 
 /// Maximum number of logged requests. Later pulls are counted but not logged.
 const LOG_MAX: usize = 10_000;
@@ -59,8 +61,7 @@ pub struct LoggedRequest {
 pub struct CountingProxy {
     socket: PathBuf,
     shared: Arc<Shared>,
-    cut: mpsc::Sender<()>,
-    _accepting: JoinSet<()>,
+    acceptor: Acceptor,
 }
 
 #[derive(Debug)]
@@ -90,10 +91,11 @@ impl CountingProxy {
         let listener = UnixListener::bind(&socket)?;
         let shared =
             Arc::new(Shared { engine: engine.into(), state: Mutex::default(), released: Notify::new() });
-        let (cut, cuts) = mpsc::channel(1);
-        let mut accepting = JoinSet::new();
-        accepting.spawn(accept(listener, shared.clone(), cuts));
-        Ok(Self { socket, shared, cut, _accepting: accepting })
+        let of_task = shared.clone();
+        let acceptor = Acceptor::start(move |cx| {
+            listener.poll_accept(cx).map_ok(|(client, _)| serve(client, of_task.clone()))
+        });
+        Ok(Self { socket, shared, acceptor })
     }
 
     /// The socket for clients.
@@ -131,32 +133,13 @@ impl CountingProxy {
 
     /// Closes all open connections, as if the engine had crashed and restarted at once.
     pub async fn cut(&self) {
-        self.cut.send(()).await.expect("the acceptor lives as long as the proxy");
+        self.acceptor.cut().await;
     }
 }
 
 impl Drop for CountingProxy {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.socket);
-    }
-}
-
-async fn accept(listener: UnixListener, shared: Arc<Shared>, mut cuts: mpsc::Receiver<()>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            cut = cuts.recv() => match cut {
-                Some(()) => connections.shutdown().await,
-                None => return,
-            },
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => {
-                if let Ok((client, _)) = accepted {
-                    connections.spawn(serve(client, shared.clone()));
-                }
-            }
-        }
     }
 }
 

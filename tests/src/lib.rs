@@ -12,6 +12,7 @@
     reason = "tests are not part of the node: they use the machine's clock and threads"
 )]
 
+mod acceptor;
 pub mod address;
 pub mod binary;
 pub mod canary;

@@ -11,9 +11,10 @@ use std::time::Duration;
 use longshore_model::image::ImageReference;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Notify, mpsc};
-use tokio::task::JoinSet;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
+
+use crate::acceptor::Acceptor;
 
 /// Bytes forwarded at a time. Small compared with the rates that tests set, so that the flow is
 /// even.
@@ -26,8 +27,7 @@ pub const UNLIMITED: u64 = u64::MAX;
 pub struct RegistryProxy {
     address: SocketAddr,
     control: Arc<Control>,
-    cut: mpsc::Sender<()>,
-    _accepting: JoinSet<()>,
+    acceptor: Acceptor,
 }
 
 #[derive(Debug)]
@@ -57,10 +57,11 @@ impl RegistryProxy {
             downloaded_bytes: AtomicU64::new(0),
             open: AtomicU64::new(0),
         });
-        let (cut, cuts) = mpsc::channel(1);
-        let mut accepting = JoinSet::new();
-        accepting.spawn(accept(listener, control.clone(), cuts));
-        Ok(Self { address, control, cut, _accepting: accepting })
+        let of_task = control.clone();
+        let acceptor = Acceptor::start(move |cx| {
+            listener.poll_accept(cx).map_ok(|(client, _)| forward(client, Open::count(of_task.clone())))
+        });
+        Ok(Self { address, control, acceptor })
     }
 
     /// The same image, named with the proxy's address.
@@ -85,7 +86,7 @@ impl RegistryProxy {
 
     /// Closes all open connections.
     pub async fn cut(&self) {
-        self.cut.send(()).await.expect("the acceptor lives as long as the proxy");
+        self.acceptor.cut().await;
     }
 
     /// Bytes forwarded from the registry to clients.
@@ -95,25 +96,6 @@ impl RegistryProxy {
 
     pub fn open_connections(&self) -> u64 {
         self.control.open.load(Ordering::Relaxed)
-    }
-}
-
-async fn accept(listener: TcpListener, control: Arc<Control>, mut cuts: mpsc::Receiver<()>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            cut = cuts.recv() => match cut {
-                Some(()) => connections.shutdown().await,
-                None => return,
-            },
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => {
-                if let Ok((client, _)) = accepted {
-                    connections.spawn(forward(client, Open::count(control.clone())));
-                }
-            }
-        }
     }
 }
 

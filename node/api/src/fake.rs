@@ -43,7 +43,7 @@ pub use gate::FakeGate;
 pub use nodes::node;
 pub use operations::operation;
 pub use ring::{progress, ring};
-pub use status::health;
+pub use status::{health, status};
 
 #[derive(Debug, Default)]
 struct State {

@@ -285,11 +285,6 @@ impl Membership {
         self.nodes.get(&id)
     }
 
-    /// The node that holds this replica of the control group.
-    pub fn by_replica(&self, replica: ReplicaId) -> Option<&NodeRecord> {
-        self.nodes.values().find(|n| n.replica == replica)
-    }
-
     /// Finds a node by name, or by id such as `n3` or `3`. Tries the names of members first, then
     /// ids, then the names of nodes that have left.
     pub fn resolve(&self, text: &str) -> Result<&NodeRecord, MembershipError> {

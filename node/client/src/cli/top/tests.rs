@@ -6,27 +6,10 @@ use longshore_api::types::*;
 
 fn status() -> StatusView {
     StatusView {
-        version: "0.1.0".into(),
-        fleet: "00112233445566778899aabbccddeeff".into(),
-        node_id: "n1".into(),
-        name: "alpha".into(),
-        address: "10.0.0.1:7400".into(),
-        role: NodeRole::Leader,
-        leader: Some("alpha".into()),
-        term: 3,
-        applied_index: 41,
-        committed_index: 42,
-        digest: "5f0c".into(),
-        formats: "0.1.0".into(),
-        voters: 3,
-        nodes_alive: 2,
-        nodes_total: 3,
-        operations_running: 1,
-        engine: EngineView::NotConfigured,
         uptime_ms: 1,
         clock_skew_max_ms: None,
         warnings: vec!["node gamma is suspected to be dead".into(), "the disk is slow".into()],
-        unprotected: Vec::new(),
+        ..fake::status()
     }
 }
 
