@@ -19,12 +19,13 @@ use super::version::VERSION;
 /// Hosts that are installed at the same time.
 const HOSTS_AT_ONCE: usize = 8;
 
-/// The units of the Debian package, for hosts without the package.
-const UNITS: [(&str, &str); 2] = [
+/// The files of the release archive, besides the binary.
+const FILES: [(&str, &str); 3] = [
+    ("install.sh", include_str!("../../../../packaging/install.sh")),
     ("longshore.service", include_str!("../../../../packaging/longshore.service")),
     ("longshore-guard.service", include_str!("../../../../packaging/longshore-guard.service")),
 ];
-/// Where the binary goes. On Red Hat's systems, the `secure_path` of sudo lacks it.
+/// Where `install.sh` puts the binary. On Red Hat's systems, the `secure_path` of sudo lacks it.
 const FOLDER: &str = "/usr/local/bin";
 
 /// Runs the script from standard input as root.
@@ -32,7 +33,7 @@ const AS_ROOT: &str = r#"if [ "$(id -u)" = 0 ]; then exec sh -s; else exec sudo 
 
 /// Prints what the host has. `node` is there if a node was created on it.
 const LOOK: &str = r#"
-uname -sm
+systemctl cat longshore.service longshore-guard.service >/dev/null 2>&1 && echo units
 [ ! -d /run/systemd/system ] || echo systemd
 [ ! -e /var/lib/longshore/identity.json ] || echo node
 longshore version 2>/dev/null || true
@@ -42,6 +43,8 @@ struct Host {
     /// As ssh takes it: `user@host`, or a name in `~/.ssh/config`.
     target: String,
     has_node: bool,
+    /// What the installer has printed.
+    output: String,
 }
 
 /// Forms a fleet of these hosts, or adds those that are missing to it.
@@ -56,6 +59,9 @@ pub(super) async fn launch(targets: &[String], terminal: &mut Terminal) -> Resul
     while let Some(host) = installed.next().await {
         let host = host?;
         terminal.report(&format!("{}: longshore {VERSION} is installed\n", host.target));
+        for warning in host.output.lines().filter(|line| line.starts_with("warning: ")) {
+            terminal.report(&format!("{}: {warning}\n", host.target));
+        }
         hosts.push(host);
     }
     drop(installed);
@@ -113,67 +119,45 @@ async fn install(target: &str, program: &Path) -> Result<Host, CliError> {
     let found = as_root(target, LOOK).await?;
     let lines: Vec<&str> = found.lines().collect();
     let version = lines.iter().find(|line| line.starts_with("longshore ")).map(ToString::to_string);
-    let platform = format!("Linux {}", std::env::consts::ARCH);
     let unusable = |why: String| CliError::new(Exit::Failed, format!("{target}: {why}"));
-    if lines.first() != Some(&platform.as_str()) {
-        let other = lines.first().copied().unwrap_or_default();
-        return Err(unusable(format!("this binary is for {platform}, the host is {other}")));
-    }
     if !lines.contains(&"systemd") {
         return Err(unusable("systemd does not run there".to_owned()));
     }
     let is_same = version.as_deref().is_some_and(|version| version.split(' ').nth(1) == Some(VERSION));
-    if !is_same {
-        if version.is_some() && lines.contains(&"node") {
-            let message = format!("it has another version with a node: {}", version.unwrap_or_default());
-            return Err(
-                unusable(message).hint("upgrade it as docs/administration.md says, one host at a time")
-            );
-        }
-        copy(target, program).await?;
+    let has_node = lines.contains(&"node");
+    if let Some(other) = version.filter(|_| has_node && !is_same) {
+        return Err(unusable(format!("it has another version with a node: {other}"))
+            .hint("upgrade it as docs/upgrades.md says, one host at a time"));
     }
-    as_root(target, &units_script(!is_same)).await?;
-    Ok(Host { target: target.to_owned(), has_node: lines.contains(&"node") })
+    let output =
+        if is_same && lines.contains(&"units") { String::new() } else { copy(target, program).await? };
+    Ok(Host { target: target.to_owned(), has_node, output })
 }
 
-async fn copy(target: &str, program: &Path) -> Result<(), CliError> {
+async fn copy(target: &str, program: &Path) -> Result<String, CliError> {
     let cannot_read = |error: std::io::Error| {
         CliError::new(Exit::Failed, format!("cannot read {}: {error}", program.display()))
     };
     let binary = tokio::fs::read(program).await.map_err(cannot_read)?;
     let upload = r#"f="$(mktemp)" && cat >"$f" && echo "$f""#;
     let file = ssh(target, upload, &binary).await?;
-    as_root(target, &install_script(file.trim(), FOLDER)).await.map(drop).map_err(|error| {
-        error.hint("the host needs this machine's glibc or a newer one; otherwise build longshore there")
-    })
+    // A host without an engine can still vote.
+    as_root(target, &install_script(file.trim(), "--ignore-engine")).await
 }
 
-/// Installs an uploaded binary, if it runs on the host. `/tmp` may forbid to run it there.
-fn install_script(file: &str, folder: &str) -> String {
-    let (file, folder) = (quoted(file), quoted(folder));
+/// Puts the archive's files beside an uploaded binary, and runs the installer.
+fn install_script(upload: &str, options: &str) -> String {
+    let files = FILES
+        .map(|(name, text)| format!("cat >\"$folder/{name}\" <<'END_OF_FILE'\n{text}END_OF_FILE\n"))
+        .concat();
+    let upload = quoted(upload);
     format!(
         r#"set -e
-file={file} folder={folder}
-trap 'rm -f "$file" "$folder/.longshore"' EXIT
-mkdir -p "$folder"
-install -m755 "$file" "$folder/.longshore"
-why="$("$folder/.longshore" version 2>&1)" || {{ echo "this binary does not run there: $why" >&2; exit 1; }}
-mv "$folder/.longshore" "$folder/longshore"
+folder="$(mktemp -d)"
+trap 'rm -rf "$folder"' EXIT
+mv {upload} "$folder/longshore"
+{files}sh "$folder/install.sh" {options} </dev/null
 "#
-    )
-}
-
-/// Writes the units that the host lacks. `replaces`: the others too.
-fn units_script(replaces: bool) -> String {
-    let write = |(name, text): (&str, &str)| {
-        format!(
-            "if {replaces} || ! systemctl cat {name} >/dev/null 2>&1; then\n\
-             sed \"s|/usr/bin/longshore|$program|\" >/etc/systemd/system/{name} <<'UNIT'\n{text}UNIT\nfi\n"
-        )
-    };
-    format!(
-        "set -e\nprogram=\"$(command -v longshore)\"\n{}systemctl daemon-reload\n",
-        UNITS.map(write).concat()
     )
 }
 
@@ -200,7 +184,7 @@ async fn ssh(target: &str, command: &str, input: &[u8]) -> Result<String, CliErr
         Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Some(255) => Err(failed(format!("cannot connect: {errors}"))
             .hint(format!("`ssh {target}` must work without asking for a password"))),
-        _ => Err(failed(errors)),
+        _ => Err(failed(errors.trim_start_matches("error: ").to_owned())),
     }
 }
 
@@ -213,20 +197,42 @@ mod tests {
         assert_eq!(quoted("a'b; c"), r"'a'\''b; c'");
     }
 
+    /// Installs a program below `root`. `commands` stand in for those of the host.
+    fn install_below(root: &Path, program: &[u8], commands: &[(&str, &str)]) -> std::process::Output {
+        let (upload, stubs) = (root.join("it's new"), tempfile::tempdir().unwrap());
+        std::fs::write(&upload, program).unwrap();
+        let write = |(name, body): &(&str, &str)| format!("echo '{body}' >{name}; chmod +x {name}\n");
+        let prepare: String = [("docker", "echo 20.10.24+dfsg1")].iter().chain(commands).map(write).collect();
+        let install = install_script(upload.to_str().unwrap(), &format!("--root {}", root.display()));
+        let script = format!("{prepare}PATH=\"$PWD:$PATH\"\n{install}");
+        std::process::Command::new("sh").args(["-c", &script]).current_dir(&stubs).output().unwrap()
+    }
+
     #[test]
-    fn binary_that_does_not_run_replaces_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let install = |program: &str| {
-            let upload = folder.path().join("it's new");
-            std::fs::write(&upload, program).unwrap();
-            let script = install_script(upload.to_str().unwrap(), folder.path().to_str().unwrap());
-            std::process::Command::new("sh").args(["-c", &script]).output().unwrap()
-        };
-        assert!(install("#!/bin/sh\n").status.success());
-        let refused = install("#!/bin/sh\necho GLIBC_2.34 not found >&2; exit 1");
-        assert_eq!(refused.stderr, b"this binary does not run there: GLIBC_2.34 not found\n");
-        assert_eq!(std::fs::read_to_string(folder.path().join("longshore")).unwrap(), "#!/bin/sh\n");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    fn installer_says_what_is_wrong_and_replaces_nothing() {
+        let root = tempfile::tempdir().unwrap();
+        let (good, other) = (std::fs::read("/bin/echo").unwrap(), std::fs::read("/bin/false").unwrap());
+        let installed = install_below(root.path(), &good, &[]);
+        assert!(installed.status.success(), "{installed:?}");
+        let unit = std::fs::read_to_string(root.path().join("etc/systemd/system/longshore-guard.service"));
+        assert!(unit.unwrap().contains("ExecStart=/usr/local/bin/longshore guard"));
+        for (command, message) in [
+            (("uname", "echo Linux riscv64"), "and this host is Linux riscv64"),
+            (("getconf", "echo glibc 2.3"), "and this host has glibc 2.3\n"),
+            (("getconf", "false"), "another C library"),
+            (("docker", "false"), "Docker Engine does not answer"),
+            (("docker", "echo 19.03.15"), "Docker Engine 19.03.15 is too old"),
+            (("docker", "echo 28.5.2"), "this binary does not run here"),
+        ] {
+            let refused = install_below(root.path(), &other, &[command]);
+            assert!(
+                !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains(message),
+                "{refused:?}"
+            );
+        }
+        let folder = root.path().join("usr/local/bin");
+        assert!(std::fs::read(folder.join("longshore")).unwrap() == good);
+        assert_eq!(std::fs::read_dir(folder).unwrap().count(), 1);
     }
 
     #[test]
