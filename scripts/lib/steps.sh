@@ -36,6 +36,31 @@ build_programs() {
     cargo build --release --workspace "${binaries[@]}"
 }
 
+# In a new target directory, leaves out line tables and the data for incremental builds, which cost minutes and gigabytes. A mark
+# keeps that choice, since the other one would build everything again. Delete it when you begin to change the code.
+build_once_if_new() {
+    local target
+    target="$(target_directory)"
+    [[ -d "$target/debug" ]] || install -Dm644 /dev/null "$target/debug/.build-once"
+    [[ ! -e "$target/debug/.build-once" ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+}
+
+# start_job LOG COMMAND...: runs a command in the background. $job is its process group.
+start_job() {
+    job_log="$1"
+    : >"$job_log"
+    setsid "${@:2}" >"$job_log" 2>&1 </dev/null &
+    job=$!
+}
+
+# Shows the job's output until it ends, and returns its exit code.
+finish_job() {
+    local pid="$job"
+    tail --lines +1 --follow --pid "$pid" "$job_log"
+    job=''
+    wait "$pid"
+}
+
 # test_workspace [ARGUMENTS]: runs the workspace's tests with cargo-nextest, which runs several test binaries at once, or with
 # `cargo test`. ARGUMENTS may select tests in the syntax that both accept. End-to-end tests mostly wait, so two run for each core.
 test_workspace() {

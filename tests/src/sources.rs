@@ -114,10 +114,11 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
     ("compose", &[]),
+    ("macros", &[]),
     ("api", &["core", "model"]),
     ("client", &["core", "model", "compose", "api"]),
     ("proxy", &["core", "raft"]),
-    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "proxy"]),
+    ("node", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "proxy", "macros"]),
     ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "node"]),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];

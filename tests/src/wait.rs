@@ -2,8 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Shortest and longest pause between two checks of a condition.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// A check that starts a process must leave the processors to what it waits for.
+const PAUSE_PER_CHECK: u32 = 8;
 
 /// Measures the time since [`Stopwatch::start`].
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +34,7 @@ pub fn eventually(what: &str, timeout: Duration, mut condition: impl FnMut() -> 
 pub fn eventually_value<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
     let watch = Stopwatch::start();
     loop {
-        let last_check = watch.elapsed() >= timeout;
+        let (last_check, checking) = (watch.elapsed() >= timeout, Stopwatch::start());
         match check() {
             Ok(value) => return value,
             Err(reason) if last_check => {
@@ -40,7 +43,8 @@ pub fn eventually_value<T>(what: &str, timeout: Duration, mut check: impl FnMut(
                     watch.elapsed().as_secs_f64()
                 )
             }
-            Err(_) => pause(POLL_INTERVAL),
+            Err(_) if crate::measuring::is_benchmark() => pause(PAUSE_MIN),
+            Err(_) => pause((checking.elapsed() * PAUSE_PER_CHECK).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }
