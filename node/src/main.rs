@@ -104,7 +104,7 @@ fn restart_process(created: Option<&PathBuf>) -> CliError {
     };
     let error = command.exec();
     CliError::new(Exit::Failed, format!("cannot restart the node: {error}"))
-        .hint("start it with `longshore run`")
+        .hint("start it with `longshore serve`")
 }
 
 /// One thread runs all of a node's tasks; the log's committer has its own. That is enough, since a

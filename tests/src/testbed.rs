@@ -118,12 +118,12 @@ impl Testbed {
         })
     }
 
-    /// Runs `longshore op pull` on a peer and waits until it ends.
+    /// Runs `longshore pull` on a peer and waits until it ends.
     pub fn cli_pull(&self, peer: usize, args: &[&str], images: &[&ImageReference]) -> CommandOutput {
         self.start_cli_pull(peer, args, images).wait(PULL_TIMEOUT)
     }
 
-    /// Starts `longshore op pull` on a peer and returns at once.
+    /// Starts `longshore pull` on a peer and returns at once.
     pub fn start_cli_pull(&self, peer: usize, args: &[&str], images: &[&ImageReference]) -> Running {
         let images: Vec<String> = images.iter().map(|image| image.to_string()).collect();
         let words = ["op", "pull"].iter().copied().chain(images.iter().map(String::as_str));

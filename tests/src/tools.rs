@@ -26,7 +26,7 @@ pub enum Tool {
     Prometheus,
     /// Chromium, and a Python with Playwright, which [`browser_python`] finds.
     Browser,
-    /// Clients of Redis: `redis-cli` and `redis-benchmark`, and redis-py and ioredis, which
+    /// Redis clients: `redis-cli` and `redis-benchmark`, and redis-py and ioredis, which
     /// [`redis_clients`] finds.
     Redis,
     /// The servers of PostgreSQL and Redis, and Python.

@@ -33,6 +33,6 @@ mod words;
 mod yaml;
 
 pub use error::Error;
-pub use load::{Input, load, project_name};
+pub use load::{Input, load, locate, project_name};
 pub use project::*;
 pub use text::read_bounded;

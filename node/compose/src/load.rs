@@ -64,9 +64,7 @@ impl std::fmt::Debug for Input {
 /// Reads a project. Of the files that it names, only those with variables, labels, seccomp profiles
 /// or other services are read: build contexts, mounted paths, secrets and configs need not exist.
 pub fn load(input: &Input) -> Result<Project, Error> {
-    let folder = std::path::absolute(Path::new(".").join(&input.folder))
-        .map_err(|error| Error::new(format!("cannot find the working folder: {error}; change to another")))?;
-    let context = &Context::new(clean(&folder), input.stdin.clone(), input.ignore.clone());
+    let context = &context_of(input)?;
     let (sources, mut variables) = sources(context, input)?;
     let name = name(context, input, &sources, &variables)?;
     variables.insert(NAME_VARIABLE.to_owned(), name.clone());
@@ -102,6 +100,19 @@ pub fn load(input: &Input) -> Result<Project, Error> {
     project.notes = context.take_notes();
     project.notes.retain(|note| others.iter().all(|path| !note.contains(path)));
     Ok(project)
+}
+
+/// The name and the folder that [`load`] would give the project. Its services may have mistakes.
+pub fn locate(input: &Input) -> Result<(String, PathBuf), Error> {
+    let context = &context_of(input)?;
+    let (sources, variables) = sources(context, input)?;
+    Ok((name(context, input, &sources, &variables)?, sources.folder))
+}
+
+fn context_of(input: &Input) -> Result<Context> {
+    let folder = std::path::absolute(Path::new(".").join(&input.folder))
+        .map_err(|error| Error::new(format!("cannot find the working folder: {error}; change to another")))?;
+    Ok(Context::new(clean(&folder), input.stdin.clone(), input.ignore.clone()))
 }
 
 /// Normalizes a project's name as Compose does. `None` if nothing of it remains.

@@ -1,4 +1,4 @@
-//! The cache: keys for clients of Redis.
+//! The cache: keys for Redis clients.
 //!
 //! A connection is one task. It reads all requests that have arrived, runs them together, and
 //! writes their replies in order. The keys are those of `longshore cache` and of `/v1/keys`.

@@ -54,7 +54,7 @@ pub(super) enum ProtocolError {
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
     /// A web page can make a browser send this to a port on loopback, with commands as its body.
-    #[error("Protocol error: this port is for clients of Redis, not for HTTP")]
+    #[error("Protocol error: this port is for Redis clients, not for HTTP")]
     Http,
 }
 

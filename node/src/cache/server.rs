@@ -110,7 +110,7 @@ impl CacheServer {
                     is_reported = true;
                     tracing::warn!(
                         address = %port.address(), %error,
-                        "clients of Redis cannot connect: choose another address with {option} IP:PORT, or {option} none"
+                        "Redis clients cannot connect: choose another address with {option} IP:PORT, or {option} none"
                     );
                 }
                 Err(_) => {}

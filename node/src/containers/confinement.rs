@@ -32,7 +32,7 @@ pub(crate) struct ContainerAccess {
     pub(crate) reaches_host: Option<String>,
 }
 
-/// Checks a container of `longshore op run` for a client without the permission `host`, as it is
+/// Checks a container of `longshore run` for a client without the permission `host`, as it is
 /// about to be created.
 ///
 /// # Errors

@@ -157,7 +157,7 @@ pub enum EngineError {
     BuildFailed { detail: String },
     /// No node has an intact copy of the build context any more. Do not retry.
     #[error(
-        "the build context is gone: no node has an undamaged copy of it; repeat `longshore op build` to send it again"
+        "the build context is gone: no node has an undamaged copy of it; repeat `longshore build` to send it again"
     )]
     ContextGone,
     /// The build context exceeds this node's limit. Do not retry here; another node may accept it.

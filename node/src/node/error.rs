@@ -85,7 +85,7 @@ impl NodeError {
     pub fn hint(&self) -> Option<&'static str> {
         Some(match self {
             Self::AlreadyMember { .. } => {
-                "start it again with `longshore run`, or give another folder with --data-dir"
+                "start it again with `longshore serve`, or give another folder with --data-dir"
             }
             Self::NoFleet => "found a fleet with `longshore init`, or join one with `longshore join`",
             Self::Gone { .. } => {

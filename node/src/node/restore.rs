@@ -74,7 +74,7 @@ impl RestoreError {
         match self {
             Self::Snapshot(error) => error.hint(),
             Self::Belongs { .. } => {
-                Some("give another folder with --data-dir, or start that node with `longshore run`".into())
+                Some("give another folder with --data-dir, or start that node with `longshore serve`".into())
             }
             Self::NotEmpty { .. } => Some("give another folder with --data-dir, or empty this one".into()),
             Self::FewerGroups { .. } => Some("leave out --groups, or give a higher number".into()),

@@ -58,7 +58,7 @@ type Names = (String, IpAddr);
 impl SecureApiServer {
     pub(super) async fn run(self) {
         if let Served::Cache(_, door) = &self.served {
-            tracing::info!(address = %door.address, "clients of Redis need TLS and an access token here, so the port is open while the fleet has users");
+            tracing::info!(address = %door.address, "Redis clients need TLS and an access token here, so the port is open while the fleet has users");
         }
         let mut reported = None;
         loop {

@@ -72,7 +72,7 @@ impl Points {
                 self.name(home),
                 self.name(job.target)
             );
-            return gap(what, format!("longshore session inspect {name}"), false);
+            return gap(what, format!("longshore project inspect {name}"), false);
         }
         let lease = session.and_then(|session| self.lease_of(session, home));
         let has_given_up = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
@@ -89,7 +89,7 @@ impl Points {
             false => gap(what, hint, is_failure),
         };
         let Some((session, policy)) = session.zip(policy) else {
-            let hint = format!("longshore session set {name} --points every=15m,keep=24h");
+            let hint = format!("longshore project set {name} --points every=15m,keep=24h");
             return gap(format!("{state}, and none is planned"), hint, false)
                 .filter(|_| session.is_none_or(|s| s.ttl_ms.is_none()));
         };
@@ -130,7 +130,7 @@ impl Points {
         let Some(newest) = newest else {
             return gap(
                 "the first recovery point is not complete yet".to_owned(),
-                format!("longshore session inspect {name}"),
+                format!("longshore project inspect {name}"),
                 false,
             );
         };
@@ -156,7 +156,7 @@ impl Points {
             ),
             _ if is_failing_over => None,
             _ => self.why_it_stays(session, runs, home, now).and_then(|why| {
-                let hint = format!("longshore session inspect {name}");
+                let hint = format!("longshore project inspect {name}");
                 gap(format!("it would not fail over by itself: {why}"), hint, false)
             }),
         }

@@ -19,8 +19,8 @@ impl Points {
         let name = &session.name;
         Some(match self.usual_point(session) {
             _ if self.router.lacks_quorum_for(name) => "longshore recover apply --failover".to_owned(),
-            Some(usual) if usual.id == point.id => format!("longshore session failover {name}"),
-            _ => format!("longshore session failover {name} --point {}", point.id),
+            Some(usual) if usual.id == point.id => format!("longshore project failover {name}"),
+            _ => format!("longshore project failover {name} --point {}", point.id),
         })
     }
 }

@@ -238,7 +238,7 @@ fn tables_in(folder: PathBuf) -> OpenTables {
     })
 }
 
-/// Saves the settings that the node was started with, so that `longshore run` needs no flags. Never
+/// Saves the settings that the node was started with, so that `longshore serve` needs no flags. Never
 /// overwrites an existing file.
 pub(super) fn save_settings(config: &NodeConfig) {
     let path = config.host.data_dir.join(FILE_NAME);
@@ -246,7 +246,7 @@ pub(super) fn save_settings(config: &NodeConfig) {
     let file = options.write(true).create_new(true).mode(0o600).open(&path);
     match file.and_then(|mut file| file.write_all(settings_file(&config.keep).as_bytes())) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            tracing::warn!(%error, path = %path.display(), "cannot save the settings; pass the same flags to `longshore run`");
+            tracing::warn!(%error, path = %path.display(), "cannot save the settings; pass the same flags to `longshore serve`");
         }
         _ => {}
     }

@@ -30,7 +30,7 @@
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`applications`] | the six promises of `docs/guarantees.md` |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
-//! | [`cache`] | clients of Redis get what the consistency of their namespace promises |
+//! | [`cache`] | Redis clients get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;

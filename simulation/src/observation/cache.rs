@@ -1,4 +1,4 @@
-//! What the simulated clients of Redis do and see.
+//! What the simulated Redis clients do and see.
 
 use serde::Serialize;
 

@@ -379,7 +379,7 @@ pub enum Seen {
         call: CallId,
         outcome: Outcome,
     },
-    /// A client of Redis has got a reply, or has given up.
+    /// A Redis client has got a reply, or has given up.
     Cache(cache::CacheCall),
     Points(points::PointEvent),
     Scaling(scaling::ScaleEvent),

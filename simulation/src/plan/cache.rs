@@ -1,4 +1,4 @@
-//! The `cache` profile: clients of Redis on hosts whose clocks are an hour apart.
+//! The `cache` profile: Redis clients on hosts whose clocks are an hour apart.
 //!
 //! Runs are short, since everything of interest happens within seconds of a fault. In a quarter of
 //! them the only fault is one long partition. Then the checker can predict which write wins.

@@ -35,7 +35,7 @@ pub struct Load {
     /// Clients that are not root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<UserLoad>,
-    /// Clients of Redis.
+    /// Redis clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheLoad>,
     /// Applications with recovery points, and their operator.
@@ -100,7 +100,7 @@ pub struct UserLoad {
     pub changes: Latency,
 }
 
-/// Clients of Redis. They do not pause.
+/// Redis clients. They do not pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CacheLoad {

@@ -38,7 +38,7 @@ pub enum Profile {
     Recovery,
     /// Users lose access and the policy changes, while hosts are cut off, paused or killed
     Access,
-    /// Clients of Redis, with clocks an hour apart, while hosts are cut off, paused or killed
+    /// Redis clients, with clocks an hour apart, while hosts are cut off, paused or killed
     Cache,
     /// Recovery points, restores, moves and failovers, while hosts fail, fill up or rot
     Points,

@@ -1,4 +1,4 @@
-//! Clients of Redis. They speak its protocol to the cache of a host, and move between hosts.
+//! Redis clients. They speak its protocol to the cache of a host, and move between hosts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A connection of a simulated client of Redis.
+//! A connection of a simulated Redis client.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The port of a simulated host for clients of Redis.
+//! The port of a simulated host for Redis clients.
 
 use std::io;
 use std::net::SocketAddr;

@@ -108,11 +108,11 @@ fn a_data_folder_can_be_used_by_one_fleet_and_one_process_only() {
 
     // Used by a fleet.
     assert_eq!(ours.peers[0].terminate(Duration::from_secs(10)), 0);
-    spec.run_to_exit(&Start::Init).fails(2, &["fleet"], &["longshore run"]);
+    spec.run_to_exit(&Start::Init).fails(2, &["fleet"], &["longshore serve"]);
     spec.run_to_exit(&join(&theirs.token, &[theirs.peers[0].spec.seed()])).fails(
         2,
         &["fleet"],
-        &["longshore run"],
+        &["longshore serve"],
     );
 
     // The failed commands must not have damaged anything.

@@ -254,7 +254,7 @@ fn a_node_gets_a_build_context_from_any_node_that_has_it() {
     assert_eq!(again.code, 1, "{again}");
     assert!(
         output(&again).contains("the build context is gone")
-            && output(&again).contains("repeat `longshore op build`"),
+            && output(&again).contains("repeat `longshore build`"),
         "{again}"
     );
 }

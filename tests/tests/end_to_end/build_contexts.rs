@@ -114,7 +114,7 @@ fn a_damaged_context_is_deleted_and_sent_again() {
     let gone = build(&testbed.fleet, 0, failing.path(), &["-t", "bad:1", "--on", "p2"]);
     assert_eq!(gone.code, 1, "{gone}");
     assert!(output(&gone).contains("no node has an undamaged copy"), "{gone}");
-    assert!(output(&gone).contains("repeat `longshore op build`"), "{gone}");
+    assert!(output(&gone).contains("repeat `longshore build`"), "{gone}");
     let again = build(&testbed.fleet, 0, failing.path(), &["-t", "bad:1", "--on", "p2"]);
     assert!(output(&again).contains("sent the folder") && output(&again).contains("nothing"), "{again}");
 

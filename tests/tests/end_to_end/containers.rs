@@ -69,7 +69,7 @@ fn runs(testbed: &Testbed, peer: usize) -> Vec<RunView> {
     json(testbed, peer, &["op", "runs", "--format", "json"])
 }
 
-/// Runs `longshore op run` with these flags, the small image and [`TICK`].
+/// Runs `longshore run` with these flags, the small image and [`TICK`].
 fn run(testbed: &Testbed, peer: usize, flags: &[&str]) -> OperationView {
     let image = testbed.registry.image(testbed.hosts.small_image()).to_string();
     let args = ["op", "run", "--format", "json"].iter().chain(flags).copied();
@@ -141,7 +141,7 @@ fn containers_can_be_managed_from_every_node() {
     cli(0, &["op", "exec", "nobody", "true"]).fails(
         1,
         &["there is no container \"nobody\""],
-        &["longshore op ps"],
+        &["longshore ps"],
     );
 
     // A container cannot take the name of an existing one.
@@ -154,7 +154,7 @@ fn containers_can_be_managed_from_every_node() {
     assert_output(&cli(2, &["op", "rm", "web.2"]), 1, "running");
     cli(2, &["op", "stop", "web"]).ok();
     assert_eq!((0..3).map(|number| running(&testbed, number)).sum::<usize>(), 0);
-    cli(0, &["op", "exec", "web.1", "true"]).fails(1, &["web.1 is not running"], &["longshore op logs"]);
+    cli(0, &["op", "exec", "web.1", "true"]).fails(1, &["web.1 is not running"], &["longshore logs"]);
     assert!(!cli(0, &["op", "ps"]).ok().contains("web"), "`op ps` must list only running containers");
     assert!(cli(0, &["op", "ps", "--all"]).ok().contains("exited"));
     cli(0, &["op", "start", "web.2"]).ok();
@@ -215,7 +215,7 @@ fn a_run_is_kept_up_when_hosts_die_and_return() {
     testbed.fleet.peers[0].cli(["op", "rm", "--force", "web.2"]).run().fails(
         1,
         &["web.2 is a copy of run", "keeps up"],
-        &["longshore op rm"],
+        &["longshore rm"],
     );
 
     // Copies of a node that stops cleanly are not moved, because the node will probably return

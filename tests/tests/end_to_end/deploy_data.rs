@@ -128,7 +128,11 @@ fn copied_folder(hosts: &Hosts) {
     assert!(deployed.ok().contains("./site has data, at p2:"), "{deployed}");
     assert_eq!(all(), "/site/a:2 /site/b:c /site/c:c /state.json:c");
     write("site/b", "3");
-    hosts.deploy(0, &file).run().fails(1, &["both you and a container have changed ./site/b"], &["op cp"]);
+    hosts.deploy(0, &file).run().fails(
+        1,
+        &["both you and a container have changed ./site/b"],
+        &["longshore cp"],
+    );
     hosts.run(0, &format!("op cp copy-app:/site/b {}", paths[1].display())).ok();
 
     hosts.run(0, "session move copy --to p1").ok();

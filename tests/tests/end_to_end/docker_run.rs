@@ -1,4 +1,4 @@
-//! `longshore op run` accepts the options of `docker run` with the same effect, and containers on
+//! `longshore run` accepts the options of `docker run` with the same effect, and containers on
 //! other hosts get standard input.
 
 use std::io::Write;
@@ -10,7 +10,7 @@ use longshore_tests::testbed::Testbed;
 use longshore_tests::tools::{Tool, have};
 use serde_json::Value;
 
-/// Options that the test passes to both `docker create` and `longshore op run`.
+/// Options that the test passes to both `docker create` and `longshore run`.
 const OPTIONS: [&str; 40] = [
     "-e A=1 --env B=x=y -e NOT_SET_ANYWHERE",
     "-u 1000:1000 -w /tmp",

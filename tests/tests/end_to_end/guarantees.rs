@@ -222,7 +222,7 @@ fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_dat
     deploy(&without).ok();
     hosts.run(0, "session move shop0 --to p2").ok();
 
-    let hint = "session move shop0 --to p1";
+    let hint = "project move shop0 --to p1";
     deploy(&with).fails(1, &["shop0_old has stayed on p1"], &[hint]);
     hosts.run(0, hint).ok();
     deploy(&with).ok();
@@ -243,7 +243,7 @@ fn failover_with_one_sick_service_keeps_the_writes_of_the_others() {
     docker(&hosts, 2, &["exec", "shop0-archive", "sh", "-c", "echo > /old/sick"]);
     hosts.run(0, "point create shop0").ok();
     lose(&mut hosts, 2);
-    await_text(&hosts, 0, "status", "longshore session failover shop0");
+    await_text(&hosts, 0, "status", "longshore project failover shop0");
 
     hosts.run(0, "session failover shop0 --to p1 --confirmed-off --yes --detach").ok();
     shop.await_answer(&hosts, 0, "1", "kept");
@@ -353,7 +353,7 @@ fn fleet_that_is_lost_whole_returns_with_an_export_or_the_folders_of_a_holder() 
     // The session's name stands for its import, since it has no other point.
     hosts.run(1, "point pin shop0").ok();
     for shop in &shops {
-        let hint = format!("session failover {}", shop.name);
+        let hint = format!("project failover {}", shop.name);
         await_text(&hosts, 1, "status", &hint);
         hosts.run(1, &hint).fails(1, &["may still run"], &[&format!("{hint} --confirmed-off")]);
         hosts.run(1, &format!("{hint} --confirmed-off --yes")).ok();

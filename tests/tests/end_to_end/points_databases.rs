@@ -93,7 +93,7 @@ fn databases_under_load_survive_a_restore_a_move_and_the_death_of_their_host() {
     fleet.point("shop");
     mark(&fleet, "mark5");
     let name = fleet.testbed.fleet.peers[home].name().to_owned();
-    fleet.cli("session failover shop --confirmed-off").fails(1, &["is not off"], &["session move shop"]);
+    fleet.cli("session failover shop --confirmed-off").fails(1, &["is not off"], &["project move shop"]);
     fleet.testbed.fleet.peers[home].kill9();
     fleet.testbed.hosts.kill(home).expect("the engine is killed");
     for other in (0..3).filter(|other| *other != home) {
@@ -102,10 +102,10 @@ fn databases_under_load_survive_a_restore_a_move_and_the_death_of_their_host() {
     // The hints lead from `status` to the command that helps.
     let status = fleet.cli("status");
     assert!(status.code == 1 && status.stdout.starts_with("not protected:\n"), "{status}");
-    assert!(status.stdout.contains("\n    longshore session failover shop\n"), "{status}");
+    assert!(status.stdout.contains("\n    longshore project failover shop\n"), "{status}");
     let refused = fleet.cli("session failover shop");
     assert!(refused.code == 1 && refused.stderr.contains("writes of up to 1 minute are lost"), "{refused}");
-    assert!(refused.stderr.contains("longshore session failover shop --confirmed-off"), "{refused}");
+    assert!(refused.stderr.contains("longshore project failover shop --confirmed-off"), "{refused}");
     fleet.cli("session failover shop --confirmed-off").ok();
     assert_intact(&fleet, before, "mark1,mark3,mark4");
     assert!(

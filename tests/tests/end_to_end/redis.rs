@@ -1,4 +1,4 @@
-//! The cache, with the clients of Redis that people use.
+//! The cache, with the Redis clients that people use.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

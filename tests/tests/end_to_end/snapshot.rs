@@ -83,7 +83,7 @@ fn a_fleet_whose_nodes_are_all_lost_is_restored_from_a_file() {
     let mut spec = fleet.sandbox.spec(1);
     spec.data_dir = fleet.sandbox.path("fresh");
     let restored = restore(&file, &passphrase_file(&fleet.sandbox), &spec);
-    assert!(restored.ok().contains("longshore run --data-dir"), "{restored}");
+    assert!(restored.ok().contains("longshore serve --data-dir"), "{restored}");
     let first = spec.start(&Start::Run);
     assert_eq!(first.fleet_id(), id);
     let read = |peer: &longshore_tests::peer::Peer| {

@@ -92,7 +92,7 @@ fn parse_redis(text: &str, default_port: u16) -> Result<Option<SocketAddr>, Stri
         None if text == "none" => return Ok(None),
         None => {
             return Err(format!(
-                "{text:?} is not an address for clients of Redis; write IP:PORT, such as 127.0.0.1:7401, or none"
+                "{text:?} is not an address for Redis clients; write IP:PORT, such as 127.0.0.1:7401, or none"
             ));
         }
     };

@@ -71,7 +71,7 @@ settings! {
             .flag("--api-tls", "IP[:PORT]|none")
             .kept(),
 
-        /// Address for clients of Redis, or none. On loopback, clients need an access token once
+        /// Address for Redis clients, or none. On loopback, clients need an access token once
         /// the fleet has a user. Other addresses always need TLS and a token.
         cache: Option<SocketAddr> = required("cache", addresses::parse_cache)
             .default_from("port 7401 of 127.0.0.1, or of the listen address if that is loopback", defaults::cache)
@@ -79,7 +79,7 @@ settings! {
             .flag("--cache", "IP[:PORT]|none")
             .kept(),
 
-        /// Address for clients of Redis that want a cluster, or none. Like `cache`.
+        /// Address for Redis clients that want a cluster, or none. Like `cache`.
         cache_cluster: Option<SocketAddr> = required("cache_cluster", addresses::parse_cache_cluster)
             .default_from("port 7402 of the same address", defaults::cache_cluster)
             .example("\"127.0.0.1:7402\"")
@@ -102,7 +102,7 @@ settings! {
     /// What the node announces to the fleet about itself.
     pub struct ProfileConfig {
         /// Name of a new node: 1 to 63 lower-case letters, digits and inner hyphens.
-        /// `longshore run` ignores it: a node keeps its name.
+        /// `longshore serve` ignores it: a node keeps its name.
         name: String = required("name", names::checked(names::check_node_name))
             .default_from("the host name", defaults::name)
             .example("\"web-1\"")
@@ -127,7 +127,7 @@ settings! {
             .flag("--weight", "N")
             .kept(),
 
-        /// Labels of a new node. The flag can be repeated. `longshore run` ignores them; use
+        /// Labels of a new node. The flag can be repeated. `longshore serve` ignores them; use
         /// `longshore node update` to change them.
         labels: BTreeMap<String, String> = table("labels", names::check_labels)
             .example("{ disk = \"ssd\" }")
@@ -152,7 +152,7 @@ settings! {
 
     /// How `longshore join` finds the fleet.
     pub struct JoinConfig {
-        /// Addresses of nodes of the fleet; one is enough to join. `longshore run` asks them for
+        /// Addresses of nodes of the fleet; one is enough to join. `longshore serve` asks them for
         /// the addresses of the others if no peer answers.
         peers: Vec<PeerAddress> = list("join.peers", addresses::parse_peers)
             .example("[\"192.0.2.1:7400\"]")
@@ -183,8 +183,8 @@ settings! {
 
     /// How the fleet's data is distributed over its nodes.
     pub struct RingConfig {
-        /// Number of Raft groups that hold the fleet's data: 8, 32, 64, 128 or 256. It cannot be
-        /// changed later. Use 256 for more than about 50 nodes.
+        /// Number of Raft groups that hold the fleet's data: 8, 32, 64, 128 or 256. Later,
+        /// only `longshore snapshot restore --groups` changes it. Use 256 for more than about 50 nodes.
         groups: GroupCount = required("ring.groups", parse_groups)
             .default(RingShape::default().groups.get().to_string())
             .flag("--groups", "N")
@@ -261,8 +261,8 @@ settings! {
             .default("8s")
             .kept(),
 
-        /// Program that turns off a dead host with such sessions. It gets the node's name and IP
-        /// address, and must exit with 0 only once the host is off.
+        /// Program that turns off a dead host before an automatic failover. It gets the node's name
+        /// and IP address, and must exit with 0 only once the host is off.
         fence: Option<PathBuf> = optional("fence.command", parse_program)
             .example("\"/etc/longshore/fence\"")
             .kept(),

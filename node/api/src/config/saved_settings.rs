@@ -1,12 +1,12 @@
 //! Writes the explicit settings of a node's first start to a configuration file, for
-//! `longshore run` to read.
+//! `longshore serve` to read.
 
 use std::collections::BTreeMap;
 
 /// The text of a configuration file with `settings`, which are keyed by name.
 pub fn settings_file(settings: &BTreeMap<&'static str, String>) -> String {
     let mut text = String::from(
-        "# The settings of this node's first start. `longshore run` reads them; flags and LONGSHORE_* variables win.\n\
+        "# The settings of this node's first start. `longshore serve` reads them; flags and LONGSHORE_* variables win.\n\
          # `longshore config default` lists all settings.\n",
     );
     let mut table = "";

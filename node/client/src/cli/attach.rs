@@ -1,4 +1,4 @@
-//! Interactive sessions with processes in containers: `longshore op exec -it` and `op run -it`.
+//! Interactive sessions with processes in containers: `longshore exec -it` and `op run -it`.
 
 use std::io::{self, BufRead};
 use std::sync::Arc;

@@ -53,7 +53,7 @@ pub(super) async fn top(session: &mut Session<'_>, args: CacheTopArgs) -> Result
     });
     let (mut frames, mut text) = (std::pin::pin!(frames), render(&activity, false));
     loop {
-        let page = Paragraph::new(format!("Clients of Redis on all nodes. q quits.\n\n{text}"));
+        let page = Paragraph::new(format!("Redis clients on all nodes. q quits.\n\n{text}"));
         screen.draw(|frame| frame.render_widget(page, frame.area())).map_err(no_terminal)?;
         tokio::select! {
             biased;
@@ -99,7 +99,7 @@ fn render(activity: &CacheActivity, colour: bool) -> String {
     let head = ["NAMESPACE", "READS/S", "HITS", "WRITES/S", "EVICTED/S", "KEYS", "MEMORY", "FULL"];
     let mut text = output::table(&head, activity.namespaces.iter().map(row).collect(), colour);
     if activity.namespaces.is_empty() {
-        text += "No client of Redis has used a namespace since the nodes started.\n";
+        text += "No Redis client has used a namespace since the nodes started.\n";
     }
     let mut hot: Vec<_> =
         activity.namespaces.iter().flat_map(|one| one.hot_keys.iter().map(move |key| (one, key))).collect();

@@ -1,6 +1,6 @@
 //! The root command and its subcommands.
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Subcommand};
 
 use super::access::AccessCommand;
 use super::api::ApiArgs;
@@ -10,7 +10,8 @@ use super::cache::CacheCommand;
 use super::completions::CompletionsArgs;
 use super::config::ConfigCommand;
 use super::debug::DebugCommand;
-use super::deploy::DeployArgs;
+use super::deploy::{DeployArgs, DownArgs, LogsArgs, LsArgs, UpArgs};
+use super::docker_verbs::DockerVerb;
 use super::events::EventsArgs;
 use super::gateway::GatewayCommand;
 use super::group::GroupCommand;
@@ -22,7 +23,7 @@ use super::man::ManArgs;
 use super::metrics::MetricsArgs;
 use super::node::NodeCommand;
 use super::op::OpCommand;
-use super::points::{PointCommand, SessionCommand, VolumeCommand};
+use super::points::{PointCommand, ProjectCommand, SessionCommand, VolumeCommand};
 use super::policy::PolicyCommand;
 use super::recover::RecoverCommand;
 use super::registry::{LoginArgs, LogoutArgs};
@@ -37,29 +38,8 @@ use super::top::TopArgs;
 use super::ui::UiArgs;
 use super::validate::ValidateArgs;
 
-/// A fleet of Docker hosts that works as one.
-#[derive(Debug, Parser)]
-#[command(
-    name = "longshore",
-    version,
-    max_term_width = 110,
-    arg_required_else_help = true,
-    disable_help_subcommand = true,
-    after_help = "\
-Examples:
-  longshore init                          Start a new fleet on this host
-  longshore token create                  Create a token that lets another host join
-  longshore join --token T 192.0.2.1      Join the fleet of that host
-  longshore node ls                       List the fleet's nodes
-  longshore top                           Live view of the fleet
-  longshore op pull nginx:1.27            Pull an image on every node
-  longshore node drain web-2              Take a host out of service
-  longshore point restore shop            Return a session to its newest recovery point
-  longshore ring show                     Show which node leads which partitions
-  longshore cache set config greeting hi  Set a key that every node can read
-
-Exit codes: 0 done, 1 failed, 2 usage, 3 denied, 4 no quorum, 5 partly done, 130 interrupted"
-)]
+/// A command line. [`clap::Parser`] reads one.
+#[derive(Debug, Args)]
 pub struct Cli {
     #[command(flatten)]
     pub(super) global: GlobalArgs,
@@ -69,7 +49,9 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Create a new fleet and run its first node in the foreground
+    /// Create a new fleet, with this host as its first node
+    ///
+    /// Without --service, the node runs in the foreground.
     #[command(after_help = "\
 Examples:
   longshore init
@@ -77,7 +59,9 @@ Examples:
   longshore init --name web-1 --advertise eth0 --zone rack-7
   longshore init --data-dir /tmp/a --listen 127.0.0.1 --docker none")]
     Init(StartArgs),
-    /// Join an existing fleet and run the node in the foreground
+    /// Add this host to a fleet
+    ///
+    /// Without --service, the node runs in the foreground.
     #[command(after_help = "\
 Examples:
   longshore join --token-file /run/secrets/token 192.0.2.1
@@ -88,18 +72,18 @@ Examples:
     /// Run this host's existing node in the foreground
     #[command(after_help = "\
 Examples:
-  longshore run
-  longshore run --data-dir /srv/longshore --log-format json")]
-    Run(SettingArgs),
+  longshore serve
+  longshore serve --data-dir /srv/longshore --log-format json")]
+    Serve(SettingArgs),
     /// Show the state of the node and its fleet
     #[command(after_help = "\
 Examples:
   longshore status
   longshore --host http://127.0.0.1:7400 status --format json
 
-Exit code 1: a session lacks the recovery points that were asked for")]
+Exit code 1: a project lacks the recovery points that were asked for")]
     Status(FormatArgs),
-    /// Say what is wrong with the fleet, and what to do about it
+    /// Show what is wrong with the fleet, and what to do about it
     #[command(after_help = "\
 Examples:
   longshore health
@@ -146,7 +130,7 @@ Examples:
   longshore --host http://127.0.0.1:7400 top
   longshore top --once")]
     Top(TopArgs),
-    /// Say where the dashboard is, which shows the fleet in a browser
+    /// Print the dashboard's address
     #[command(after_help = "\
 Examples:
   longshore ui")]
@@ -157,7 +141,7 @@ Examples:
     /// Manage join tokens
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Manage images and containers on the fleet's Docker Engines
+    /// Follow operations: the records of pulls, builds, starts and stops
     #[command(subcommand)]
     Op(OpCommand),
     /// Run a compose file on the fleet, and keep it running when its host dies
@@ -167,13 +151,39 @@ Examples:
     /// published ports.
     #[command(after_help = "\
 Examples:
-  longshore deploy
-  longshore deploy --dry-run
-  longshore deploy --build web
-  longshore deploy -f compose.yaml -f prod.yaml --project shop --env-file prod.env
-  longshore deploy ls
+  longshore up
+  longshore up --dry-run
+  longshore up --build web
+  longshore up -f compose.yaml -f prod.yaml --project shop --env-file prod.env
 
 Exit codes: 0 done; 1 failed and rolled back; 2 a mistake in the file; 5 only some services run")]
+    Up(Box<UpArgs>),
+    /// Remove the containers of a project; its volumes and folders stay
+    #[command(after_help = "\
+Examples:
+  longshore down
+  longshore down shop")]
+    Down(DownArgs),
+    /// List the projects, or the containers of one
+    #[command(after_help = "\
+Examples:
+  longshore ls
+  longshore ls shop")]
+    Ls(LsArgs),
+    /// Show the output of a container, a service or a project
+    #[command(after_help = "\
+Examples:
+  longshore logs -f
+  longshore logs shop web --since 10m --timestamps
+  longshore logs shop-web.1 --tail 20")]
+    Logs(LogsArgs),
+    #[command(flatten)]
+    Docker(DockerVerb),
+    /// The long forms of up, ls, logs and down
+    #[command(after_help = "\
+Examples:
+  longshore deploy --build web
+  longshore deploy ls")]
     Deploy(Box<DeployArgs>),
     /// Keep secrets for the services of projects
     #[command(subcommand)]
@@ -183,13 +193,26 @@ Exit codes: 0 done; 1 failed and rolled back; 2 a mistake in the file; 5 only so
 Examples:
   longshore proxy")]
     Proxy,
-    /// Let the copies of runs follow their load
-    #[command(subcommand)]
+    /// Scale services by hand or by load
+    #[command(
+        subcommand,
+        override_usage = "longshore scale <SERVICE> <REPLICAS>\n       longshore scale <COMMAND>",
+        after_help = "\
+For a service of a compose project, use `longshore up --scale web=5`.
+
+Examples:
+  longshore scale web 5
+  longshore scale web=5
+  longshore scale set web --min 2 --max 20 --cpu 70%"
+    )]
     Scale(ScaleCommand),
-    /// Protect the volumes of containers, and move them to other nodes
+    /// Schedule a project's backups, move it, or bring it up after its host has died
+    #[command(subcommand)]
+    Project(ProjectCommand),
+    /// Like `project`, also for containers that were started with `run --session`
     #[command(subcommand)]
     Session(SessionCommand),
-    /// Take, restore, test and export recovery points of volumes
+    /// Back up volumes: take, restore, test and export recovery points
     #[command(subcommand)]
     Point(PointCommand),
     /// List volumes
@@ -247,7 +270,9 @@ Examples:
     /// Let `docker` and `docker compose` pass the same checks as `longshore op`
     #[command(subcommand)]
     Gateway(GatewayCommand),
-    /// Remove this node from the fleet: drain it, move its data to other nodes, then stop it
+    /// Remove this node from the fleet
+    ///
+    /// Drains it, moves its data to other nodes, and then stops it.
     #[command(after_help = "\
 Examples:
   longshore leave

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::ValueHint;
-use clap::{Arg, Args, ColorChoice, Command, CommandFactory, ValueEnum};
+use clap::{Arg, Args, ColorChoice, Command, CommandFactory, Subcommand, ValueEnum};
 use clap_complete::CompleteEnv;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, Elvish, EnvCompleter, Fish, Powershell, Zsh};
@@ -23,6 +23,7 @@ use longshore_model::image::ImageReference;
 
 use super::args::{ColourChoice, GlobalArgs};
 use super::command::Cli;
+use super::docker_verbs::DockerVerb;
 use super::error::{CliError, Exit};
 use super::session;
 use super::terminal::Terminal;
@@ -162,9 +163,12 @@ impl OperationFilter {
 impl CompletionKind {
     /// The kind of names for an argument, found by its command and value name.
     fn of(path: &[String], value_name: &str) -> Option<Self> {
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
+        let mut path: Vec<&str> = path.iter().map(String::as_str).collect();
+        if path.first().is_some_and(|name| *name == "logs" || DockerVerb::has_subcommand(name)) {
+            path.insert(0, "op");
+        }
         match (path.as_slice(), value_name) {
-            (["join" | "init" | "run" | "sim" | "launch", ..], _) => None,
+            (["join" | "init" | "serve" | "sim" | "launch", ..], _) => None,
             (_, "NODE") => Some(Self::Nodes),
             (_, "GROUP") => Some(Self::Groups),
             (["token", ..], "ID") => Some(Self::Tokens),
@@ -172,10 +176,10 @@ impl CompletionKind {
             (["op", "retry"], "ID") => Some(Self::Operations(OperationFilter::Retriable)),
             (["op", ..], "ID") => Some(Self::Operations(OperationFilter::All)),
             (["op", ..], "IMAGE") => Some(Self::Images),
-            (["op", "stop" | "start" | "rm" | "exec" | "logs"], "NAME" | "CONTAINER") => {
+            (["op", "stop" | "start" | "restart" | "rm" | "exec" | "logs"], "NAME" | "CONTAINER") => {
                 Some(Self::Containers)
             }
-            (["deploy", ..], "PROJECT") => Some(Self::Projects),
+            (_, "PROJECT" | "POINT|PROJECT") => Some(Self::Projects),
             (["secret", ..], "NAME") => Some(Self::Secrets),
             (["logout"], "REGISTRY") => Some(Self::Registries),
             (["access", "token", ..], "ID") => Some(Self::AccessTokens),
@@ -331,7 +335,7 @@ async fn names_of(client: &Client, names: CompletionKind) -> Result<Vec<Candidat
         }
         CompletionKind::Containers => {
             let runs = client.list_runs().await?.into_iter();
-            let run = |run: RunView| Some((run.name?, Some(format!("run of {}", run.image))));
+            let run = |run: RunView| Some((run.name?, Some(format!("service of {}", run.image))));
             let containers = client.list_containers(None).await?.containers.into_iter();
             let container = |it: ContainerView| (it.name, Some(format!("{} on {}", it.image, it.node)));
             runs.filter_map(run).chain(containers.map(container)).collect()

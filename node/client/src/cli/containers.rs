@@ -1,4 +1,6 @@
-//! `longshore op run | stop | start | rm`: containers, and runs with `--restart-on-failure`.
+//! `longshore run | stop | start | rm`: containers, and runs with `--restart-on-failure`.
+
+pub(super) mod restart;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -133,7 +135,7 @@ fn parse_cpus(text: &str) -> Result<u32, String> {
 
 #[derive(Debug, Args)]
 pub(super) struct ContainersArgs {
-    /// Names or ids of containers or runs
+    /// Names or ids of containers or services
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Only containers on this node
@@ -154,7 +156,7 @@ pub(super) struct StopArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
-    /// Also remove containers and runs that are not stopped
+    /// Also remove containers and services that are not stopped
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]
@@ -236,7 +238,7 @@ async fn protect(
         view.failover.map_or(FailoverMode::Manual, |it| FailoverMode::Auto { max_loss_ms: it.max_loss_ms });
     if view.schedule != Some(schedule) || failover.is_some_and(|asked| asked != has) {
         session.terminal.report(&format!(
-            "note: {name} keeps its schedule and failover; `longshore session set` changes them\n"
+            "note: {name} keeps its schedule and failover; `longshore project set` changes them\n"
         ));
     }
     Ok(())
@@ -361,18 +363,23 @@ fn variable(text: &str, terminal: &Terminal) -> Option<(String, Option<String>)>
 }
 
 pub(super) async fn stop(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+    let grace_s = checked_grace(session, &args).await?;
+    let act = |containers| Action::Stop { containers, grace_s };
+    change(session, args.containers, RunChange::Stop, act).await
+}
+
+async fn checked_grace(session: &mut Session<'_>, args: &StopArgs) -> Result<Option<u32>, CliError> {
     let grace_s = args.grace.map(seconds);
     if grace_s.is_some()
         && let Some((name, _)) = runs_named(session, &args.containers).await?.first()
     {
         let message = format!(
-            "--grace cannot be used with {name}: it is a run, and its containers have their own stop timeout"
+            "--grace cannot be used with {name}: it is a service, and its containers have their own stop timeout"
         );
         return Err(CliError::new(Exit::Usage, message)
-            .hint("omit --grace, or set --stop-timeout when you start the run"));
+            .hint("omit --grace, or set --stop-timeout when you start the service"));
     }
-    let act = |containers| Action::Stop { containers, grace_s };
-    change(session, args.containers, RunChange::Stop, act).await
+    Ok(grace_s)
 }
 
 pub(super) async fn start(session: &mut Session<'_>, args: ContainersArgs) -> Result<(), CliError> {
@@ -384,9 +391,9 @@ pub(super) async fn remove(session: &mut Session<'_>, args: RemoveArgs) -> Resul
     if !force {
         let runs = runs_named(session, &containers).await?;
         if let Some((name, _)) = runs.iter().find(|(_, run)| !run.stopped) {
-            let message = format!("{name} is a run that is not stopped");
+            let message = format!("{name} is a service that is not stopped");
             return Err(CliError::new(Exit::Failed, message)
-                .hint(format!("stop it first with `longshore op stop {name}`, or remove it with --force")));
+                .hint(format!("stop it first with `longshore stop {name}`, or remove it with --force")));
         }
     }
     change(session, containers, RunChange::Remove, |containers| Action::Rm { containers, force }).await

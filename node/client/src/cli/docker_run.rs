@@ -1,5 +1,5 @@
 //! The options of `docker run` that have no field of their own in a request, as arguments of
-//! `longshore op run`. Also finds where the container's command begins.
+//! `longshore run`. Also finds where the container's command begins.
 
 use std::ffi::OsString;
 
@@ -7,6 +7,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
 use super::error::{CliError, Exit};
+use super::scanner::ArgScanner;
 use longshore_api::run_options::{OPTIONS, REFUSED, RunOption, RunOptions};
 
 /// Heading of these options in the help.
@@ -102,7 +103,7 @@ impl DockerRunArgs {
     }
 }
 
-/// Inserts `--` before the command of a container in `op run`.
+/// Inserts `--` before the command of a container in `run` and `op run`.
 ///
 /// After the image, only the options that release 0.1.0 had belong to Longshore. Everything else
 /// belongs to the container, as with Docker.
@@ -117,9 +118,10 @@ pub(super) fn separate_command(mut args: Vec<OsString>, cli: &Command) -> Vec<Os
 /// stands before it already.
 fn command_begins(args: &[OsString], cli: &Command) -> Option<usize> {
     let mut walk = ArgScanner { args, at: 1 };
-    let op = walk.subcommand(&[cli]).filter(|op| op.get_name() == "op")?;
-    let run = walk.subcommand(&[op, cli]).filter(|run| run.get_name() == "run")?;
-    let known = [run, op, cli];
+    let first = walk.subcommand(&[cli])?;
+    let run = if first.get_name() == "op" { walk.subcommand(&[first, cli])? } else { first };
+    (run.get_name() == "run").then_some(())?;
+    let known = [run, cli];
     walk.options(&known, |_| true);
     // The image.
     (walk.word()? != "--").then_some(())?;
@@ -138,59 +140,6 @@ fn is_new(arg: &str) -> bool {
     of_docker
         || NEW_FORMS.iter().any(|form| name == *form || (form.len() == 2 && arg.starts_with(form)))
         || REFUSED.iter().any(|(refused, _)| name.strip_prefix("--") == Some(refused))
-}
-
-/// Scans arguments in the same way as clap.
-struct ArgScanner<'a> {
-    args: &'a [OsString],
-    at: usize,
-}
-
-impl ArgScanner<'_> {
-    fn word(&self) -> Option<&str> {
-        self.args.get(self.at).and_then(|word| word.to_str())
-    }
-
-    /// Skips options, and enters the subcommand after them.
-    fn subcommand<'c>(&mut self, known: &[&'c Command]) -> Option<&'c Command> {
-        self.options(known, |_| true);
-        let found = known[0].find_subcommand(self.word()?)?;
-        self.at += 1;
-        Some(found)
-    }
-
-    /// Skips options with their values, as long as they are known and `may_skip`.
-    fn options(&mut self, known: &[&Command], may_skip: impl Fn(&str) -> bool) {
-        while let Some(word) =
-            self.word().filter(|word| word.len() > 1 && word.starts_with('-') && *word != "--")
-        {
-            let Some(words) = words_of(word, known).filter(|_| may_skip(word)) else { return };
-            self.at += words;
-        }
-    }
-}
-
-/// The number of words of an option with its value. `None` if the option is unknown.
-fn words_of(word: &str, known: &[&Command]) -> Option<usize> {
-    let args = || known.iter().flat_map(|command| command.get_arguments());
-    let takes_next = |arg: &Arg| arg.get_action().takes_values() && !arg.is_require_equals_set();
-    if let Some(long) = word.strip_prefix("--") {
-        let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
-        let is = |arg: &&Arg| {
-            arg.get_long() == Some(name)
-                || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
-        };
-        let arg = args().find(is)?;
-        return Some(if value.is_none() && takes_next(arg) { 2 } else { 1 });
-    }
-    let mut shorts = word.chars().skip(1).peekable();
-    while let Some(short) = shorts.next() {
-        let arg = args().find(|arg| arg.get_short() == Some(short))?;
-        if takes_next(arg) {
-            return Some(if shorts.peek().is_some() { 1 } else { 2 });
-        }
-    }
-    Some(1)
 }
 
 #[cfg(test)]
@@ -221,6 +170,8 @@ mod tests {
             ("longshore op run web -- -x", "longshore op run web -- -x"),
             ("longshore --host a op run --init web --foo", "longshore --host a op run --init web -- --foo"),
             ("longshore op pull web --foo", "longshore op pull web --foo"),
+            ("longshore run -it web sh -c a", "longshore run -it web -- sh -c a"),
+            ("longshore run web --privileged", "longshore run web -- --privileged"),
             ("longshore op", "longshore op"),
         ] {
             assert_eq!(separated(typed), understood, "{typed}");

@@ -1,4 +1,4 @@
-//! `longshore op ps | images | volumes | runs`: lists of what is on all nodes.
+//! `longshore ps | images | volumes | runs`: lists of what is on all nodes.
 
 use std::collections::BTreeMap;
 

@@ -134,7 +134,7 @@ impl From<ClientError> for CliError {
         match error {
             ClientError::Api { error, request_id } => Self { request_id, ..error.into() },
             ClientError::NotRunning { .. } => Self::new(Exit::Failed, message).hint(
-                "start it with `longshore run` (or `longshore init`), or name another node with --host",
+                "start it with `longshore serve` (or `longshore init`), or name another node with --host",
             ),
             ClientError::NoPermission { .. } => {
                 Self::new(Exit::Failed, message).hint("run this command as the user that runs the node")

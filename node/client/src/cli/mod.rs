@@ -26,6 +26,7 @@ mod debug;
 mod deploy;
 mod docker_run;
 mod docker_socket;
+mod docker_verbs;
 mod doctor;
 mod drain;
 mod engines;
@@ -36,6 +37,7 @@ mod gateway;
 mod group;
 mod guard;
 mod health;
+mod help;
 mod launch;
 mod launch_hosts;
 mod leave;
@@ -46,6 +48,7 @@ mod new_file;
 mod node;
 mod op;
 mod output;
+mod parser;
 mod points;
 mod policy;
 mod progress;
@@ -55,6 +58,7 @@ mod registry;
 mod ring;
 mod ring_map;
 mod scale;
+mod scanner;
 mod secret;
 mod server;
 mod service;
@@ -78,6 +82,8 @@ mod version;
 
 use std::process::ExitCode;
 
+use clap::Parser;
+
 pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
@@ -97,7 +103,7 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
         return code;
     }
     // clap prints help, version and usage errors itself, and exits with 0 or 2.
-    let cli = suggest::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let cli = Cli::parse();
     let mut terminal = Terminal::system();
     let exit = run(cli, &mut terminal, server);
     ExitCode::from(exit.code())
@@ -132,7 +138,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
     match command {
         Command::Init(args) => server::init(&global, args, terminal, server),
         Command::Join(args) => server::join(&global, args, terminal, server),
-        Command::Run(args) => server::run(&global, args, terminal, server),
+        Command::Serve(args) => server::run(&global, args, terminal, server),
         Command::Launch(args) => launch::launch(&global, &args, terminal),
         Command::Config(command) => config::config(&global, command, terminal),
         Command::Sim(args) => sim::sim(args, terminal),
@@ -184,6 +190,12 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Point(command) => points::point(session, command).await,
         Command::Session(command) => points::sessions(session, command).await,
         Command::Volume(command) => points::volumes(session, command).await,
+        Command::Project(command) => points::project(session, "project", command).await,
+        Command::Docker(verb) => docker_verbs::run(session, verb).await,
+        Command::Up(args) => deploy::up(session, *args).await,
+        Command::Down(args) => deploy::down(session, args).await,
+        Command::Ls(args) => deploy::ls(session, args).await,
+        Command::Logs(args) => deploy::logs(session, args).await,
         Command::Deploy(args) => deploy::deploy(session, *args).await,
         Command::Secret(command) => secret::secret(session, command).await,
         Command::Leave(args) => leave::leave(session, args).await,

@@ -1,5 +1,5 @@
 //! `longshore cache ns create | ls | inspect | update | rm`: how full namespaces behave, and how
-//! clients of Redis read them.
+//! Redis clients read them.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ Examples:
   longshore cache ns create views --consistency eventual --on-quorum-loss accept
   longshore cache ns create logins --encrypt --no-compress
 
-Keys that the namespace has already stay. Clients of Redis select it with the name of their user.")]
+Keys that the namespace has already stay. Redis clients select it with the name of their user.")]
     Create(CreateArgs),
     /// List the namespaces that have settings
     #[command(alias = "list")]
@@ -65,7 +65,7 @@ pub(super) struct CreateArgs {
     /// What becomes of a write without a quorum; fixed from now on
     #[arg(long, value_enum, default_value_t = OnQuorumLoss::Reject)]
     on_quorum_loss: OnQuorumLoss,
-    /// How long a client of Redis waits for a quorum [default: 3s]
+    /// How long a Redis client waits for a quorum [default: 3s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     write_timeout: Option<Duration>,
     /// How old the state may be that an eventual read shows [default: none]
@@ -93,7 +93,7 @@ pub(super) struct UpdateArgs {
     /// Life of keys that are written without one
     #[arg(long, value_name = "DURATION|none", value_parser = duration_or_none)]
     default_ttl: Option<Duration>,
-    /// How long a client of Redis waits for a quorum
+    /// How long a Redis client waits for a quorum
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     write_timeout: Option<Duration>,
     /// How old the state may be that an eventual read shows

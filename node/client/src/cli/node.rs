@@ -24,7 +24,7 @@ Examples:
   longshore node ls --format json"
     )]
     Ls(ListArgs),
-    /// Bring up all sessions of a dead host from their recovery points; later writes are lost
+    /// Bring up all projects of a dead host from their recovery points; later writes are lost
     #[command(after_help = "\
 Examples:
   longshore node fence cedar --dry-run
@@ -78,7 +78,7 @@ Examples:
         /// Name or id of the node
         node: String,
         /// Remove the node even if it is alive, has the only copy of some data, or has volumes of
-        /// runs. Shows what will be lost before it asks. Refused if the fleet would lose its quorum
+        /// services. Shows what will be lost before it asks. Refused if the fleet would lose its quorum
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

@@ -8,153 +8,48 @@ use clap::{Args, Subcommand};
 use longshore_core::Runtime;
 
 use super::args::{Format, FormatArgs, ListArgs};
-use super::build::{self, BuildArgs};
-use super::containers::{self, ContainersArgs, RemoveArgs, RunArgs, StopArgs};
-use super::copy::{self, CopyArgs};
-use super::engines::{self, EngineListArgs, PsArgs};
+use super::docker_verbs::{self, DockerVerb};
+use super::engines::{self, EngineListArgs};
 use super::error::{CliError, Exit};
 use super::follow;
 use super::progress;
 use super::scale::{self, ResizeArgs};
 use super::session::Session;
-use super::stats::{self, StatsArgs};
-use super::streams::{self, ExecArgs, LogsArgs};
-use super::submit::{self, PullArgs, PushArgs, RetryArgs, TagArgs};
+use super::streams::{self, LogsArgs};
+use super::submit::{self, RetryArgs};
+use longshore_api::client::ClientError;
 use longshore_api::config::units::parse_duration;
-use longshore_api::types::{OperationQuery, OperationState};
+use longshore_api::types::{ErrorCode, OperationQuery, OperationState};
 pub(super) use view::{progress as progress_of, render, render_list, unit};
+
+/// For people who expect `docker inspect`.
+const INSPECT_HINT: &str = "`longshore ps` shows containers, and `longshore op ls` lists the operations";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OpCommand {
-    /// Pull images from their registries
+    #[command(flatten)]
+    Docker(Box<DockerVerb>),
+    /// Change the number of a service's replicas
     #[command(after_help = "\
 Examples:
-  longshore op pull nginx:1.27
-  longshore op pull nginx:1.27 redis:7 --on web-1 --on web-2
-  longshore op pull registry.example:5000/app:3 --strategy local
-  longshore op pull nginx:1.27 --label disk=ssd --zone north
-  longshore op pull nginx:1.27 --replicas 2
-  longshore op pull a:1 b:1 c:1 --strategy distributed
-  longshore op pull huge:1 --min-storage 40GiB --prefer-zone north --replicas 1
-  longshore op pull nginx:1.27 --session nightly --detach")]
-    Pull(PullArgs),
-    /// Push images to their registries
-    #[command(after_help = "\
-Examples:
-  longshore op push registry.example:5000/app:3
-  longshore op push registry.example:5000/app:3 --on web-1")]
-    Push(PushArgs),
-    /// Tag an image with new names
-    #[command(after_help = "\
-Examples:
-  longshore op tag nginx:1.27 registry.example:5000/nginx:1.27
-  longshore op tag app:3 app:stable --strategy replicated")]
-    Tag(TagArgs),
-    /// Build an image from a folder, on one or more nodes
-    #[command(after_help = "\
-The folder is uploaded once, without what .dockerignore excludes. \
-Nodes that build the image fetch it from there. \
-Build arguments are stored in the operation's record: use --secret for secrets.
+  longshore scale web 5
 
-Examples:
-  longshore op build -t app:3
-  longshore op build ./app -t registry.example:5000/app:3 -t registry.example:5000/app:latest --strategy replicated
-  longshore op build ./app -f ./app/docker/Dockerfile -t app:3 --build-arg VERSION=3 --target runtime
-  longshore op build ./app -t app:3 --label disk=ssd --no-cache --detach")]
-    Build(Box<BuildArgs>),
-    /// Run containers on nodes with free capacity
-    #[command(after_help = "\
-Takes the options of docker run. Write them before IMAGE: what follows IMAGE is the container's command, \
-except for options that release 0.1.0 had. With -i, -t or -a, shows the container's output until it ends; \
-otherwise returns when all containers have started.
-
-Examples:
-  longshore op run -it --rm busybox sh
-  longshore op run nginx:1.27 --name web -p 8080:80
-  longshore op run worker:3 --replicas 3 --env LEVEL=debug --memory 512MiB --cpus 0.5
-  longshore op run nginx:1.27 --name web --replicas 3 --restart-on-failure
-  longshore op run trainer:2 --capability gpu --min-memory 32GiB
-  longshore op run busybox --on web-2 -v data:/data -- sh -c 'date > /data/now'")]
-    Run(Box<RunArgs>),
-    /// Stop containers, or runs with --restart-on-failure
-    #[command(after_help = "\
-Examples:
-  longshore op stop web
-  longshore op stop 4f1a9c --grace 1s")]
-    Stop(StopArgs),
-    /// Start stopped containers or runs; a run gets new containers
-    #[command(after_help = "\
-Examples:
-  longshore op start web")]
-    Start(ContainersArgs),
-    /// Change the number of copies of a run with --restart-on-failure
-    #[command(after_help = "\
-Examples:
-  longshore op scale web 5
-
-Exit code 5: a new copy does not start. The fleet keeps trying.")]
+Exit code 5: a new container does not start. The fleet keeps trying.")]
     Scale(ResizeArgs),
-    /// Remove containers, or runs with --restart-on-failure
-    #[command(
-        alias = "remove",
-        after_help = "\
-Examples:
-  longshore op rm web
-  longshore op rm --force web
-  longshore op ps -qa | xargs longshore op rm"
-    )]
-    Rm(RemoveArgs),
-    /// Run a command in a container on any node; exits with the command's exit code
-    #[command(after_help = "\
-Without -i the command has no standard input. To leave it running in the background, \
-press Ctrl-C, or with -t Ctrl-P Ctrl-Q.
-
-Examples:
-  longshore op exec -it web.1 sh
-  longshore op exec -i db -- psql < dump.sql
-  longshore op exec web.1 -- ls -l /
-  longshore op exec web.1 --user www -- sh -c 'echo $PATH'")]
-    Exec(ExecArgs),
-    /// Copy files between this host and a container on any node
-    #[command(after_help = "\
-Examples:
-  longshore op cp web.1:/etc/nginx/nginx.conf .
-  longshore op cp ./site web.1:/usr/share/nginx/html
-  longshore op cp db:/dumps - | tar -x")]
-    Cp(CopyArgs),
     /// Show the logs of containers on any node
     #[command(after_help = "\
 Examples:
-  longshore op logs web.1 --tail 20
-  longshore op logs web -f
-  longshore op logs web --since 10m --timestamps")]
+  longshore logs web.1 --tail 20
+  longshore logs web -f
+  longshore logs web --since 10m --timestamps")]
     Logs(LogsArgs),
-    /// List the containers of all nodes; those of an unreachable engine as last seen
-    #[command(after_help = "\
-Examples:
-  longshore op ps
-  longshore op ps --all --on web-2
-  longshore op ps --format json")]
-    Ps(PsArgs),
-    /// Show the resource usage of running containers, updated every second
-    #[command(after_help = "\
-Examples:
-  longshore op stats
-  longshore op stats web.1 db --no-stream")]
-    Stats(StatsArgs),
-    /// List the images of all nodes; those of an unreachable engine as last seen
-    #[command(after_help = "\
-Examples:
-  longshore op images
-  longshore op images --on web-2 --format json")]
-    Images(EngineListArgs),
     /// List the volumes of all nodes; those of an unreachable engine as last seen
     #[command(after_help = "\
 Examples:
   longshore op volumes
   longshore op volumes --on web-2")]
     Volumes(EngineListArgs),
-    /// List runs with --restart-on-failure, and where their containers are
+    /// List the services, and where their containers are
     #[command(after_help = "\
 Examples:
   longshore op runs
@@ -200,7 +95,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore op wait op-171-42-0 op-3-7-1
-  longshore op wait $(longshore op pull nginx:1.27 --detach)")]
+  longshore op wait $(longshore pull nginx:1.27 --detach)")]
     Wait {
         /// Operation ids, as listed by `longshore op ls`
         #[arg(required = true, value_name = "ID")]
@@ -209,7 +104,7 @@ Examples:
     /// Show the progress of an operation until it ends
     #[command(after_help = "\
 Examples:
-  longshore op watch $(longshore op pull nginx:1.27 --detach)")]
+  longshore op watch $(longshore pull nginx:1.27 --detach)")]
     Watch {
         /// Operation id, as listed by `longshore op ls`
         id: String,
@@ -261,21 +156,9 @@ fn parse_filter(text: &str) -> Result<Filter, String> {
 
 pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<(), CliError> {
     match command {
-        OpCommand::Pull(args) => submit::pull(session, args).await,
-        OpCommand::Push(args) => submit::push(session, args).await,
-        OpCommand::Tag(args) => submit::tag(session, args).await,
-        OpCommand::Build(args) => build::build(session, *args).await,
-        OpCommand::Run(args) => containers::run(session, *args).await,
-        OpCommand::Stop(args) => containers::stop(session, args).await,
-        OpCommand::Start(args) => containers::start(session, args).await,
+        OpCommand::Docker(verb) => docker_verbs::run(session, *verb).await,
         OpCommand::Scale(args) => scale::resize(session, args).await,
-        OpCommand::Rm(args) => containers::remove(session, args).await,
-        OpCommand::Cp(args) => copy::copy(session, args).await,
-        OpCommand::Exec(args) => streams::exec(session, args).await,
         OpCommand::Logs(args) => streams::logs(session, args).await,
-        OpCommand::Ps(args) => engines::ps(session, args).await,
-        OpCommand::Stats(args) => stats::stats(session, args).await,
-        OpCommand::Images(args) => engines::images(session, args).await,
         OpCommand::Volumes(args) => engines::volumes(session, args).await,
         OpCommand::Runs(list) => engines::runs(session, list).await,
         OpCommand::Retry(args) => submit::retry(session, args).await,
@@ -320,7 +203,11 @@ pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<
             })
         }
         OpCommand::Inspect { id, format } => {
-            let operation = session.client.inspect_operation(&id).await.map_err(with_list_hint)?;
+            let operation = session.client.inspect_operation(&id).await.map_err(|error| {
+                let is_no_id =
+                    matches!(&error, ClientError::Api { error, .. } if error.code == ErrorCode::Invalid);
+                if is_no_id { CliError::from(error).hint(INSPECT_HINT) } else { with_list_hint(error) }
+            })?;
             session.show(format.format, &operation, render)
         }
         OpCommand::Watch { id, output } => {

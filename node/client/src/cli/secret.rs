@@ -59,10 +59,9 @@ pub(super) async fn secret(session: &mut Session<'_>, command: SecretCommand) ->
             let view = session.client.set_secret(&name, &NewSecret { value: BASE64.encode(&value) }).await?;
             session.show(format.format, &view, |view, _| match &view.used_by[..] {
                 [] => format!("{name} is set\n"),
-                users => format!(
-                    "{name} is set; a new value goes to {}: see `longshore deploy ls`\n",
-                    users.join(", ")
-                ),
+                users => {
+                    format!("{name} is set; a new value goes to {}: see `longshore ls`\n", users.join(", "))
+                }
             })
         }
         SecretCommand::Ls(list) => ls(session, list).await,

@@ -1,4 +1,4 @@
-//! `longshore init | join | run`: builds a configuration from flags, and passes it to
+//! `longshore init | join | serve`: builds a configuration from flags, and passes it to
 //! [`ServerCommands`].
 
 use std::fmt::{self, Display};

@@ -50,10 +50,11 @@ pub(super) fn check(data_dir: &Path) -> Result<(), CliError> {
     let usage = |message: String| CliError::new(Exit::Usage, message);
     if !Path::new(SYSTEMD).is_dir() {
         return Err(usage("systemd does not run on this host".to_owned())
-            .hint("this needs the service; without it, have your service manager run `longshore run`"));
+            .hint("this needs the service; without it, have your service manager run `longshore serve`"));
     }
     if let Err(why) = systemctl(&["cat", UNIT]) {
-        return Err(usage(format!("this host has no {UNIT}: {why}")).hint("install the Debian package"));
+        return Err(usage(format!("this host has no {UNIT}: {why}"))
+            .hint("install the Debian package, or run install.sh of the release archive"));
     }
     match data_dir == Path::new(SYSTEM_DATA_DIR) {
         true => Ok(()),

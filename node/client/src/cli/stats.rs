@@ -1,4 +1,4 @@
-//! `longshore op stats`: the resource usage of running containers.
+//! `longshore stats`: the resource usage of running containers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +63,7 @@ async fn sample(session: &mut Session<'_>, args: &StatsArgs) -> Result<UsageList
     let is = |name: &String, used: &UsageView| used.container == *name || used.id.starts_with(name);
     if let Some(unknown) = args.names.iter().find(|name| !list.containers.iter().any(|used| is(name, used))) {
         let error = CliError::new(Exit::Failed, format!("there is no running container {unknown:?}"));
-        return Err(error.hint("`longshore op ps --all` lists the containers"));
+        return Err(error.hint("`longshore ps --all` lists the containers"));
     }
     list.containers.retain(|used| args.names.is_empty() || args.names.iter().any(|name| is(name, used)));
     Ok(list)

@@ -1,4 +1,4 @@
-//! `longshore op logs | exec`: shows the output of containers, and of commands in them.
+//! `longshore logs | exec`: shows the output of containers, and of commands in them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 pub(super) struct LogsArgs {
-    /// Name or id of a container, or of a run to show all its copies
+    /// Name or id of a container, or of a service to show all its containers
     name: String,
     #[command(flatten)]
     options: LogOptions,
@@ -47,6 +47,19 @@ pub(super) struct LogOptions {
     /// Do not show the container's name before each line
     #[arg(long)]
     no_prefix: bool,
+}
+
+impl LogOptions {
+    pub(super) fn query(&self) -> LogsQuery {
+        LogsQuery {
+            follow: self.follow,
+            tail: self.tail,
+            since_ms: None,
+            last_s: self.since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX).max(1)),
+            timestamps: self.timestamps,
+            on: self.on.clone(),
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -85,15 +98,16 @@ pub(super) async fn logs_of(
     name: String,
     args: LogOptions,
 ) -> Result<(), CliError> {
-    let query = LogsQuery {
-        follow: args.follow,
-        tail: args.tail,
-        since_ms: None,
-        last_s: args.since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX).max(1)),
-        timestamps: args.timestamps,
-        on: args.on,
-    };
-    let watch = session.client.logs(&name, &query).await.map_err(with_list_hint)?;
+    let watch = session.client.logs(&name, &args.query()).await.map_err(with_list_hint)?;
+    print_logs(session, name, &args, watch).await
+}
+
+pub(super) async fn print_logs(
+    session: &mut Session<'_>,
+    name: String,
+    args: &LogOptions,
+    watch: Watch<OutputView>,
+) -> Result<(), CliError> {
     let prefixes = if args.no_prefix { Prefixes::Never } else { Prefixes::Several { exact: name } };
     let mut printer = Printer::new(prefixes, session.terminal.stdout_colour);
     match show(session, watch, &mut printer).await? {
@@ -162,7 +176,7 @@ pub(super) fn without_dashes(mut command: Vec<String>) -> Vec<String> {
 }
 
 pub(super) fn with_list_hint(error: impl Into<CliError>) -> CliError {
-    error.into().or_hint("`longshore op ps` lists the containers")
+    error.into().or_hint("`longshore ps` lists the containers")
 }
 
 pub(super) enum StreamEnd {

@@ -178,6 +178,16 @@ impl SubmitArgs {
         self.session.as_deref()
     }
 
+    /// For a further operation of the same command, which needs a key of its own.
+    pub(super) fn for_step(&self, step: &str) -> Self {
+        let idempotency_key = self.idempotency_key.as_ref().map(|key| format!("{key}-{step}"));
+        Self { idempotency_key, session: self.session.clone(), ..*self }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     pub(super) fn is_detached(&self) -> bool {
         self.detach
     }
@@ -191,7 +201,7 @@ impl SubmitArgs {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Copy, Args)]
 pub(super) struct OutputArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = Format::Table)]

@@ -115,7 +115,7 @@ impl ContextFetcher<'_> {
                 ContextAvailability::Missing => {}
                 ContextAvailability::Silent(why) => {
                     holder_error = Some(format!(
-                        "node {name} has it but does not answer ({why}); restart that node, or repeat `longshore op build`"
+                        "node {name} has it but does not answer ({why}); restart that node, or repeat `longshore build`"
                     ));
                 }
             }
@@ -137,7 +137,7 @@ impl ContextFetcher<'_> {
         match holder_error.or(transfer_error) {
             Some(why) => Err(unavailable(why)),
             None if unanswered > 0 => Err(unavailable(format!(
-                "{unanswered} nodes that may have it do not answer; restart them, or repeat `longshore op build`"
+                "{unanswered} nodes that may have it do not answer; restart them, or repeat `longshore build`"
             ))),
             None => Ok(None),
         }

@@ -138,7 +138,7 @@ impl Lifecycle {
         let container = self.inspect(id).await?;
         if is_job(&container, self.project_of(&container).await?.as_ref()) {
             let reason =
-                format!("the job {0} runs; wait for it, or use `longshore op stop {0}`", container.name);
+                format!("the job {0} runs; wait for it, or use `longshore stop {0}`", container.name);
             return Err(EngineError::Host { reason });
         }
         self.stop(&container).await

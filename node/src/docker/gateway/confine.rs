@@ -137,7 +137,7 @@ pub fn check(body: &Body, host_paths: Option<HostPaths<'_>>) -> Result<Reference
     Ok(checker.found)
 }
 
-/// Checks the options of `longshore op run` for a client without the permission `host`, as
+/// Checks the options of `longshore run` for a client without the permission `host`, as
 /// [`check`] does for `docker run`. The result names no containers.
 ///
 /// # Errors

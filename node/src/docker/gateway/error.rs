@@ -113,7 +113,7 @@ impl Refusal {
             Self::Unchecked { request, .. }
                 if ["/session", "/grpc", "/build"].iter().any(|path| request.contains(path)) =>
             {
-                Some("longshore op build .".to_owned())
+                Some("longshore build .".to_owned())
             }
             Self::Unchecked { user, .. } => Some(can(user, Permission::Engine)),
             Self::Confined { hint, .. } | Self::Unknown { hint, .. } | Self::Policy { hint, .. } => {

@@ -21,7 +21,7 @@ fn refusals_say_what_to_do() {
             unchecked("POST /session"),
             403,
             "Longshore cannot check POST /session, so it needs the permission engine, which alice does not \
-             have\nhint: longshore op build .",
+             have\nhint: longshore build .",
         ),
         (
             unchecked("POST /swarm/init"),

@@ -66,7 +66,7 @@ async fn unknown_request_needs_the_permission_engine() {
     let site = developer();
     let (status, text) = site.ask(session).await;
     assert_eq!(status, 403);
-    assert!(text.contains("alice does not have (audit event e-0-5)\\nhint: longshore op build ."), "{text}");
+    assert!(text.contains("alice does not have (audit event e-0-5)\\nhint: longshore build ."), "{text}");
     assert!(site.journal.take().iter().any(|line| line.starts_with("refused PERMISSION_DENIED")));
     let site = Site::new(user("alice", "admin", None));
     assert_eq!(site.ask(session).await.0, 201);

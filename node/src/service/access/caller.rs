@@ -209,6 +209,6 @@ fn way_out(denial: &Denial) -> String {
         Denial::Node { .. } => {
             "choose a node with --on; `longshore access whoami` shows the labels that it must have".to_owned()
         }
-        Denial::Owner { .. } => "`longshore op ps` shows the owner of each container".to_owned(),
+        Denial::Owner { .. } => "`longshore ps` shows the owner of each container".to_owned(),
     }
 }

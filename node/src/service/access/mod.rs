@@ -15,11 +15,11 @@ mod views;
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use longshore_api::service::AccessService;
 use longshore_api::types::*;
 use longshore_core::access_token::AccessToken;
 use longshore_core::{FormatLevel, Runtime};
+use longshore_macros::service;
 use longshore_model::access::{BUILT_IN, CertificateSerial, Grant, Permission, Permissions, Role, Target};
 use longshore_model::audit::{AccessEdit, EventKind, Subject};
 use longshore_model::control::{AccessChange, AccessCommand, AccessControl, AuthorityRecord, Command};
@@ -48,7 +48,7 @@ fn no_such_role(name: &str) -> ApiError {
         .hint("`longshore access role ls` lists the roles")
 }
 
-#[async_trait]
+#[service]
 impl AccessService for Service {
     async fn list_users(&self) -> Result<Vec<UserView>, ApiError> {
         self.linearize().await?;

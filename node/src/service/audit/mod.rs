@@ -6,11 +6,11 @@ mod views;
 
 use std::collections::VecDeque;
 
-use async_trait::async_trait;
 use futures_util::stream;
 use longshore_api::service::{ApiStream, AuditService};
 use longshore_api::types::*;
 use longshore_core::Runtime;
+use longshore_macros::service;
 use longshore_model::access::{Permission, Target};
 use longshore_model::audit::{Exporter, Positions};
 
@@ -23,7 +23,7 @@ use crate::fleet::audit::{AuditFault, Batch, EventFilter, EventPage, Follower, S
 const EVENTS_DEFAULT: u32 = 100;
 const EVENTS_MAX: u32 = 1_000;
 
-#[async_trait]
+#[service]
 impl AuditService for Service {
     async fn list_events(&self, query: AuditQuery) -> Result<AuditPage, ApiError> {
         self.permit(Permission::Audit, Target::default()).await?;

@@ -2,10 +2,10 @@
 //!
 //! Must never: return or log a password.
 
-use async_trait::async_trait;
 use longshore_api::service::RegistryService;
 use longshore_api::types::*;
 use longshore_core::Runtime;
+use longshore_macros::service;
 use longshore_model::control::{Command, CredentialRecord};
 use longshore_model::image::{DEFAULT_REGISTRY, ImageReference};
 
@@ -33,7 +33,7 @@ fn registry_name(text: &str) -> Result<String, ApiError> {
     })
 }
 
-#[async_trait]
+#[service]
 impl RegistryService for Service {
     async fn list_registries(&self) -> Result<Vec<RegistryView>, ApiError> {
         self.linearize().await?;

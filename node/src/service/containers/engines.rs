@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use futures_util::StreamExt;
 use longshore_api::service::EngineService;
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::EngineReport;
 use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::container::ACTOR_LABEL;
 use longshore_model::control::owner_name;
 use longshore_model::operations::{ContainerTarget, CopyId, Origin};
@@ -65,7 +65,7 @@ impl<T> FleetReplies<T> {
 /// A container, and its node.
 pub(in crate::service) type LocatedContainer = (NodeId, Container);
 
-#[async_trait]
+#[service]
 impl EngineService for Service {
     async fn list_containers(&self, query: EngineQuery) -> Result<ContainerList, ApiError> {
         let asked = self.all_containers(query.on.as_deref()).await?;
@@ -292,7 +292,7 @@ impl Service {
         let message = format!("there is no container {name:?} {place}");
         let error = ApiError::new(ErrorCode::NotFound, message);
         match missing {
-            [] => error.hint("`longshore op ps` lists the containers"),
+            [] => error.hint("`longshore ps` lists the containers"),
             missing => {
                 let names = self.missing_view(missing.to_vec());
                 let names: Vec<String> = names.into_iter().map(|missing| missing.node).collect();

@@ -1,11 +1,11 @@
 //! Live output of containers, and of commands in them, from any node's engine.
 
-use async_trait::async_trait;
 use data_encoding::BASE64;
 use futures_util::stream::{self, StreamExt};
 use longshore_api::service::{ApiStream, OutputService};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};
 use tokio::sync::mpsc;
@@ -36,7 +36,7 @@ struct Source {
     ended: bool,
 }
 
-#[async_trait]
+#[service]
 impl OutputService for Service {
     async fn logs(&self, name: String, query: LogsQuery) -> Result<ApiStream<OutputView>, ApiError> {
         let LogsQuery { follow, tail, since_ms, last_s, timestamps, on } = query;
@@ -160,7 +160,7 @@ fn check_running(container: &Container) -> Result<(), ApiError> {
         true => Ok(()),
         false => {
             let message = format!("container {} is not running", container.name);
-            Err(ApiError::new(ErrorCode::Conflict, message).hint("`longshore op logs` shows its output"))
+            Err(ApiError::new(ErrorCode::Conflict, message).hint("`longshore logs` shows its output"))
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use longshore_api::service::RunService;
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::{Permission, Rights};
 use longshore_model::control::ControlState;
 use longshore_model::operations::placement::{Candidate, eligible};
@@ -24,7 +24,7 @@ use crate::service::operations::{operation_error, refused};
 use crate::service::policy::checks::{POLICY_RETRIES, policy_keeps_changing};
 use crate::service::views::name_of;
 
-#[async_trait]
+#[service]
 impl RunService for Service {
     async fn list_runs(&self) -> Result<Vec<RunView>, ApiError> {
         Ok(self.kept().await?.iter().map(|kept| self.run_view(kept)).collect())
@@ -46,7 +46,7 @@ impl RunService for Service {
                 setup.project
             );
             let hint = format!(
-                "`longshore deploy rm {}`, or deploy it without the service and with --prune",
+                "`longshore down {}`, or deploy it without the service and with --prune",
                 setup.project
             );
             return Err(ApiError::new(ErrorCode::Conflict, message).hint(hint));

@@ -157,7 +157,7 @@ impl Service {
             list_names(&copies)
         );
         Err(ApiError::new(ErrorCode::Conflict, message).hint(format!(
-            "move them with `longshore session move`, or remove them with `longshore op rm`, {hint}"
+            "move them with `longshore project move`, or remove them with `longshore rm`, {hint}"
         )))
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::MetricsService;
 use longshore_api::types::*;
+use longshore_macros::service;
 
 use crate::service::Service;
 
-#[async_trait]
+#[service]
 impl MetricsService for Service {
     async fn metrics(
         &self,

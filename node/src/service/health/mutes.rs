@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use longshore_api::config::keys::nearest;
 use longshore_api::service::{MuteService, StatusService};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::control::{Command, Mute, MuteCommand, Muted};
 
@@ -15,7 +15,7 @@ use crate::fleet::membership::formats::until_agreed;
 use crate::service::views::name_of;
 use crate::service::{Service, group_error};
 
-#[async_trait]
+#[service]
 impl MuteService for Service {
     async fn mute_problem(&self, request: MuteRequest) -> Result<FleetHealth, ApiError> {
         let MuteRequest { code, nodes, for_ms } = request;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use longshore_api::overview::{Answers, Page, PageAnswers};
 use longshore_api::service::{
@@ -15,6 +14,7 @@ use longshore_api::service::{
 use longshore_api::types::*;
 use longshore_core::runtime::JoinHandle;
 use longshore_core::{Instant, Runtime};
+use longshore_macros::service;
 use parking_lot::Mutex;
 
 use super::problems::Problem;
@@ -53,7 +53,7 @@ pub(in crate::service) struct Overviews {
     slow: Arc<Mutex<SlowAnswers>>,
 }
 
-#[async_trait]
+#[service]
 impl OverviewService for Service {
     async fn overview(&self) -> Result<OverviewDocument, ApiError> {
         let mut last = self.overviews.last.lock().await;

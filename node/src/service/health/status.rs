@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use data_encoding::HEXLOWER;
 use futures_util::future::join;
 use longshore_api::service::StatusService;
@@ -11,6 +10,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{FormatLevel, Instant, NodeId};
+use longshore_macros::service;
 use longshore_model::control::ControlState;
 
 use super::problems::{Code, Problem};
@@ -31,7 +31,7 @@ const SKEW_WARNING_MS: i64 = 5_000;
 /// Memory is low if less than one part of this many is free.
 const MEMORY_LOW_PART: u64 = 20;
 
-#[async_trait]
+#[service]
 impl StatusService for Service {
     async fn status(&self) -> Result<StatusView, ApiError> {
         let (problems, mut gaps) = (self.problems_without_far_gaps().await, self.work.points.gaps_here());

@@ -2,11 +2,11 @@
 
 mod namespaces;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use longshore_api::service::KeyService;
 use longshore_api::types::*;
 use longshore_core::{Blob, Instant};
+use longshore_macros::service;
 use longshore_model::keys::limits::{check_key, check_namespace, check_ttl, check_value};
 use longshore_model::keys::{Condition, KeyCommand, KeyError, KeyReply, Lifetime, Scan};
 
@@ -17,7 +17,7 @@ use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 /// Number of keys on a page if the request has no limit.
 const PAGE_DEFAULT: u32 = 100;
 
-#[async_trait]
+#[service]
 impl KeyService for Service {
     async fn get_key(&self, namespace: String, key: Vec<u8>) -> Result<Option<KeyValue>, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;

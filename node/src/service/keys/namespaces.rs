@@ -1,10 +1,10 @@
 //! Settings of namespaces.
 
-use async_trait::async_trait;
 use futures_util::StreamExt;
 use longshore_api::service::NamespaceService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
+use longshore_macros::service;
 use longshore_model::control::{
     CacheCommand, Command, Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceOptions,
     NamespaceSettings, OptionsChange, WRITE_TIMEOUT_MS,
@@ -23,7 +23,7 @@ const TTL_DEFAULT_MS: u64 = 3_600_000;
 const ACTIVE_MAX: usize = 100;
 const MEASURED_AT_ONCE: usize = 25;
 
-#[async_trait]
+#[service]
 impl NamespaceService for Service {
     async fn list_namespaces(&self) -> Result<Vec<NamespaceView>, ApiError> {
         self.linearize().await?;

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::DepartureService;
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{Availability, MemberStatus, NodeChange};
 use longshore_core::voters::can_spare;
 use longshore_core::{Instant, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::control::Command;
 use longshore_model::operations::{Origin, Verdict};
@@ -35,7 +35,7 @@ const SUSPECT_WITHIN: Duration = Duration::from_secs(1);
 const FAILED_WITHIN: Duration = Duration::from_secs(20);
 const STATE_POLL: Duration = Duration::from_millis(100);
 
-#[async_trait]
+#[service]
 impl DepartureService for Service {
     async fn node_work(&self, node: String) -> Result<NodeWorkView, ApiError> {
         self.linearize().await?;

@@ -5,13 +5,13 @@ mod recovery;
 mod snapshot;
 mod tokens;
 
-use async_trait::async_trait;
 use longshore_api::service::NodeService;
 use longshore_api::types::*;
 use longshore_core::membership::{
     Availability, AvailabilityNote, AvailabilityOrder, NodeChange, NodeRecord, Override,
 };
 use longshore_core::{NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::control::Command;
 
@@ -22,7 +22,7 @@ pub(super) fn no_such_node(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::NotFound, error.to_string()).hint("`longshore node ls` lists the nodes")
 }
 
-#[async_trait]
+#[service]
 impl NodeService for Service {
     async fn list_nodes(&self) -> Result<NodeList, ApiError> {
         let stale = !self.linearize_briefly().await;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::RecoveryService;
 use longshore_api::types::*;
 use longshore_core::machine::Member;
 use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::control::{Command, ControlState, RecoveryEvent, RecoveryOrder};
 use longshore_raft::consensus::restart::LogPosition;
 use longshore_raft::transport::{Lane, TransportError};
@@ -36,7 +36,7 @@ struct FleetSurvey {
     groups: Vec<LostGroup>,
 }
 
-#[async_trait]
+#[service]
 impl RecoveryService for Service {
     async fn recovery(&self) -> Result<RecoveryView, ApiError> {
         let has_quorum = self.linearize_briefly().await;

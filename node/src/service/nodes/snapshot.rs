@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use longshore_api::service::{ApiStream, SnapshotService};
 use longshore_api::snapshot::{FORMAT, Manifest, PartMetadata, SnapshotWriter};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, GroupId, Runtime};
+use longshore_macros::service;
 use longshore_model::control::ControlState;
 use longshore_raft::consensus::restart::GroupImage;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -25,7 +25,7 @@ const NOTE_STALE: &str = "Read from local copies, which may have been behind.";
 
 type Pieces = mpsc::Sender<Result<Bytes, ApiError>>;
 
-#[async_trait]
+#[service]
 impl SnapshotService for Service {
     async fn save_snapshot(&self, query: SnapshotQuery) -> Result<ApiStream<Bytes>, ApiError> {
         let busy = || ApiError::new(ErrorCode::Busy, "this node is already saving another snapshot");
@@ -56,7 +56,7 @@ impl SnapshotService for Service {
         });
         Ok(Box::pin(futures_util::stream::unfold(received, |mut received| async {
             received.recv().await.map(|piece| (piece, received))
-        })))
+        })) as ApiStream<_>)
     }
 }
 

@@ -1,13 +1,13 @@
 //! Join tokens. This node creates the secret, and sends only its hash to the other nodes and the
 //! log.
 
-use async_trait::async_trait;
 use longshore_api::config::addresses::join_command;
 use longshore_api::service::TokenService;
 use longshore_api::types::*;
 use longshore_core::Runtime;
 use longshore_core::machine::LogTime;
 use longshore_core::token::{JoinToken, TokenId, TokenSecret};
+use longshore_macros::service;
 use longshore_model::control::token::TTL_MAX_MS;
 use longshore_model::control::{Command, TokenRecord, TokenState as State};
 
@@ -17,7 +17,7 @@ use crate::service::Service;
 /// Lifetime of a token if the request has none.
 const TTL_DEFAULT_MS: u64 = 3_600_000;
 
-#[async_trait]
+#[service]
 impl TokenService for Service {
     async fn create_token(&self, request: TokenCreate) -> Result<TokenCreated, ApiError> {
         let ttl_ms = request.ttl_ms.unwrap_or(TTL_DEFAULT_MS);

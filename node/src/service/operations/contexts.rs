@@ -1,10 +1,10 @@
 //! Build contexts of this node: receives them from clients, lists them, and finds them.
 
-use async_trait::async_trait;
 use data_encoding::BASE64;
 use futures_util::StreamExt;
 use longshore_api::service::{ApiStream, BuildContextService};
 use longshore_api::types::*;
+use longshore_macros::service;
 use longshore_model::build::ExtraBuildOptions;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{BuildArg, BuildContext, BuildSpec, Builder};
@@ -72,7 +72,7 @@ fn context_error(error: impl Into<ContextError>) -> ApiError {
     }
 }
 
-#[async_trait]
+#[service]
 impl BuildContextService for Service {
     async fn list_contexts(&self) -> Result<ContextList, ApiError> {
         let limits = self.work.contexts.limits();
@@ -189,5 +189,5 @@ impl Service {
 
 fn no_context(digest: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("this node does not have the build context {digest}"))
-        .hint("send it to this node first: `longshore op build`, or POST /v1/contexts")
+        .hint("send it to this node first: `longshore build`, or POST /v1/contexts")
 }

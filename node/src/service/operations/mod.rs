@@ -10,10 +10,10 @@ pub(super) mod watch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use longshore_api::service::{ApiStream, OperationService};
 use longshore_api::types::*;
 use longshore_core::{Instant, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::access::{Permission, Rights, Target};
 use longshore_model::operations::placement::PlacementConstraints;
 use longshore_model::operations::{
@@ -45,7 +45,7 @@ const NEWER_MAX: u32 = 100;
 /// Longest idempotency key, in bytes. A UUID has 36.
 const KEY_BYTES_MAX: usize = 255;
 
-#[async_trait]
+#[service]
 impl OperationService for Service {
     async fn submit_operation(
         &self,

@@ -142,9 +142,8 @@ impl Service {
             {
                 let message =
                     format!("container {} is a copy of run {run}, which the fleet keeps up", container.name);
-                return Err(ApiError::new(ErrorCode::Conflict, message).hint(format!(
-                    "stop or remove the run: `longshore op stop {run}`, `longshore op rm {run}`"
-                )));
+                return Err(ApiError::new(ErrorCode::Conflict, message)
+                    .hint(format!("stop or remove the run: `longshore stop {run}`, `longshore rm {run}`")));
             }
         }
         Ok(found.iter().map(|(node, container)| (target(container), *node)).unzip())

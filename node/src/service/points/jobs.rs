@@ -134,7 +134,7 @@ impl Service {
         }
         let again = match &draft.source {
             Some((point, _)) => format!("longshore point restore {} --force", point.id),
-            None => format!("longshore session undo {name}"),
+            None => format!("longshore project undo {name}"),
         };
         Err(conflict(format!("the project {name} is not deployed, so nothing would use its volumes"))
             .hint(format!("deploy its compose file, and then run `{again}`")))
@@ -227,7 +227,7 @@ impl Service {
             let named =
                 draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
             let named =
-                named.map(|(point, _)| format!("longshore session failover {name} --point {}", point.id));
+                named.map(|(point, _)| format!("longshore project failover {name} --point {}", point.id));
             let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
             conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
                 Some(command) => format!("bring it up elsewhere with `{command}`"),
@@ -321,7 +321,7 @@ impl Service {
                     draft.name(),
                     self.node_name(home)
                 ))
-                .hint(format!("move it afterwards with `longshore session move {}`", draft.name())));
+                .hint(format!("move it afterwards with `longshore project move {}`", draft.name())));
             }
             (Some(home), _) => vec![self.check_responds(&draft, home)?],
         };
@@ -341,13 +341,13 @@ impl Service {
             // The end of the lease proves what the operator would have to confirm.
             (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
             (true, true) => {
-                let hint = format!("`longshore session move {name}` loses nothing");
+                let hint = format!("`longshore project move {name}` loses nothing");
                 return Err(conflict(format!("{host} is not off: it has just responded")).hint(hint));
             }
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");
                 return Err(conflict(message).hint(format!(
-                    "make sure that {host} is off, then run `longshore session failover {name} --confirmed-off`"
+                    "make sure that {host} is off, then run `longshore project failover {name} --confirmed-off`"
                 )));
             }
             _ => {}

@@ -5,11 +5,11 @@ mod jobs;
 pub(super) mod sessions;
 pub(super) mod views;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use longshore_api::service::{ApiStream, PointService};
 use longshore_api::types::*;
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::sessions::*;
 
@@ -23,7 +23,7 @@ use crate::points::{Duty, Failure, Gap};
 /// Most problems about points. `longshore session ls` shows all.
 const PROBLEMS_MAX: usize = 8;
 
-#[async_trait]
+#[service]
 impl PointService for Service {
     async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError> {
         let name = parse_session(&session)?;

@@ -1,9 +1,9 @@
 //! Sessions as the unit of backup: their settings and state, and new runs that join them.
 
-use async_trait::async_trait;
 use longshore_api::service::SessionService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
+use longshore_macros::service;
 use longshore_model::access::{Permission, Target};
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::{RunSpec, SessionId, Upkeep};
@@ -19,7 +19,7 @@ use crate::service::operations::requested_work::RequestedWork;
 use crate::service::policy::checks::shown_session;
 use crate::service::{Service, group_error};
 
-#[async_trait]
+#[service]
 impl SessionService for Service {
     async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError> {
         self.until_sessions_are_known().await?;
@@ -140,7 +140,7 @@ fn update_of(edit: SessionEdit) -> Result<SessionUpdate, ApiError> {
 }
 
 pub(super) fn session_error(name: &SessionId, error: SessionError) -> ApiError {
-    let inspect = format!("see `longshore session inspect {name}`");
+    let inspect = format!("see `longshore project inspect {name}`");
     let (code, hint) = match &error {
         SessionError::Unknown => {
             (ErrorCode::NotFound, "`longshore session ls` lists the sessions".to_owned())
@@ -151,7 +151,7 @@ pub(super) fn session_error(name: &SessionId, error: SessionError) -> ApiError {
         SessionError::NoVolumes => (
             ErrorCode::Conflict,
             format!(
-                "start one with `longshore op run IMAGE --session {name} -v NAME:PATH --restart-on-failure`"
+                "start one with `longshore run --session {name} -v NAME:PATH --restart-on-failure IMAGE`"
             ),
         ),
         SessionError::HasPoints => (ErrorCode::Conflict, "use --force to remove them too".to_owned()),

@@ -5,10 +5,10 @@ pub(super) mod checks;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::{EngineService, PolicyService};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
+use longshore_macros::service;
 use longshore_model::access::{Permission, Target};
 use longshore_model::authorization::authorize;
 use longshore_model::control::{Command, PolicyChange, PolicyCommand, PolicyRecord, Reply};
@@ -36,7 +36,7 @@ fn view(record: &PolicyRecord) -> PolicyView {
     PolicyView { revision, document: toml, set_by: by.to_string(), set_at_ms: unix_ms, note }
 }
 
-#[async_trait]
+#[service]
 impl PolicyService for Service {
     async fn policy(&self, revision: Option<u64>) -> Result<PolicyView, ApiError> {
         self.linearize().await?;
@@ -182,8 +182,9 @@ impl Service {
         };
         self.until_shown().await?;
         self.core.group.with_state(|state| state.policy.get(revision).map(view)).ok_or_else(|| {
-            let message = format!("the policy was set as revision {revision}, and changed often since");
-            ApiError::new(ErrorCode::Conflict, message)
+            let message =
+                format!("the policy was saved as revision {revision}, but later changes have replaced it");
+            ApiError::new(ErrorCode::Conflict, message).hint("see `longshore policy log`")
         })
     }
 }

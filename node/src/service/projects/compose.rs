@@ -140,7 +140,7 @@ impl Service {
             notes.extend((!keys.is_empty()).then(|| {
                 format!(
                     "the volume {name} on {host} keeps its old {keys}; to create it anew and lose its data, run \
-                     `longshore deploy rm {project}`, then `docker volume rm {name}` there, and deploy again"
+                     `longshore down {project}`, then `docker volume rm {name}` there, and deploy again"
                 )
             }));
         }

@@ -284,7 +284,7 @@ impl Service {
                 (all, Some(other)) if other != node => {
                     let (project, [there, other]) = (plan.name, [node, other].map(|it| self.node_name(it)));
                     let hint = format!(
-                        "deploy with --take-over and without --on; then `longshore session move {project} --to {other}` \
+                        "deploy with --take-over and without --on; then `longshore project move {project} --to {other}` \
                          moves its data"
                     );
                     return Err(conflict(format!("Compose runs {project} on {there}: {}", names(all)), hint));
@@ -392,7 +392,7 @@ impl Service {
         }
         if let Some(first) = survey.conflicts.first() {
             let hint = format!(
-                "fetch the container's version with `longshore op cp`, deploy, and change it again; or give the mount \
+                "fetch the container's version with `longshore cp`, deploy, and change it again; or give the mount \
                  `x-longshore: {{data: true}}`, which keeps what {node} has"
             );
             return Err(conflict(first.clone(), hint));

@@ -234,10 +234,11 @@ impl Service {
                 let hint = match (known.and_then(Project::folder_without_points), known) {
                     (None, Some(Project { name, services, .. })) if !services.is_empty() => {
                         let to = request.on.as_deref().unwrap_or("NODE");
-                        format!("move it with `longshore session move {name} --to {to}`")
+                        format!("move it with `longshore project move {name} --to {to}`")
                     }
-                    _ => "copy its data yourself, and run `longshore deploy rm PROJECT --forget-data` first"
-                        .into(),
+                    _ => {
+                        "copy its data yourself, and run `longshore down PROJECT --forget-data` first".into()
+                    }
                 } + "; --move-without-data is for a host that is away";
                 return Err(conflict(
                     format!("the project cannot leave {}: {pin} is there", self.node_name(node)),
@@ -288,7 +289,7 @@ impl Service {
         let (there, here) = (self.node_name(node), self.node_name(home));
         let reunite = match is_away(node) {
             true => format!("to keep it, bring {there} back first"),
-            false => format!("to keep it, first run `longshore session move {} --to {there}`", project.name),
+            false => format!("to keep it, first run `longshore project move {} --to {there}`", project.name),
         };
         Err(conflict(
             format!("{pin} has stayed on {there}, and the project's other data is on {here}"),

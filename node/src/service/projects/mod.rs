@@ -18,9 +18,9 @@ mod services;
 mod stores;
 mod views;
 
-use async_trait::async_trait;
 use longshore_api::service::ProjectService;
 use longshore_api::types::*;
+use longshore_macros::service;
 use longshore_model::access::{Permission, Target};
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{ProjectChange, ProjectError, ProjectInfo, ProjectReply};
@@ -38,7 +38,7 @@ fn conflict(message: String, hint: impl Into<String>) -> ApiError {
 }
 
 fn no_project(name: &str) -> ApiError {
-    ApiError::new(ErrorCode::NotFound, format!("there is no project {name:?}")).hint("longshore deploy ls")
+    ApiError::new(ErrorCode::NotFound, format!("there is no project {name:?}")).hint("longshore ls")
 }
 
 fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
@@ -48,13 +48,13 @@ fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
             ApiError::new(ErrorCode::Busy, format!("other deploys keep changing {name}"))
         }
         ProjectError::Busy => ApiError::new(ErrorCode::Conflict, error.to_string())
-            .hint(format!("longshore session inspect {name}")),
+            .hint(format!("longshore project inspect {name}")),
         ProjectError::Invalid(why) => invalid(why),
         ProjectError::Refused(refusal) => refused(*refusal),
     }
 }
 
-#[async_trait]
+#[service]
 impl ProjectService for Service {
     async fn list_projects(&self) -> Result<Vec<ProjectView>, ApiError> {
         self.all_project_views().await

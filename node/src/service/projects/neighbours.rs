@@ -40,7 +40,7 @@ impl Service {
             Some(node) if is_chosen && !is_there(node) => {
                 let (name, host) = (&guide.name, self.node_name(home));
                 let hint = match guide.hold {
-                    Hold::Data => format!("leave out --on; `longshore session move {name}` moves them all"),
+                    Hold::Data => format!("leave out --on; `longshore project move {name}` moves them all"),
                     _ => format!("leave out --on; `longshore node drain {host}` moves them all"),
                 };
                 let message = format!("the project shares a network with {name}, which is on {host}");

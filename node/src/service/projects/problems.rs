@@ -34,7 +34,7 @@ impl Service {
         let of_firewall = of_firewall.into_iter().filter_map(|(kind, code)| {
             let mut alike = proxy.remarks.iter().filter(|it| it.kind == kind);
             let PortRemark { project, what, remedy, .. } = alike.next()?;
-            let more = if alike.next().is_some() { " (`longshore deploy ls` names more)" } else { "" };
+            let more = if alike.next().is_some() { " (`longshore ls` names more)" } else { "" };
             Some(Problem::new(code, format!("{what} of the project {project}{more}"), remedy))
         });
         let others = (!proxy.problems.is_empty())
@@ -59,7 +59,7 @@ impl Service {
     }
 
     fn containers_down(&self, node: NodeId, down: &ServiceNames) -> Option<Problem> {
-        let remedy = format!("see `longshore deploy ls {}`", down.first()?.0);
+        let remedy = format!("see `longshore ls {}`", down.first()?.0);
         let names: Vec<String> =
             down.iter().map(|(project, service)| format!("{project}/{service}")).collect();
         let names = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
@@ -75,7 +75,7 @@ impl Service {
             Some(down) => self.containers_down(node, &down),
             None => {
                 let what = format!("{} has not confirmed that its containers run", self.node_name(node));
-                Some(Problem::new(Code::ContainersDown, what, "see `longshore deploy ls`").of([node]))
+                Some(Problem::new(Code::ContainersDown, what, "see `longshore ls`").of([node]))
             }
         };
         Box::pin(self.work.projects.down_after_returns()).await.into_iter().filter_map(problem).collect()
@@ -84,7 +84,7 @@ impl Service {
     fn projects_apart(&self) -> Option<Problem> {
         let all = self.work.projects.neighbours();
         let what = all.iter().find_map(|own| self.apart(own, &all).into_iter().next())?;
-        let remedy = "move one with `longshore session move`, or deploy it again if it has no data";
+        let remedy = "move one with `longshore project move`, or deploy it again if it has no data";
         Some(Problem::new(Code::ProjectsApart, what, remedy))
     }
 
@@ -110,7 +110,7 @@ impl Service {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| {
             let what = format!("services lack containers: {}", list_names(&names));
-            Problem::new(Code::ServicesShort, what, "`longshore deploy ls` says why")
+            Problem::new(Code::ServicesShort, what, "`longshore ls` says why")
         })
     }
 }

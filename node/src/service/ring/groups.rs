@@ -1,11 +1,11 @@
 //! Groups: the list, the details of one, and the transfer of leadership.
 
-use async_trait::async_trait;
 use data_encoding::HEXLOWER;
 use longshore_api::service::GroupService;
 use longshore_api::types::*;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::{GroupId, Runtime};
+use longshore_macros::service;
 
 use super::no_ring;
 use crate::fleet::ring::PartitionReplica;
@@ -13,7 +13,7 @@ use crate::service::keys::router_error;
 use crate::service::views::{leader_name, name_of};
 use crate::service::{LISTING_TIMEOUT, Service, group_error};
 
-#[async_trait]
+#[service]
 impl GroupService for Service {
     async fn list_groups(&self, query: GroupQuery) -> Result<GroupList, ApiError> {
         let stale = !self.linearize_briefly().await;

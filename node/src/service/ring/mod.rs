@@ -10,13 +10,13 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use longshore_api::service::{ApiStream, RingService};
 use longshore_api::types::*;
 use longshore_core::machine::{GroupStatus, Role};
 use longshore_core::ring::show::{Figures, NodeFigures, Spread, figures};
 use longshore_core::ring::{Change, GroupCount, NodeSpec, Placement, Ring};
 use longshore_core::{GroupId, NodeId};
+use longshore_macros::service;
 use longshore_model::control::{ControlState, node_spec};
 
 use super::Service;
@@ -30,7 +30,7 @@ pub(super) fn no_ring() -> ApiError {
         .hint("try again in a moment, or use another node with --host")
 }
 
-#[async_trait]
+#[service]
 impl RingService for Service {
     async fn ring(&self) -> Result<RingView, ApiError> {
         let stale = !self.linearize_briefly().await;

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use longshore_api::service::RingPlanService;
 use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_core::ring::show::{Move, figures, moves, what_if};
 use longshore_core::ring::{NodeSpec, Ring, RingError};
+use longshore_macros::service;
 use longshore_model::control::{Command, ControlState, Refusal, RingCommand, node_spec};
 
 use super::{no_ring, spread};
@@ -23,7 +23,7 @@ const PLAN_NODES_MAX: usize = 64;
 /// How often a new plan is made, if the target changes in the meantime.
 const REBALANCE_TRIES: u32 = 3;
 
-#[async_trait]
+#[service]
 impl RingPlanService for Service {
     async fn plan_ring(&self, query: RingPlanQuery) -> Result<RingPlanView, ApiError> {
         if query.add.len() > PLAN_NODES_MAX {

@@ -5,10 +5,10 @@ mod views;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::{RunService, ScaleService};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, Instant, Runtime};
+use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::{Kept, ScaleChange};
@@ -30,7 +30,7 @@ pub(super) struct ReportedRuns(Mutex<BTreeMap<String, (Instant, Kept)>>);
 fn refusal(error: ScaleError, name: &str) -> ApiError {
     let (code, hint) = match error {
         ScaleError::Unknown => (ErrorCode::NotFound, "`longshore op runs` lists the runs".to_owned()),
-        ScaleError::Copies => (ErrorCode::Invalid, format!("to have none, use `longshore op stop {name}`")),
+        ScaleError::Copies => (ErrorCode::Invalid, format!("to have none, use `longshore stop {name}`")),
         ScaleError::Bounds { .. } => (ErrorCode::Invalid, "change --min or --max".to_owned()),
         ScaleError::Goal => (ErrorCode::Invalid, "such as --cpu 70%, --memory 80% or --load 100".to_owned()),
         ScaleError::Wait => (ErrorCode::Invalid, "shorten --warmup, --up-after or --down-after".to_owned()),
@@ -64,7 +64,7 @@ fn edited(before: Option<ScalePolicy>, edit: &ScaleEdit, name: &str) -> Result<S
     Ok(edit.applied_to(ScalePolicy { max, goal, ..before.unwrap_or(ScalePolicy::new(max, goal)) }))
 }
 
-#[async_trait]
+#[service]
 impl ScaleService for Service {
     async fn list_scaling(&self) -> Result<Vec<ScaleView>, ApiError> {
         let mut runs = self.kept().await?;

@@ -10,10 +10,10 @@ mod vitals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use longshore_api::service::ValidationService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_macros::service;
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::control::ControlState;
 use longshore_raft::transport::Lane;
@@ -30,7 +30,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The reply must leave before the process ends.
 const KILL_DELAY: Duration = Duration::from_millis(100);
 
-#[async_trait]
+#[service]
 impl ValidationService for Service {
     async fn checkup(&self) -> Result<Checkup, ApiError> {
         Ok(self.examine_fleet().await)

@@ -1,4 +1,4 @@
-//! Checks what the clients of Redis see. There is a checker for each namespace of the workload, and
+//! Checks what the Redis clients see. There is a checker for each namespace of the workload, and
 //! each judges all its calls at the end.
 
 mod convergence;
@@ -36,7 +36,7 @@ struct CacheChecker {
     course: Course,
 }
 
-/// The checkers of a plan with clients of Redis.
+/// The checkers of a plan with Redis clients.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     let Some(load) = plan.load.cache else { return Vec::new() };
     let checker = |space| {

@@ -12,11 +12,11 @@ use crate::plan::applications::{Order, ProjectShape};
 use crate::runtime::sleep_global;
 
 /// What an operator types without a hint.
-const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore deploy ls"];
+const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore ls"];
 /// Words of commands that change nothing.
 const READING: [&str; 7] = ["status", "health", "ls", "inspect", "plan", "runs", "show"];
 /// Hints about protection. They bring nothing back.
-const PRECAUTIONS: [&str; 3] = ["longshore session set ", "longshore point pin ", "longshore token create"];
+const PRECAUTIONS: [&str; 3] = ["longshore project set ", "longshore point pin ", "longshore token create"];
 /// Options that an error may ask for, as a question on a terminal would.
 const CONFIRMATIONS: [&str; 3] = ["--yes", "--confirmed-off", "--force"];
 /// Commands that may be needed for one project.
@@ -103,7 +103,7 @@ impl Operator<'_> {
         sleep_global(patience).await;
         for _ in (0..lost).filter(|_| shape.is_exclusive) {
             let Some((_, client)) = self.any_node() else { break };
-            let look = format!("longshore deploy ls {}", shape.name);
+            let look = format!("longshore ls {}", shape.name);
             let Some(line) = printed_by(&client, &look, "longshore node rm ").await else { break };
             if let Err(why) = self.type_hint(&client, line).await {
                 return why;

@@ -121,7 +121,7 @@ endpoints! {
         DELETE "/v1/namespaces/{namespace}", KEYS;
         fn remove_namespace(name: Path) -> Json<NamespaceView>;
 
-        /// Returns what the clients of Redis do on all nodes: rates, sizes and hot keys of each namespace.
+        /// Returns what the Redis clients do on all nodes: rates, sizes and hot keys of each namespace.
         ///
         /// Needs no quorum.
         GET "/v1/cache/activity", KEYS;

@@ -157,7 +157,7 @@ async fn containers(
             session.terminal.report(&format!("note: {} did not answer: {}\n", missing.node, missing.why));
         }
         let error = CliError::new(Exit::Failed, format!("there is no container {name:?}"));
-        return Err(error.hint("`longshore op ps --all` lists the containers"));
+        return Err(error.hint("`longshore ps --all` lists the containers"));
     }
     Ok(list.containers)
 }

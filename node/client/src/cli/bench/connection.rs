@@ -30,7 +30,7 @@ enum Protocol {
 }
 
 impl Connection {
-    /// Connects with the first request. `redis`: the node's port for clients of Redis, if the
+    /// Connects with the first request. `redis`: the node's port for Redis clients, if the
     /// requests go there.
     pub(super) fn new(node: Client, redis: Option<SocketAddr>, namespace: &str) -> Self {
         let protocol = match redis {
@@ -133,7 +133,7 @@ async fn read_reply(stream: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<R
     if (&mut *stream).take(LINE_BYTES_MAX).read_line(&mut line).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "this is not a port for clients of Redis");
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "this is not a port for Redis clients");
     match line.strip_suffix("\r\n").and_then(|line| line.split_at_checked(1)).ok_or_else(invalid)? {
         ("+", _) => Ok(Ok(true)),
         ("-", text) => Ok(Err(ApiError::new(code_of(text), text))),

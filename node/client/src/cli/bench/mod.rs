@@ -54,7 +54,7 @@ pub(super) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     clients: u32,
     /// Use Redis's protocol instead of HTTP: for each node of --host, in the same order, its
-    /// loopback address for clients of Redis
+    /// loopback address for Redis clients
     #[arg(long, value_name = "IP:PORT", value_delimiter = ',', value_parser = loopback)]
     redis: Vec<SocketAddr>,
     /// Duration of the measurement, at most 1h

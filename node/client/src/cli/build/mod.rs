@@ -1,4 +1,4 @@
-//! `longshore op build`: uploads a folder to the node once, and submits the build.
+//! `longshore build`: uploads a folder to the node once, and submits the build.
 
 mod archives;
 mod beneath;

@@ -1,4 +1,4 @@
-//! `longshore op cp`: copies files to and from containers, like `docker cp`.
+//! `longshore cp`: copies files to and from containers, like `docker cp`.
 //!
 //! The files travel as a tar stream. Only the pieces in flight are held in memory.
 
@@ -66,7 +66,7 @@ pub(in crate::cli) async fn copy(session: &mut Session<'_>, args: CopyArgs) -> R
         }
         (Some(_), Some(_)) => {
             return Err(CliError::new(Exit::Usage, "both paths are in containers")
-                .hint("copy to this host first, or: longshore op cp A:/x - | longshore op cp - B:/"));
+                .hint("copy to this host first, or: longshore cp A:/x - | longshore cp - B:/"));
         }
         (None, None) => {
             return Err(CliError::new(Exit::Usage, "neither path is in a container")

@@ -30,7 +30,7 @@ async fn look_again(
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
-    let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore deploy ls {name}`"));
+    let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore ls {name}`"));
     let mut interrupt = std::mem::replace(&mut session.interrupt, Box::pin(std::future::pending()));
     let look = async {
         loop {
@@ -91,7 +91,7 @@ pub(super) async fn until_ended(
                 Exit::Failed,
                 format!("a later command has replaced deploy {}", begun.revision),
             );
-            return Err(error.hint(format!("longshore deploy ls {}", begun.project)));
+            return Err(error.hint(format!("longshore ls {}", begun.project)));
         };
         if view.state == ProjectState::RollingBack && !std::mem::replace(&mut has_failed, true) {
             session.terminal.report("rolling back\n");
@@ -169,7 +169,7 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
                 .unwrap_or_default();
             let hint = match waits.ends_with("is there") {
                 true => format!(
-                    "it goes on when that host is back; or use `longshore session failover {name}`, or deploy with \
+                    "it goes on when that host is back; or use `longshore project failover {name}`, or deploy with \
                      --move-without-data"
                 ),
                 false if waits.contains("gone for good") => {

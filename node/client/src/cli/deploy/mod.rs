@@ -1,24 +1,29 @@
-//! `longshore deploy`: runs a compose file on the fleet.
+//! `longshore up` and `deploy`: runs a compose file on the fleet.
 
 mod builds;
 mod folders;
 mod follow;
+mod logs;
 mod mounts;
+mod remove;
 mod request;
 mod secrets;
 mod show;
-
-use std::path::PathBuf;
+mod source;
 
 use clap::{Args, Subcommand};
 use longshore_compose::Failover;
 use longshore_compose::{Input, Project};
 
-pub(super) use self::show::whereabouts;
-use super::args::{Format, FormatArgs, ListArgs};
+pub(super) use self::logs::{LogsArgs, logs};
+use self::remove::RemoveOptions;
+pub(super) use self::remove::{DownArgs, down};
+pub(super) use self::show::{LsArgs, ls, whereabouts};
+use self::source::SourceArgs;
+use super::args::{Format, FormatArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
-use super::streams::{self, LogOptions};
+use super::streams::LogOptions;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -27,22 +32,17 @@ use longshore_api::types::*;
 pub(super) struct DeployArgs {
     #[command(subcommand)]
     command: Option<DeployCommand>,
+    #[command(flatten)]
+    up: UpArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct UpArgs {
     /// Deploy only these services and those that they depend on; the others stay as they are
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Compose file, or - for standard input; may be repeated, and later ones override earlier ones
-    /// [default: compose.yaml or docker-compose.yml, with its override file]
-    #[arg(long = "file", short, value_name = "FILE")]
-    files: Vec<PathBuf>,
-    /// Name of the project [default: `name` in the file, or its folder]
-    #[arg(long, short, value_name = "NAME", alias = "project-name")]
-    project: Option<String>,
-    /// Folder in which relative paths begin [default: that of the first file]
-    #[arg(long, value_name = "FOLDER")]
-    project_directory: Option<PathBuf>,
-    /// File with variables for the compose file; may be repeated [default: .env beside it]
-    #[arg(long = "env-file", value_name = "FILE")]
-    env_files: Vec<PathBuf>,
+    #[command(flatten)]
+    source: SourceArgs,
     /// Also deploy the services with this profile; may be repeated
     #[arg(long = "profile", value_name = "NAME")]
     profiles: Vec<String>,
@@ -97,12 +97,7 @@ Examples:
   longshore deploy ls
   longshore deploy ls shop"
     )]
-    Ls {
-        /// Name of a project
-        project: Option<String>,
-        #[command(flatten)]
-        list: ListArgs,
-    },
+    Ls(LsArgs),
     /// Show the output of a project's containers
     #[command(after_help = "\
 Examples:
@@ -126,11 +121,8 @@ Examples:
     Rm {
         /// Name of the project
         project: String,
-        /// Also forget which host has its data, so that its next deploy may start elsewhere
-        #[arg(long)]
-        forget_data: bool,
         #[command(flatten)]
-        format: FormatArgs,
+        options: RemoveOptions,
     },
 }
 
@@ -139,51 +131,25 @@ fn scale(text: &str) -> Result<(String, u32), &'static str> {
     parsed.ok_or("write a service and a number, such as web=3")
 }
 
-pub(super) async fn deploy(session: &mut Session<'_>, mut args: DeployArgs) -> Result<(), CliError> {
-    match args.command.take() {
-        None => begin(session, args).await,
-        Some(DeployCommand::Ls { project, list }) => show::ls(session, project, list).await,
+pub(super) async fn deploy(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliError> {
+    match args.command {
+        None => up(session, args.up).await,
+        Some(DeployCommand::Ls(args)) => ls(session, args).await,
         Some(DeployCommand::Logs { project, service, options }) => {
-            let view = session.client.inspect_project(&project).await?;
-            if let Some(name) =
-                service.as_ref().filter(|name| view.services.iter().all(|it| it.name != **name))
-            {
-                let error = CliError::new(Exit::Failed, format!("{project} has no service {name:?}"));
-                return Err(error.hint(format!("longshore deploy ls {project}")));
-            }
-            let name =
-                ["project".to_owned(), project].into_iter().chain(service).collect::<Vec<_>>().join(":");
-            streams::logs_of(session, name, options).await
+            logs::of_project(session, project, service, options).await
         }
-        Some(DeployCommand::Rm { project, forget_data, format }) => {
-            let before = session.client.remove_project(&project, forget_data).await?;
-            follow::until_removed(session, &before).await?;
-            session.show(format.format, &before, |view, _| show::removed(view, forget_data))
-        }
+        Some(DeployCommand::Rm { project, options }) => remove::remove(session, &project, options).await,
     }
 }
 
-fn load(session: &mut Session<'_>, args: &DeployArgs) -> Result<Project, CliError> {
-    let stdin = match args.files.iter().any(|file| file.as_os_str() == "-") {
-        true => longshore_compose::read_bounded(&mut session.terminal.stdin)
-            .map_err(|error| CliError::new(Exit::Usage, format!("cannot read standard input: {error}")))?,
-        false => Vec::new(),
-    };
-    let folder = std::env::current_dir();
+fn load(session: &mut Session<'_>, args: &UpArgs) -> Result<Project, CliError> {
     let input = Input {
-        files: args.files.clone(),
-        stdin,
-        project_folder: args.project_directory.clone(),
         services: args.services.clone(),
         skips_dependencies: args.no_deps,
         replicas: args.scale.iter().cloned().collect(),
-        folder: folder
-            .map_err(|error| CliError::new(Exit::Usage, format!("the working folder is gone: {error}")))?,
-        name: args.project.clone(),
-        env_files: args.env_files.clone(),
         profiles: args.profiles.clone(),
         ignore: args.ignore.clone(),
-        variables: session.terminal.variables.clone(),
+        ..args.source.input(session.terminal)?
     };
     longshore_compose::load(&input).map_err(|error| CliError::new(Exit::Usage, error.to_string()))
 }
@@ -196,7 +162,7 @@ async fn find(session: &Session<'_>, name: &str) -> Result<Option<ProjectView>, 
     }
 }
 
-async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliError> {
+pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), CliError> {
     let project = load(session, &args)?;
     let known = find(session, &project.name).await?;
     let (mut services, notes) =
@@ -207,14 +173,9 @@ async fn begin(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliErr
         request::drop_absent_needs(service, &project, known.as_ref());
     }
     let detach = args.detach && !args.wait;
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let DeployArgs {
-        take_over, prune, dry_run, on, move_without_data, format: FormatArgs { format }, ..
-    } = args;
-    let origin =
-        format!("{host}:{}", project.folder.canonicalize().as_ref().unwrap_or(&project.folder).display());
+    let UpArgs { take_over, prune, dry_run, on, move_without_data, format: FormatArgs { format }, .. } = args;
     let mut request = DeployRequest {
-        origin,
+        origin: source::origin(&project.folder),
         take_over,
         services,
         prune: prune || project.removes_orphans,

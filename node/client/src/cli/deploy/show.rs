@@ -38,7 +38,7 @@ pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
     let DeployView { project, revision, .. } = view;
     match is_dry {
         true => format!("dry run: {project} was not changed\n"),
-        false => format!("deploy {revision} of {project} has begun; see `longshore deploy ls {project}`\n"),
+        false => format!("deploy {revision} of {project} has begun; see `longshore ls {project}`\n"),
     }
 }
 
@@ -192,10 +192,17 @@ fn containers(view: &ProjectView, colour: bool) -> String {
     format!("{}\n{table}{}{}", output::fields(&fields), whereabouts(view), remarks(view))
 }
 
-pub(super) async fn ls(
-    session: &mut Session<'_>,
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct LsArgs {
+    /// Name of a project
     project: Option<String>,
+    #[command(flatten)]
     list: ListArgs,
+}
+
+pub(in crate::cli) async fn ls(
+    session: &mut Session<'_>,
+    LsArgs { project, list }: LsArgs,
 ) -> Result<(), CliError> {
     let lines =
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();

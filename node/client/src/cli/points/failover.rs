@@ -1,4 +1,4 @@
-//! `longshore session failover` and `longshore node fence`.
+//! `longshore project failover` and `longshore node fence`.
 
 use clap::Args;
 
@@ -10,12 +10,13 @@ use longshore_api::types::*;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct FailoverArgs {
-    /// Name of the session
+    /// Name of the project
+    #[arg(value_name = "PROJECT")]
     session: String,
-    /// Node to go to [default: a holder of the point]
+    /// Node to go to [default: one with the recovery point]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Point to restore [default: the newest]
+    /// Recovery point to restore [default: the newest]
     #[arg(long)]
     point: Option<String>,
     #[command(flatten)]
@@ -32,7 +33,7 @@ pub(in crate::cli) struct FenceArgs {
 
 #[derive(Debug, Clone, Copy, Args)]
 struct HowArgs {
-    /// You have made sure that the host is off; otherwise two copies could run at once
+    /// You have made sure that the host is off; otherwise the project could run twice
     #[arg(long)]
     confirmed_off: bool,
     /// Check everything and show the loss, without a change

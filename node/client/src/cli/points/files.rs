@@ -20,8 +20,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ExportArgs {
-    /// Id of a point, or the name of a session for its newest one
-    #[arg(value_name = "POINT|SESSION")]
+    /// Id of a recovery point, or the name of a project for its newest one
+    #[arg(value_name = "POINT|PROJECT")]
     point: String,
     /// File to create, or - for standard output
     file: PathBuf,

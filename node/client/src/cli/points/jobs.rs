@@ -23,7 +23,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(in crate::cli) struct JobArgs {
-    /// Return once it has begun; `longshore session inspect` shows how it goes on
+    /// Return once it has begun; `longshore project inspect` shows how it goes on
     #[arg(long, short)]
     detach: bool,
     /// Output format
@@ -96,7 +96,7 @@ async fn until_done(
         render::kind(job.kind),
         output::one_line(error)
     );
-    Err(CliError::new(Exit::Failed, message).hint(format!("see `longshore session inspect {about}`")))
+    Err(CliError::new(Exit::Failed, message).hint(format!("see `longshore project inspect {about}`")))
 }
 
 /// Follows the job of a plan, and prints the result.
@@ -130,8 +130,9 @@ async fn follow(
     id: &str,
     progress: &mut Progress,
 ) -> Result<(SessionView, JobView), CliError> {
-    let goes_on =
-        |error: CliError| error.hint(format!("the job goes on: see `longshore session inspect {name}`"));
+    let goes_on = |error: CliError| {
+        error.hint(format!("the fleet goes on with it: see `longshore project inspect {name}`"))
+    };
     let mut heard = Instant::now();
     loop {
         match session.client.inspect_session(name).await {

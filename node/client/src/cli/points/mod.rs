@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 pub(super) use failover::{FenceArgs, fence, take_over};
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
-pub(super) use sessions::{SessionCommand, VolumeCommand, sessions, volumes};
+pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};
 
 use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
@@ -26,7 +26,7 @@ const VERIFY_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PointCommand {
-    /// Copy the volumes and the state of a session to two other nodes, now
+    /// Back up a project's volumes to two other nodes, now
     #[command(after_help = "\
 Examples:
   longshore point create shop
@@ -41,15 +41,16 @@ Examples:
   longshore point ls"
     )]
     Ls {
-        /// Name of the session [default: all]
+        /// Name of the project [default: all]
+        #[arg(value_name = "PROJECT")]
         session: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Return a session to a point, or make a copy of it from one
+    /// Return a project to a recovery point, or make a copy of it from one
     #[command(after_help = "\
 New volumes are filled and checked beside the present ones, which stay for 24 hours:
-`longshore session undo` returns to them.
+`longshore project undo` returns to them.
 
 Examples:
   longshore point restore shop
@@ -62,7 +63,7 @@ Examples:
   longshore point test shop
   longshore point test pt-171-4211 --on birch")]
     Test(SourceArgs),
-    /// Let the holders of a point read all of it, and repair it
+    /// Read all of a recovery point on the nodes that hold it, and repair it
     #[command(after_help = "\
 Examples:
   longshore point verify shop
@@ -70,19 +71,19 @@ Examples:
 
 Exit code 1: a holder lacks a part, or does not respond")]
     Verify(PointArgs),
-    /// Write a point to a file
+    /// Write a recovery point to a file
     #[command(after_help = "\
 Examples:
   longshore point export shop shop.point
   longshore point export pt-171-4211 --tar - | tar -tv
   longshore point export shop --tar - | restic backup --stdin")]
     Export(files::ExportArgs),
-    /// Read an export of this fleet, and list it as a pinned point of its session
+    /// Read an export of this fleet, and list it as a pinned recovery point of its project
     #[command(after_help = "\
 Examples:
   longshore point import shop.point")]
     Import(files::ImportArgs),
-    /// Keep a point until it is unpinned
+    /// Keep a recovery point until it is unpinned
     #[command(after_help = "\
 Examples:
   longshore point pin pt-171-4211
@@ -94,7 +95,7 @@ Examples:
         #[arg(long)]
         off: bool,
     },
-    /// Remove points
+    /// Remove recovery points
     #[command(
         alias = "remove",
         after_help = "\
@@ -102,7 +103,7 @@ Examples:
   longshore point rm pt-171-4211"
     )]
     Rm {
-        /// Ids of the points
+        /// Ids of the recovery points
         #[arg(value_name = "POINT", required = true)]
         points: Vec<String>,
     },
@@ -110,12 +111,13 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(super) struct CreateArgs {
-    /// Name of the session
+    /// Name of the project
+    #[arg(value_name = "PROJECT")]
     session: String,
-    /// A note on the point, of at most 64 bytes
+    /// A note on the recovery point, of at most 64 bytes
     #[arg(long)]
     label: Option<String>,
-    /// How the containers are kept from writing [default: as in the session's schedule, or pause]
+    /// How the containers are kept from writing [default: as in the project's schedule, or pause]
     #[arg(long, value_enum)]
     consistency: Option<PointConsistency>,
     #[command(flatten)]
@@ -124,8 +126,8 @@ pub(super) struct CreateArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct PointArgs {
-    /// Id of a point, or the name of a session for its newest one
-    #[arg(value_name = "POINT|SESSION")]
+    /// Id of a recovery point, or the name of a project for its newest one
+    #[arg(value_name = "POINT|PROJECT")]
     point: String,
     #[command(flatten)]
     format: FormatArgs,
@@ -133,10 +135,10 @@ pub(super) struct PointArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct SourceArgs {
-    /// Id of a point, or the name of a session for its newest one
-    #[arg(value_name = "POINT|SESSION")]
+    /// Id of a recovery point, or the name of a project for its newest one
+    #[arg(value_name = "POINT|PROJECT")]
     point: String,
-    /// Node for a copy, or for a session without runs [default: a holder of the point]
+    /// Node for a copy, or for a project without services [default: one with the recovery point]
     #[arg(long, value_name = "NODE")]
     on: Option<String>,
     #[command(flatten)]
@@ -147,13 +149,13 @@ pub(super) struct SourceArgs {
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Make a new session of this name, with other ports, and leave the original alone
-    #[arg(long = "as", value_name = "SESSION")]
+    /// Make a copy with this name, with other ports, and leave the original alone
+    #[arg(long = "as", value_name = "NAME")]
     copy: Option<String>,
     /// Check everything and show what would happen, without a change
     #[arg(long)]
     dry_run: bool,
-    /// Also discard changes of the session's state and runs since the point
+    /// Also discard changes of the project's state and services since the recovery point
     #[arg(long)]
     force: bool,
 }

@@ -139,7 +139,7 @@ pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String 
         }
         _ if plan.from.is_none() => format!("{} runs on {}, after {took}\n", view.name, job.node),
         _ => format!(
-            "{name} runs on {}, after {took}; `longshore session undo {name}` returns to the old volumes\n",
+            "{name} runs on {}, after {took}; `longshore project undo {name}` returns to the old volumes\n",
             job.node,
             name = view.name
         ),
@@ -192,7 +192,7 @@ fn job(job: &JobView) -> String {
     format!("{} {}: {state}", job.id, kind(job.kind))
 }
 
-pub(super) fn session(view: &SessionView) -> String {
+pub(super) fn session(noun: &str, view: &SessionView) -> String {
     let lines = |lines: Vec<String>| lines.join("\n");
     let volume = |(given, name): (&String, &String)| {
         if given == name { given.clone() } else { format!("{given} (as {name})") }
@@ -202,7 +202,7 @@ pub(super) fn session(view: &SessionView) -> String {
     let newest =
         |point: &PointView| format!(", the newest {} on {}", output::ago(point.age_ms), holders(point));
     let mut pairs = vec![
-        ("session", format!("{}, version {}", view.name, view.version)),
+        (noun, format!("{}, version {}", view.name, view.version)),
         (
             "not protected",
             view.unprotected.iter().map(|gap| format!("{}\n{}", one_line(&gap.what), gap.hint)).collect(),

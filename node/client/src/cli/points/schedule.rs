@@ -14,13 +14,13 @@ const KEPT_BY_DEFAULT: (u64, u64) = (7, 900);
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(in crate::cli) struct ScheduleArgs {
-    /// Copy the session's named volumes to two other nodes regularly, such as every=15m,keep=24h
+    /// Back up the volumes to two other nodes regularly, such as every=15m,keep=24h
     #[arg(long, value_name = "every=TIME[,keep=TIME]", value_parser = parse)]
     points: Option<PointSchedule>,
-    /// How the containers are kept from writing while a point is finished [default: pause]
+    /// How the containers are kept from writing while a backup ends [default: pause]
     #[arg(long, value_enum, requires = "points")]
     consistency: Option<PointConsistency>,
-    /// What happens when the session's host dies [default: manual]
+    /// What happens when the project's host dies [default: manual]
     #[arg(long, value_enum, ignore_case = true)]
     failover: Option<FailoverArg>,
     /// Longest period of writes that an automatic failover may lose, such as 20m
@@ -30,9 +30,9 @@ pub(in crate::cli) struct ScheduleArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum FailoverArg {
-    /// Wait for the host, or for `longshore session failover`
+    /// Wait for the host, or for `longshore project failover`
     Manual,
-    /// Restore the newest point on another node; a host without a majority kills the containers
+    /// Restore the newest backup on another node; a host without a majority kills the containers
     Auto,
 }
 

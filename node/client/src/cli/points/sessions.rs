@@ -1,4 +1,4 @@
-//! `longshore session` and `longshore volume`.
+//! `longshore project`, `longshore session` and `longshore volume`.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum SessionCommand {
-    /// Create a session; `op run --points` does that too
+    /// Create a session; `run --points` does that too
     #[command(after_help = "\
 Examples:
   longshore session create shop --points every=15m,keep=24h --label team=web")]
@@ -31,18 +31,6 @@ Examples:
   longshore session ls"
     )]
     Ls(ListArgs),
-    /// Show a session: its volumes, points and last jobs
-    #[command(after_help = "\
-Examples:
-  longshore session inspect shop")]
-    Inspect(NameArgs),
-    /// Change the schedule, the failover, the state or the labels of a session
-    #[command(after_help = "\
-Examples:
-  longshore session set shop --points every=15m,keep=24h
-  longshore session set shop --failover auto --max-loss 20m
-  longshore session set shop schema=42 --unset draft --if-version 7")]
-    Set(EditArgs),
     /// Print the state of a session, or one of its values
     #[command(after_help = "\
 Examples:
@@ -54,7 +42,7 @@ Examples:
         /// Key of the state [default: all]
         key: Option<String>,
     },
-    /// Remove the record of a session; its runs and volumes stay
+    /// Remove the record of a session; its services and volumes stay
     #[command(
         alias = "remove",
         after_help = "\
@@ -71,43 +59,64 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
-    /// Bring a session to another node with its volumes; nothing is lost
+    #[command(flatten)]
+    Project(ProjectCommand),
+}
+
+/// A project is the session with its name, so `longshore session` has these commands too.
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum ProjectCommand {
+    /// Show a project's volumes, recovery points, and last backups, restores and moves
+    #[command(after_help = "\
+Examples:
+  longshore project inspect shop")]
+    Inspect(NameArgs),
+    /// Change a project's backup schedule, failover, state or labels
+    #[command(after_help = "\
+Examples:
+  longshore project set shop --points every=15m,keep=24h
+  longshore project set shop --failover auto --max-loss 20m
+  longshore project set shop schema=42 --unset draft --if-version 7")]
+    Set(EditArgs),
+    /// Move a project and its volumes to another node; nothing is lost
     #[command(after_help = "\
 The volumes are copied while the containers run. These stop only for the last changes.
 
 Examples:
-  longshore session move shop --to birch")]
+  longshore project move shop --to birch")]
     Move {
-        /// Name of the session
+        /// Name of the project
+        #[arg(value_name = "PROJECT")]
         session: String,
-        /// Node to go to [default: a holder of the newest point]
+        /// Node to go to [default: one with the newest recovery point]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
         #[command(flatten)]
         job: JobArgs,
     },
-    /// Bring up the session of a dead host from a recovery point; later writes are lost
+    /// Bring up a project of a dead host from a recovery point; later writes are lost
     #[command(after_help = "\
 Examples:
-  longshore session failover shop --dry-run
-  longshore session failover shop --confirmed-off --to birch")]
+  longshore project failover shop --dry-run
+  longshore project failover shop --confirmed-off --to birch")]
     Failover(FailoverArgs),
     /// Return to the volumes that the last restore, move or failover has replaced
     #[command(after_help = "\
 Writes since then stay in the present volumes, to which another undo returns.
 
 Examples:
-  longshore session undo shop")]
+  longshore project undo shop")]
     Undo {
-        /// Name of the session
+        /// Name of the project
+        #[arg(value_name = "PROJECT")]
         session: String,
         #[command(flatten)]
         job: JobArgs,
     },
-    /// End the session's point, restore or move where it is
+    /// Cancel the backup, restore or move in progress
     #[command(after_help = "\
 Examples:
-  longshore session cancel shop")]
+  longshore project cancel shop")]
     Cancel(NameArgs),
 }
 
@@ -132,7 +141,8 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct NameArgs {
-    /// Name of the session
+    /// Name of the project
+    #[arg(value_name = "PROJECT")]
     session: String,
     #[command(flatten)]
     format: FormatArgs,
@@ -142,7 +152,7 @@ pub(in crate::cli) struct NameArgs {
 pub(in crate::cli) struct EditArgs {
     #[command(flatten)]
     name: NameArgs,
-    /// Keys of the state, which every point contains
+    /// Keys of the state, which every recovery point contains
     #[arg(value_name = "KEY=VALUE", value_parser = pair)]
     state: Vec<(String, String)>,
     /// Remove a key of the state; may be repeated
@@ -156,13 +166,13 @@ pub(in crate::cli) struct EditArgs {
     label_rm: Vec<String>,
     #[command(flatten)]
     schedule: ScheduleArgs,
-    /// Take no more points; those that exist stay
+    /// Take no more recovery points; those that exist stay
     #[arg(long, conflicts_with = "points")]
     no_points: bool,
-    /// Most data in the volumes of a point; 0 for no limit
+    /// Most data in the volumes of a recovery point; 0 for no limit
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<usize>,
-    /// Remove the record once it has been without runs, points and changes for this long; 0s: never
+    /// Remove the record after this long without services, backups and changes; 0s: never
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
     /// Only if the state has this version
@@ -200,35 +210,49 @@ pub(in crate::cli) async fn sessions(
     session: &mut Session<'_>,
     command: SessionCommand,
 ) -> Result<(), CliError> {
+    match command {
+        SessionCommand::Ls(list) => ls(session, list).await,
+        SessionCommand::Get { name, key } => get(session, name, key).await,
+        SessionCommand::Rm { session: name, force, yes } => remove(session, &name, force, yes).await,
+        SessionCommand::Create(args) => {
+            let view = create(session, &args).await?;
+            session.show(args.name.format.format, &view, |view, _| render::session("session", view))
+        }
+        SessionCommand::Project(command) => project(session, "session", command).await,
+    }
+}
+
+/// `noun`: the word that the user has typed.
+pub(in crate::cli) async fn project(
+    session: &mut Session<'_>,
+    noun: &str,
+    command: ProjectCommand,
+) -> Result<(), CliError> {
     let job_of = |kind, to| JobSubmission { kind, to, ..JobSubmission::default() };
     let (view, format) = match command {
-        SessionCommand::Ls(list) => return ls(session, list).await,
-        SessionCommand::Get { name, key } => return get(session, name, key).await,
-        SessionCommand::Rm { session: name, force, yes } => return remove(session, &name, force, yes).await,
-        SessionCommand::Move { session: name, to, job } => {
+        ProjectCommand::Move { session: name, to, job } => {
             return jobs::run(session, &name, &job_of(JobKind::Move, to), job).await;
         }
-        SessionCommand::Undo { session: name, job } => {
+        ProjectCommand::Undo { session: name, job } => {
             return jobs::run(session, &name, &job_of(JobKind::Undo, None), job).await;
         }
-        SessionCommand::Failover(args) => return failover(session, args).await,
-        SessionCommand::Create(args) => (create(session, &args).await?, args.name.format),
-        SessionCommand::Set(args) => {
+        ProjectCommand::Failover(args) => return failover(session, args).await,
+        ProjectCommand::Set(args) => {
             // A mistyped name must not look as if the session were protected now.
             session.client.inspect_session(&args.name.session).await?;
             (session.client.edit_session(&args.name.session, &args.edit()?).await?, args.name.format)
         }
-        SessionCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
-        SessionCommand::Cancel(name) => (session.client.cancel_job(&name.session).await?, name.format),
+        ProjectCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
+        ProjectCommand::Cancel(name) => (session.client.cancel_job(&name.session).await?, name.format),
     };
-    session.show(format.format, &view, |view, _| render::session(view))
+    session.show(format.format, &view, |view, _| render::session(noun, view))
 }
 
 async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
     let name = &args.name.session;
     if session.client.inspect_session(name).await.is_ok_and(|view| view.version > 0) {
         return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
-            .hint(format!("change it with `longshore session set {name}`")));
+            .hint(format!("change it with `longshore project set {name}`")));
     }
     Ok(session.client.edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit()? }).await?)
 }

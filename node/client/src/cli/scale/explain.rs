@@ -133,7 +133,7 @@ fn held(view: &ScaleView, policy: &ScalePolicyView, hold: &HoldView) -> String {
     let (left, cooldown) = (span(hold.left_ms.unwrap_or(0) / 1_000 * 1_000), span(policy.down_after_ms));
     match hold.reason {
         HoldReason::Paused => format!("paused until `longshore scale resume {}`", view.name),
-        HoldReason::Stopped => format!("stopped until `longshore op start {}`", view.name),
+        HoldReason::Stopped => format!("stopped until `longshore start {}`", view.name),
         HoldReason::Blind => "too much of the load is unknown to remove a copy".to_owned(),
         HoldReason::Starting => "copies are starting".to_owned(),
         HoldReason::NoRoom => format!("no room: {}", hold.detail.as_deref().unwrap_or("copies had no node")),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use longshore_model::scaling::{COPIES_MAX, LOAD_MAX};
 
-pub(super) use resize::{ResizeArgs, resize};
+pub(super) use resize::{ResizeArgs, check_started, resize, until_up};
 
 use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::error::{CliError, Exit};
@@ -39,7 +39,7 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FleetCommand {
-    /// Let the number of a run's copies follow its load, or change how
+    /// Scale a service by its load, or change how
     #[command(after_help = "\
 A new policy needs --max, and one of --cpu, --memory and --load. Other settings stay as they are.
 
@@ -48,23 +48,24 @@ Examples:
   longshore scale set worker --max 50 --load 100 --down-after 30m
   longshore scale set web --forecast on")]
     Set(SetArgs),
-    /// Report the load of all copies together, for a policy with --load; it counts for 60 s
+    /// Report the load of all containers together, for a policy with --load; it counts for 60 s
     #[command(after_help = "\
 Examples:
   longshore scale report worker 1840")]
     Report {
-        /// Name or id of the run
+        /// Name or id of the service
+        #[arg(value_name = "SERVICE")]
         run: String,
         /// Any measure that grows with the work, such as requests per second or waiting jobs
         #[arg(value_parser = parse_load, allow_negative_numbers = true)]
         load: f64,
     },
-    /// Say why a run has as many copies as it has
+    /// Explain the number of a service's replicas
     #[command(after_help = "\
 Examples:
   longshore scale explain web")]
     Explain(RunArgs),
-    /// Plot the load and the copies of a run, and list its changes and anomalies
+    /// Plot the load and the replicas of a service, and list its changes and anomalies
     #[command(after_help = "\
 Examples:
   longshore scale history web
@@ -76,21 +77,22 @@ Examples:
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1d")]
         since: Duration,
     },
-    /// List the runs that have a policy
+    /// List the services that scale by load
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Keep the number of copies as it is, and allow `longshore op scale`
+    /// Keep the number of replicas as it is, and allow `longshore scale`
     Pause(RunArgs),
     /// Let a paused policy decide again
     Resume(RunArgs),
-    /// Remove the policy of a run; its copies stay
+    /// Remove the policy of a service; its containers stay
     #[command(alias = "remove")]
     Rm(RunArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
-    /// Name or id of the run, as listed by `longshore op runs`
+    /// Name or id of the service, as listed by `longshore op runs`
+    #[arg(value_name = "SERVICE")]
     run: String,
     #[command(flatten)]
     format: FormatArgs,
@@ -99,19 +101,20 @@ pub(super) struct RunArgs {
 /// The settings that `set` and `try` share.
 #[derive(Debug, Clone, Copy, Args)]
 struct RuleArgs {
-    /// Fewest copies [default: 1]
+    /// Fewest replicas [default: 1]
     #[arg(long, value_name = "N", value_parser = parse_copies)]
     min: Option<u16>,
-    /// Most copies
+    /// Most replicas
     #[arg(long, value_name = "N", value_parser = parse_copies)]
     max: Option<u16>,
-    /// The load that one copy should have, in your own unit; it counts as 70 % of its capacity
+    /// The load that one container should have, in your own unit; it counts as 70 % of its
+    /// capacity
     #[arg(long, value_name = "LOAD", value_parser = parse_load)]
     load: Option<f64>,
-    /// Time between two steps up, unless the copies are full [default: 5m]
+    /// Time between two steps up, unless the containers are full [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     up_after: Option<Duration>,
-    /// Time for which fewer copies must have been enough before a step down [default: 15m]
+    /// Time for which fewer replicas must have been enough before a step down [default: 15m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     down_after: Option<Duration>,
     /// What forecasts do [default: watch]
@@ -121,15 +124,15 @@ struct RuleArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct SetArgs {
-    /// The share of its --cpus that each copy should use, such as 70%
+    /// The share of its --cpus that each container should use, such as 70%
     #[arg(long, value_name = "PERCENT", value_parser = parse_share, conflicts_with_all = ["memory", "load"])]
     cpu: Option<f64>,
-    /// The share of its --memory that each copy should use, such as 80%
+    /// The share of its --memory that each container should use, such as 80%
     #[arg(long, value_name = "PERCENT", value_parser = parse_share, conflicts_with = "load")]
     memory: Option<f64>,
     #[command(flatten)]
     rule: RuleArgs,
-    /// Time after its start in which the usage of a copy does not count [default: 1m]
+    /// Time after its start in which the usage of a container does not count [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     warmup: Option<Duration>,
     #[command(flatten)]
@@ -138,7 +141,7 @@ pub(super) struct SetArgs {
 
 fn parse_copies(text: &str) -> Result<u16, String> {
     match text.trim().parse() {
-        Ok(0) => Err("a run has at least 1 copy; `longshore op stop` stops all of them".to_owned()),
+        Ok(0) => Err("a service has at least 1 container; `longshore stop` stops all of them".to_owned()),
         Ok(copies @ ..=COPIES_MAX) => Ok(copies),
         _ => Err(format!("write a whole number from 1 to {COPIES_MAX}")),
     }

@@ -1,4 +1,4 @@
-//! `longshore op scale`: sets the number of a run's copies, and waits for the new ones.
+//! `longshore scale`: sets the number of a run's copies, and waits for the new ones.
 
 use std::time::Duration;
 
@@ -20,12 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ResizeArgs {
-    /// Name or id of a run with --restart-on-failure
+    /// Name or id of a service that was started with `run --restart-on-failure`
+    #[arg(value_name = "SERVICE")]
     run: String,
-    /// Number of copies
-    #[arg(value_parser = parse_copies)]
+    /// Number of containers
+    #[arg(value_name = "REPLICAS", value_parser = parse_copies)]
     copies: u16,
-    /// Do not wait for new copies
+    /// Do not wait for new containers
     #[arg(long, short)]
     detach: bool,
     #[command(flatten)]
@@ -37,7 +38,10 @@ fn count(run: &RunView, state: CopyStateView) -> usize {
 }
 
 /// Returns the run once no copy is down or starting, or the rest makes no progress.
-async fn until_up(session: &mut Session<'_>, mut run: RunView) -> Result<RunView, CliError> {
+pub(in crate::cli) async fn until_up(
+    session: &mut Session<'_>,
+    mut run: RunView,
+) -> Result<RunView, CliError> {
     let (mut shown, mut progressed) = (None, Instant::now());
     loop {
         let (up, starting) = (count(&run, CopyStateView::Up), count(&run, CopyStateView::Starting));
@@ -66,7 +70,11 @@ pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) 
         run = until_up(session, run).await?;
     }
     session.show(args.format.format, &run, |run, colour| render_runs(std::slice::from_ref(run), colour))?;
-    match run.copies.iter().find(|copy| waits && copy.state == CopyStateView::Down) {
+    if waits { check_started(&run) } else { Ok(()) }
+}
+
+pub(in crate::cli) fn check_started(run: &RunView) -> Result<(), CliError> {
+    match run.copies.iter().find(|copy| copy.state == CopyStateView::Down) {
         None => Ok(()),
         Some(CopyView { container, why, .. }) => {
             let message =

@@ -24,7 +24,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct TryArgs {
-    /// CSV files; - for standard input. Without --load, a copy is as large as a twentieth of the
+    /// CSV files; - for standard input. Without --load, a replica is as large as a twentieth of the
     /// 99th percentile needs
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,

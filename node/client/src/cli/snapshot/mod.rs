@@ -47,7 +47,7 @@ Examples:
     Inspect(InspectArgs),
     /// Restore a snapshot as a new fleet of one node, in an empty data folder
     ///
-    /// Start the node with `longshore run`, then let other hosts join. The new fleet refuses nodes
+    /// Start the node with `longshore serve`, then let other hosts join. The new fleet refuses nodes
     /// of the old one: empty their data folders and let them join, too.
     #[command(after_help = "\
 Examples:
@@ -187,7 +187,7 @@ fn restore(
     let RestoredFleet { fleet, saved_at_ms, node } = restored?;
     terminal.print(&format!(
         "fleet {fleet} is restored as of {}, on node {node} ({name})\n\
-         Start it on this host:\n    longshore run --data-dir {}\n\
+         Start it on this host:\n    longshore serve --data-dir {}\n\
          Then create a token there, and join other hosts with it:\n    longshore token create\n",
         output::time(saved_at_ms),
         data_dir.display(),

@@ -90,7 +90,7 @@ fn answer_about_rights_is_the_exit_code() {
     let value: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!((json.exit, &value["allowed"]), (Exit::Denied, &false.into()));
     let unknown = can(&["alice", "exec", "db"]);
-    unknown.fails(Exit::Failed, "there is no container \"db\"", "longshore op ps --all");
+    unknown.fails(Exit::Failed, "there is no container \"db\"", "longshore ps --all");
     assert!(unknown.stderr.contains("gamma did not answer"), "{unknown:?}");
 }
 

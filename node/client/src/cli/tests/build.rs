@@ -1,4 +1,4 @@
-//! `longshore op build` against a fake fleet: what is sent, when, and how often.
+//! `longshore build` against a fake fleet: what is sent, when, and how often.
 
 use std::fs;
 use std::os::unix::net::UnixListener;

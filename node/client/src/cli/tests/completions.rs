@@ -66,6 +66,8 @@ fn current_names_are_offered() {
     assert_eq!(names(&["op", "tag", "nginx:1"]), ["nginx:1.27"]);
     assert_eq!(names(&["op", "logs", ""]), ["shop", "web.1", "web.2"]);
     assert_eq!(names(&["op", "stop", "web.1", "web.2"]), ["web.2"]);
+    assert_eq!(names(&["restart", ""]), ["shop", "web.1", "web.2"]);
+    assert_eq!(names(&["run", "ngi"]), ["nginx:1.27"]);
     assert_eq!(names(&["logout", ""]), ["r.example"]);
     assert_eq!(names(&["token", "revoke", ""]), ["t1"]);
     assert_eq!(names(&["api", "/v1/ring/p"]), ["/v1/ring/pause", "/v1/ring/plan"]);
@@ -162,7 +164,7 @@ fn manual_pages_are_written_for_all_commands() {
     for line in [
         ".TH longshore-op-pull 1",
         ".SH EXAMPLES",
-        "\\fBlongshore op pull nginx:1.27 \\-\\-label disk=ssd \\-\\-zone north\\fR",
+        "\\fBlongshore pull nginx:1.27 \\-\\-label disk=ssd \\-\\-zone north\\fR",
         "longshore op pull",
     ] {
         assert!(page.contains(line), "no {line:?} in\n{page}");

@@ -75,7 +75,7 @@ fn runs_are_changed_and_containers_get_an_operation() {
     let calls = site.fleet.calls();
     assert_eq!(calls[..2], ["list_runs", "change_run shop Stop"]);
     assert_eq!(calls[4..], ["submit_operation stop,other on"], "{calls:?}");
-    site.run(&["op", "rm", "shop"]).fails(Exit::Failed, "shop is a run that is not stopped", "--force");
+    site.run(&["op", "rm", "shop"]).fails(Exit::Failed, "shop is a service that is not stopped", "--force");
     assert_eq!(site.run(&["op", "rm", "--force", "shop", "-q"]).ok(), "op-1-2-3\n");
     // With --on, the name is that of a container.
     site.run(&["op", "rm", "shop", "--on", "alpha", "--detach"]).ok();

@@ -11,7 +11,7 @@ use super::super::command::Cli;
 fn pages() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut pages = vec![root.join("README.md"), root.join("CONTRIBUTING.md")];
-    for dir in ["docs", "docs/design"] {
+    for dir in ["docs", "docs/design", "docs/guides"] {
         let files = std::fs::read_dir(root.join(dir)).unwrap().map(|entry| entry.unwrap().path());
         pages.extend(files.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     }

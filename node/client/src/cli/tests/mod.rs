@@ -20,6 +20,7 @@ mod recover;
 mod reference;
 mod ring;
 mod scale;
+mod short_forms;
 mod sim;
 mod snapshot;
 mod suggest;

@@ -228,8 +228,9 @@ fn ctrl_c_during_submission_names_the_command_to_check() {
     let site = TestServer::serving(FakeFleet::gated());
     let (mut terminal, _, stderr) = terminal("");
     let fleet = site.fleet.clone();
-    let cli = Cli::try_parse_from(["longshore", "op", "pull", "a"]).unwrap();
-    let crate::cli::command::Command::Op(crate::cli::op::OpCommand::Pull(args)) = cli.command else {
+    let cli = Cli::try_parse_from(["longshore", "pull", "a"]).unwrap();
+    let crate::cli::command::Command::Docker(crate::cli::docker_verbs::DockerVerb::Pull(args)) = cli.command
+    else {
         panic!("not a pull")
     };
     let submitted = std::future::poll_fn(move |cx| {

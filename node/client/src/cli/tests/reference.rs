@@ -3,10 +3,13 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command, CommandFactory, Subcommand};
 
 use super::super::command::Cli;
+use crate::cli::docker_verbs::DockerVerb;
+use crate::cli::points::ProjectCommand;
 use longshore_api::config::keys::{KEYS, OTHER_VARIABLES};
+use longshore_api::config::setting::Commands;
 
 const HEAD: &str = "\
 # Reference
@@ -35,7 +38,7 @@ const EXIT_CODES: &str = "\
 | 5 | some parts succeeded, others failed |
 | 130 | interrupted with Ctrl-C |
 
-`op exec`, and `op run` with `-i` or `-t`, exit with the code of the command in the container.
+`exec`, and `run` with `-i` or `-t`, exit with the code of the command in the container.
 
 ";
 
@@ -88,13 +91,38 @@ fn options<'a>(text: &mut String, args: impl Iterator<Item = &'a Arg>) {
     text.push('\n');
 }
 
+/// The short form of a command that has two.
+fn short_form(path: &str) -> Option<String> {
+    match path.split(' ').skip(1).collect::<Vec<_>>()[..] {
+        ["op", verb] if DockerVerb::has_subcommand(verb) => Some(verb.to_owned()),
+        ["session", verb] if ProjectCommand::has_subcommand(verb) => Some(format!("project {verb}")),
+        ["deploy"] => Some("up".to_owned()),
+        ["deploy", "ls"] => Some("ls".to_owned()),
+        _ => None,
+    }
+}
+
+/// Whether all commands that start a node take this flag.
+fn is_setting(arg: &Arg) -> bool {
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    let mut shared = KEYS.iter().filter(|key| key.flag.is_some_and(|flag| flag.commands == Commands::Server));
+    shared.any(|key| arg.get_id() == key.name && help.contains(&key.env))
+}
+
 fn commands(text: &mut String, command: &Command, path: &str) {
-    for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help" && !inner.is_hide_set())
-    {
+    for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let path = format!("{path} {}", inner.get_name());
-        let about = inner.get_about().map(ToString::to_string).unwrap_or_default();
-        writeln!(text, "### `{path}`\n\n{}.\n", cell(&about)).unwrap();
-        options(text, inner.get_arguments().filter(|arg| !arg.is_global_set()));
+        if let Some(short) = short_form(&path) {
+            let anchor = short.replace(' ', "-");
+            writeln!(text, "### `{path}`\n\nThe same as [`{short}`](#longshore-{anchor}).\n").unwrap();
+        } else {
+            let about = inner.get_about().map(ToString::to_string).unwrap_or_default();
+            writeln!(text, "### `{path}`\n\n{}.\n", cell(&about)).unwrap();
+            options(text, inner.get_arguments().filter(|arg| !arg.is_global_set() && !is_setting(arg)));
+            if inner.get_arguments().any(is_setting) {
+                text.push_str("It takes the flags of the [settings](#settings).\n\n");
+            }
+        }
         commands(text, inner, &path);
     }
 }
@@ -102,12 +130,21 @@ fn commands(text: &mut String, command: &Command, path: &str) {
 fn settings(text: &mut String) {
     text.push_str(
         "## Settings\n\nA flag wins over the variable, the variable over `longshore.toml`, and the file over the default.\n\
-         `longshore config show` lists the values in force.\n\n| Setting | Variable | Default | Meaning |\n|---|---|---|---|\n",
+         `longshore config show` lists the values in force.\n\n| Setting | Flag | Variable | Default | Meaning |\n|---|---|---|---|---|\n",
     );
     for key in KEYS.iter() {
         let default = key.default_text().map_or(String::new(), |text| format!("`{text}`"));
-        writeln!(text, "| `{}` | `{}` | {} | {} |", key.name, key.env, cell(&default), cell(key.doc))
-            .unwrap();
+        let flag = key.flag.filter(|flag| flag.name.starts_with("--"));
+        let flag = flag.map_or(String::new(), |flag| cell(&format!("`{} {}`", flag.name, flag.value_name)));
+        writeln!(
+            text,
+            "| `{}` | {flag} | `{}` | {} | {} |",
+            key.name,
+            key.env,
+            cell(&default),
+            cell(key.doc)
+        )
+        .unwrap();
     }
     text.push_str("\n## Variables of the command line\n\n| Variable | Meaning |\n|---|---|\n");
     for (name, meaning) in OTHER_VARIABLES {

@@ -82,6 +82,6 @@ fn restore_takes_the_settings_of_a_node() {
     let args = ["snapshot", "restore", "/f.age", "--passphrase-file", "-", "--name", "web-1"];
     let args = [&args[..], &["--data-dir", "/srv/a", "--listen", "127.0.0.1", "--docker", "none"]].concat();
     let ran = run_with(&args, &server, |_| {}, "secret");
-    assert!(ran.ok().contains("longshore run --data-dir /srv/a"), "{ran:?}");
+    assert!(ran.ok().contains("longshore serve --data-dir /srv/a"), "{ran:?}");
     assert_eq!(server.0.take(), ["restore web-1 /f.age"]);
 }

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use clap::{ColorChoice, CommandFactory};
 
 use super::*;
-use crate::cli::suggest::{EQUIVALENTS, colour, parse};
+use crate::cli::parser::{colour, parse};
+use crate::cli::suggest::EQUIVALENTS;
 
 fn words(args: &[&str]) -> Vec<OsString> {
     std::iter::once("longshore").chain(args.iter().copied()).map(OsString::from).collect()
@@ -21,22 +22,17 @@ fn unknown_commands_get_suggestions() {
         (&["node", "lst"], "similar subcommands exist: 'ls', 'list'"),
         (&["op", "ls", "--activ"], "similar argument exists: '--active'"),
         // Commands of other tools.
-        (&["containers"], "did you mean `longshore op ps`?"),
-        (&["node", "containers"], "did you mean `longshore op ps`?"),
+        (&["containers"], "did you mean `longshore ps`?"),
+        (&["node", "containers"], "did you mean `longshore ps`?"),
         (&["SERVICE"], "did you mean `longshore op runs`?"),
-        (&["ps"], "did you mean `longshore op ps`?"),
-        (&["images"], "did you mean `longshore op images`?"),
+        (&["compose", "up"], "did you mean `longshore up`?"),
+        (&["dashboard"], "did you mean `longshore ui`?"),
+        (&["backup"], "did you mean `longshore point`?"),
+        (&["rollback"], "did you mean `longshore up --file EARLIER_FILE`?"),
         // Subcommands with the same or a similar name.
-        (&["pull", "nginx"], "did you mean `longshore op pull`?"),
-        (
-            &["ls"],
-            "did you mean `longshore node ls` or `longshore token ls` or `longshore op ls` or `longshore deploy ls`?",
-        ),
+        (&["drain", "a"], "did you mean `longshore node drain`?"),
+        (&["project", "ls"], "did you mean `longshore ls`?"),
         (&["transfr", "g1"], "did you mean `longshore group transfer`?"),
-        (
-            &["remove"],
-            "did you mean `longshore node rm` or `longshore op rm` or `longshore deploy rm` or `longshore secret rm`?",
-        ),
     ] {
         let error = parse(words(args)).unwrap_err();
         assert_eq!(error.exit_code(), 2, "{args:?}");

@@ -57,7 +57,7 @@ fn missing_terminal_or_node_is_reported_with_a_hint() {
             |terminal| (terminal.stdin_is_terminal, terminal.stdout_is_terminal) = (true, true),
             "",
         );
-        ran.fails(Exit::Failed, "no longshore is running at unix:///nowhere/x.sock", "longshore run");
+        ran.fails(Exit::Failed, "no longshore is running at unix:///nowhere/x.sock", "longshore serve");
         assert!(!ran.stdout.contains('\u{1b}'), "the screen was not touched: {ran:?}");
     }
 }

@@ -316,8 +316,8 @@ impl Hosting {
         let given = info.as_ref().map_or(volume, |info| info.session.given_name(volume));
         let what = format!("the {} of {name} has vanished from {host}", Pin::of_volume(given));
         let anew = match (project, note.users.first()) {
-            (None, Some(run)) => format!("`longshore op rm {run}`, and run it again"),
-            _ => format!("`longshore deploy rm {name}`, and deploy it again"),
+            (None, Some(run)) => format!("`longshore rm {run}`, and run it again"),
+            _ => format!("`longshore down {name}`, and deploy it again"),
         };
         let remedy = match info.as_ref().and_then(|info| info.session.restorable().next()) {
             Some(_) => format!("mount Docker's disk, or run `longshore point restore {name} --force`"),

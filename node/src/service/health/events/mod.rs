@@ -6,10 +6,10 @@ mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use longshore_api::service::EventService;
 use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
+use longshore_macros::service;
 
 use crate::fleet::history::{EVENTS_REPLY_MAX, Event};
 use crate::service::Service;
@@ -18,7 +18,7 @@ use crate::service::views::name_of;
 /// An event with the nodes that noted it.
 type Noted = (Event, BTreeSet<NodeId>);
 
-#[async_trait]
+#[service]
 impl EventService for Service {
     async fn fleet_events(&self, query: FleetEventQuery) -> Result<FleetEventList, ApiError> {
         let limit = query.limit.unwrap_or(EVENTS_REPLY_MAX);

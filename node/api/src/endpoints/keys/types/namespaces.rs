@@ -58,7 +58,7 @@ pub struct NamespaceCreate {
     pub default_ttl_ms: Option<u64>,
     /// Fixed when the namespace is created.
     pub on_quorum_loss: OnQuorumLoss,
-    /// How long a client of Redis waits for a quorum; by default 3 s.
+    /// How long a Redis client waits for a quorum; by default 3 s.
     pub write_timeout_ms: Option<u64>,
     /// How old the state may be that an `eventual` read shows; by default, and with 0, any.
     pub max_staleness_ms: Option<u64>,
@@ -109,7 +109,7 @@ pub struct NamespaceView {
     pub bytes: Option<u64>,
 }
 
-/// What the clients of Redis do, on all nodes together.
+/// What the Redis clients do, on all nodes together.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CacheActivity {
     /// Those that have settings or were used, the busiest first; at most 100.

@@ -1,0 +1,93 @@
+//! The help of `longshore` and of `longshore op`: their commands in groups.
+
+use clap::{Arg, Command};
+
+use super::version::VERSION;
+
+/// Commands under a heading.
+#[derive(Debug)]
+pub(super) struct Group {
+    heading: &'static str,
+    /// Separated by spaces.
+    pub(super) commands: &'static str,
+    /// Whether each command gets a line with its description.
+    is_explained: bool,
+}
+
+const fn explained(heading: &'static str, commands: &'static str) -> Group {
+    Group { heading, commands, is_explained: true }
+}
+
+const fn named(heading: &'static str, commands: &'static str) -> Group {
+    Group { heading, commands, is_explained: false }
+}
+
+pub(super) const GROUPS: &[Group] = &[
+    explained("Applications", "up down ls ps logs exec run restart stop start rm scale secret"),
+    explained("Images", "pull build push tag images login logout"),
+    explained("Fleet", "init join leave node status health ui"),
+    named("Data", "project point session volume snapshot cache"),
+    named("Watch", "events top stats metrics doctor validate"),
+    named("Access", "access policy audit gateway token"),
+    named("More", "op deploy cp serve launch recover config api debug completions man version help"),
+    named("Internals", "ring group proxy guard sim"),
+];
+
+pub(super) const OP_GROUPS: &[Group] = &[
+    explained("Operations", "ls inspect cancel retry wait watch"),
+    explained("Lists", "runs volumes"),
+    named(
+        "Also without `op`",
+        "ps logs exec cp stats run restart stop start rm scale images pull push tag build",
+    ),
+];
+
+const EXAMPLES: &str = "\
+Examples:
+  longshore init --service                      Start a new fleet on this host
+  longshore join --service --token T 192.0.2.1  Add this host to that fleet
+  longshore up                                  Deploy the compose file in this folder
+  longshore ps                                  List the containers of all hosts
+  longshore logs -f                             Follow the output of this folder's project
+  longshore node drain web-2                    Take a host out of service
+
+`longshore help COMMAND` explains a command, with examples.
+
+Exit codes: 0 done, 1 failed, 2 usage, 3 denied, 4 no quorum, 5 partly done, 130 interrupted";
+
+/// Gives the root command its help.
+pub(super) fn describe(root: Command) -> Command {
+    // `parser.rs` answers it. clap's own would also capture `deploy help`, which names a service.
+    let help = Command::new("help")
+        .about("Explain a command")
+        .arg(Arg::new("command").value_name("COMMAND").num_args(0..).help("Such as `up` or `node drain`"));
+    let root = root
+        .about("A fleet of Docker hosts that works as one")
+        .version(VERSION)
+        .max_term_width(110)
+        .disable_help_subcommand(true)
+        .after_help(EXAMPLES)
+        .mut_subcommand("op", |op| grouped(op, OP_GROUPS))
+        .subcommand(help);
+    grouped(root, GROUPS)
+}
+
+fn grouped(command: Command, groups: &[Group]) -> Command {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let line = |name| {
+        let about = command.find_subcommand(name)?.get_about()?;
+        Some(format!("  {literal}{name:<8}{literal:#} {about}\n"))
+    };
+    let section = |Group { heading, commands, is_explained }: &Group| {
+        let body = match is_explained {
+            true => format!("\n{}", commands.split(' ').filter_map(line).collect::<String>()),
+            false => format!("{:1$} {commands}", "", 9_usize.saturating_sub(heading.len())),
+        };
+        format!("{header}{heading}:{header:#}{body}\n")
+    };
+    let sections: String = groups.iter().map(section).collect();
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{sections}\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    command.help_template(template)
+}
