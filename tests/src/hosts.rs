@@ -60,6 +60,11 @@ impl Hosts {
 
     /// The same with another number of hosts.
     pub fn of(count: u8, label: &str) -> Self {
+        Self::with_settings(count, label, &["--api", "none"])
+    }
+
+    /// The same with other flags for the nodes.
+    pub fn with_settings(count: u8, label: &str, flags: &[&str]) -> Self {
         let engines = DockerHosts::with_bridges(count.into()).expect("engines start");
         let fleet = Fleet::in_sandbox(Sandbox::new(label), count, |mut spec| {
             let host = spec.name[1..].parse::<usize>().expect("peers are named p1, p2, ...") - 1;
@@ -67,7 +72,7 @@ impl Hosts {
             spec.wrapper =
                 vec!["nsenter".into(), format!("--net=/run/netns/{}", namespace_of(&engines, host)).into()];
             let spec = spec.docker(format!("unix://{}", engines.socket(host).display()));
-            as_service(spec, &engines.engine_dir(host)).with(["--api", "none"])
+            as_service(spec, &engines.engine_dir(host)).with(flags.iter().copied())
         });
         Self { fleet, engines }
     }

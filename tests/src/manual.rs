@@ -1,7 +1,5 @@
 //! The commands that the manual shows, as a reader would copy them.
 
-use std::path::Path;
-
 /// A command in a `console` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownCommand {
@@ -9,6 +7,8 @@ pub struct ShownCommand {
     pub place: String,
     /// One line for a shell, without the prompt. It may end with a comment.
     pub line: String,
+    /// The lines that the page shows below it.
+    pub output: String,
 }
 
 /// All commands in the `console` blocks of a page. `page` is relative to the repository.
@@ -16,11 +16,22 @@ pub struct ShownCommand {
 /// # Panics
 /// If the page cannot be read, or shows no command.
 pub fn shown_commands(page: &str) -> Vec<ShownCommand> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {page}: {error}"));
-    let commands = in_console_blocks(page, &text);
+    let commands = in_console_blocks(page, &text_of(page));
     assert!(!commands.is_empty(), "{page} shows no command");
     commands
+}
+
+/// Panics if the page cannot be read.
+pub fn text_of(page: &str) -> String {
+    let path = crate::binary::workspace().join(page);
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("cannot read {page}: {error}"))
+}
+
+/// The first compose file that a page shows whole.
+pub fn shown_compose_file(page: &str) -> Option<String> {
+    let text = text_of(page);
+    let mut blocks = text.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
+    blocks.find(|block| block.starts_with("services:")).map(str::to_owned)
 }
 
 fn in_console_blocks(page: &str, text: &str) -> Vec<ShownCommand> {
@@ -31,7 +42,13 @@ fn in_console_blocks(page: &str, text: &str) -> Vec<ShownCommand> {
             is_console = language == "console";
         } else if let Some(line) = line.strip_prefix("$ ").or(line.strip_prefix("# ")).filter(|_| is_console)
         {
-            commands.push(ShownCommand { place: format!("{page}:{number}"), line: line.to_owned() });
+            commands.push(ShownCommand {
+                place: format!("{page}:{number}"),
+                line: line.to_owned(),
+                output: String::new(),
+            });
+        } else if let Some(last) = commands.last_mut().filter(|_| is_console) {
+            last.output += &format!("{line}\n");
         }
     }
     commands

@@ -1,71 +1,79 @@
 //! The commands of the manual work as they stand.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use longshore_client::api::types::EngineView;
 use longshore_tests::cli::{Cli, Running};
-use longshore_tests::docker_hosts::DockerHosts;
-use longshore_tests::fleet::{Fleet, SETTLE_TIMEOUT, Sandbox};
-use longshore_tests::manual::{ShownCommand, shown_commands};
+use longshore_tests::fleet::{SETTLE_TIMEOUT, Sandbox};
+use longshore_tests::hosts::Hosts;
+use longshore_tests::manual::{ShownCommand, shown_commands, shown_compose_file, text_of};
+use longshore_tests::protected::start_guard;
 use longshore_tests::screen::PtySession;
-use longshore_tests::tools::{Tool, have};
+use longshore_tests::tools::{Tool, compose, have};
 use longshore_tests::{binary, eventually, machine};
 use rustix::process::Signal;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// The image that the manual uses.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The image of pages that show no compose file. Here it prints [`GREETING`], and waits.
 const IMAGE: &str = "library/nginx:1.27";
-/// What a container of that image prints in this test.
 const GREETING: &str = "ready for requests";
-
-/// Pages, and the beginnings of left out commands: they start nodes, need lost nodes, or write
-/// outside the test.
-const PAGES: [(&str, &[&str]); 6] = [
-    ("README.md", &["scripts/", "apt ", "export ", "longshore init", "longshore join"]),
-    ("docs/getting-started.md", &["longshore init"]),
-    ("docs/keys.md", &[]),
-    ("docs/redis.md", &["redis-cli"]),
+/// Files that pages mention, and do not show.
+const FILES: [(&str, &str); 4] = [
     (
-        "docs/administration.md",
-        &[
-            "longshore join",
-            "longshore recover",
-            "longshore snapshot save",
-            "longshore point import",
-            "longshore session failover",
-        ],
+        "compose.yaml",
+        "services: {web: {image: 'nginx:1.27', volumes: ['data:/data'], deploy: {update_config: {monitor: 1s}}}}\n\
+         volumes: {data: {}}\n",
     ),
-    ("docs/monitoring.md", &["longshore metrics config", "longshore metrics rules"]),
+    ("prod.yaml", "services: {web: {environment: ['LEVEL=${LEVEL:?}']}}\n"),
+    ("prod.env", "LEVEL=warn\n"),
+    ("password.txt", "s3cr3t\n"),
 ];
 
-/// Runs shown lines in a shell in which `longshore` is the binary under test.
-struct Shell<'a> {
-    sandbox: &'a Sandbox,
-    socket: &'a Path,
+/// Types the commands of pages on the first host, in the folder `shop`.
+struct Reader {
+    _guards: Vec<Running>,
+    hosts: Hosts,
+    /// The `export` lines so far.
+    exports: String,
 }
 
-impl Shell<'_> {
-    fn new<'a>(sandbox: &'a Sandbox, socket: &'a Path) -> Shell<'a> {
-        std::os::unix::fs::symlink(binary::longshore(), sandbox.path("longshore")).expect("a link");
-        Shell { sandbox, socket }
+impl Reader {
+    fn with_hosts(count: u8) -> Self {
+        let hosts = Hosts::with_settings(count, "manual", &[]);
+        let script = format!("trap exit TERM; echo {GREETING}; sleep 600 & wait");
+        hosts.engines.publish_as_docker_hub(IMAGE, &script).expect("an image");
+        std::os::unix::fs::symlink(binary::longshore(), hosts.fleet.sandbox.path("longshore"))
+            .expect("a link");
+        for (name, text) in FILES {
+            hosts.write(&format!("shop/{name}"), text);
+        }
+        hosts.fleet.wait_ring_settled();
+        Self { _guards: hosts.fleet.peers.iter().map(start_guard).collect(), hosts, exports: String::new() }
     }
 
+    /// A shell for a line, with the hosts of this test in place of the manual's.
     fn command(&self, line: &str) -> Command {
+        let Hosts { fleet, engines } = &self.hosts;
+        let data_dir = &fleet.peers[0].spec.data_dir;
+        let mut line =
+            format!("{}{line}", self.exports).replace("//ash:", "//10.0.0.1:").replace("cedar", "p3");
+        for host in 0..engines.count() {
+            line = line.replace(&format!("10.0.0.{}:", host + 1), &format!("{}:", engines.address(host)));
+        }
         let path = std::env::var("PATH").expect("there is a PATH");
-        let mut command = Command::new("bash");
-        command.current_dir(self.sandbox.dir());
-        command.args(["-c", line]).env("LONGSHORE_HOST", self.socket);
-        command.env("PATH", format!("{}:{path}", self.sandbox.dir().display()));
+        let mut command = self.hosts.within(0, "bash");
+        command.args(["-c", &line.replace("/var/lib/longshore", &data_dir.to_string_lossy())]);
+        command.current_dir(fleet.sandbox.path("shop")).env("no_proxy", "*");
+        command.env("LONGSHORE_HOST", data_dir.join("longshore.sock"));
+        command.env("PATH", format!("{}:{path}", fleet.sandbox.dir().display()));
         command
     }
 
-    /// Runs the line to its end. Commands that follow something are interrupted once they have
-    /// shown it, and a shell in a container is left with `exit`.
+    /// Runs a line to its end, and returns its standard output. A command that follows output is
+    /// interrupted once it has shown some, and a shell in a container is left with `exit`.
     #[track_caller]
-    fn run(&self, shown: &ShownCommand) {
-        let ShownCommand { place, line } = shown;
+    fn enter(&self, line: &str) -> String {
         let mut command = self.command(line);
         if line.contains(" -it ") {
             let mut screen = PtySession::start(&mut command);
@@ -73,18 +81,87 @@ impl Shell<'_> {
             screen.wait_shown("in-42", 0);
             screen.press("exit\r");
             screen.wait_exit(0);
-        } else if line.contains(" -f ") {
-            let running = Running::start(command);
-            eventually("the command to show the container's output", TIMEOUT, || {
-                running.stdout().contains(GREETING)
-            });
-            running.signal(Signal::INT);
-            assert_eq!(running.wait(TIMEOUT).code, 130, "{place}");
-        } else {
-            let ended = Running::start(command).wait(TIMEOUT);
-            assert_eq!(ended.code, 0, "{place}\n{ended}");
+            return String::new();
         }
+        let (running, follows) = (Running::start(command), line.contains("logs -f"));
+        if follows {
+            eventually("the container's output", TIMEOUT, || running.stdout().contains(GREETING));
+            running.signal(Signal::INT);
+        }
+        let ended = running.wait(TIMEOUT);
+        println!("$ {line}\n{}{}", ended.stderr, ended.stdout);
+        assert_eq!(ended.code, if follows { 130 } else { 0 }, "{ended}");
+        ended.stdout
     }
+
+    /// What a person's pace allows for. On a busy machine an engine may not answer for some seconds,
+    /// and the port for users opens just after the first one was added.
+    fn is_ready_for(&self, line: &str) -> bool {
+        let nodes = self.hosts.fleet.peers[0].http().nodes().expect("the node answers").nodes;
+        let is_whole = self.hosts.fleet.running().count() == nodes.len();
+        let engines_answer = nodes.iter().all(|node| matches!(node.engine, EngineView::Ready { .. }));
+        let has_port = || std::net::TcpStream::connect((self.hosts.engines.address(0), 7443)).is_ok();
+        (engines_answer || !is_whole) && (!line.contains("https://") || has_port())
+    }
+
+    /// `left_out`: beginnings of commands that start nodes, need lost ones, or write outside the test.
+    /// Returns each command with its output.
+    #[track_caller]
+    fn follow(&mut self, page: &str, left_out: &[&str]) -> Vec<(ShownCommand, String)> {
+        let mut commands = shown_commands(page);
+        for prefix in left_out {
+            assert!(commands.iter().any(|shown| shown.line.starts_with(prefix)), "{page} shows no {prefix}");
+            commands.retain(|shown| !shown.line.starts_with(prefix));
+        }
+        let enter = |shown: ShownCommand| {
+            eventually(&format!("the fleet to be ready for {}", shown.place), TIMEOUT, || {
+                self.is_ready_for(&shown.line)
+            });
+            if shown.line.ends_with("# cedar is off") {
+                self.hosts.set_link(2, false);
+                self.hosts.fleet.peers[2].kill9();
+                eventually("the fleet to notice", TIMEOUT, || {
+                    self.hosts.run(0, "health").stdout.contains("nodes-away")
+                });
+            } else if shown.line.starts_with("export ") {
+                self.exports += &format!("{}\n", shown.line);
+            }
+            let printed = self.enter(&shown.line);
+            (shown, printed)
+        };
+        commands.into_iter().map(enter).collect()
+    }
+}
+
+/// With the page's own compose file and the real program. Outputs must be those on the page.
+fn follow_as_a_newcomer(page: &str, image: &str, left_out: &[&str]) {
+    if !have(Tool::Docker) || !have(Tool::AppImages) {
+        return;
+    }
+    let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(3));
+    reader.hosts.engines.push_app_images(&[image]).expect("the image is pushed");
+    reader.hosts.write("shop/compose.yaml", &shown_compose_file(page).expect("the page shows a file"));
+    let mut seen = text_of("README.md") + &text_of(page);
+    for (shown, printed) in reader.follow(page, left_out) {
+        assert!(shown.output.is_empty() || shown.output == printed, "{shown:?} prints {printed:?}");
+        seen += &printed;
+    }
+    for word in seen.to_lowercase().split(|it: char| !it.is_alphabetic()) {
+        assert!(
+            !["ring", "group", "session"].contains(&word.trim_end_matches('s')),
+            "a newcomer meets {word:?}"
+        );
+    }
+}
+
+#[test]
+fn getting_started_ends_with_an_application_that_has_survived_its_host() {
+    follow_as_a_newcomer("docs/getting-started.md", "nginx", &["longshore init"]);
+}
+
+#[test]
+fn database_of_the_guide_gets_its_table_back() {
+    follow_as_a_newcomer("docs/guides/database.md", "postgres", &[]);
 }
 
 #[test]
@@ -92,42 +169,54 @@ fn commands_of_the_manual_work_as_they_stand() {
     if !have(Tool::Docker) {
         return;
     }
-    let _machine = machine::lock_shared();
-    let hosts = DockerHosts::with_bridges(3).expect("engines start");
-    hosts.publish_as_docker_hub(IMAGE, &format!("echo {GREETING}; exec sleep 600")).expect("an image");
-    let fleet = Fleet::in_sandbox(Sandbox::new("manual"), 3, |spec| {
-        let number: usize = spec.name[1..].parse().expect("peers are named p1, p2, ...");
-        spec.docker(format!("unix://{}", hosts.socket(number - 1).display()))
-    });
-    // The commands expect three hosts that can run containers. On a busy machine, an engine may not
-    // answer for some seconds, and its node then gets no new work.
-    let all_engines_answer = || {
-        let nodes = fleet.peers[0].http().nodes().expect("the node answers").nodes;
-        nodes.iter().all(|node| matches!(node.engine, EngineView::Ready { .. }))
-    };
-    let socket = fleet.peers[1].spec.data_dir.join("longshore.sock");
-    let shell = Shell::new(&fleet.sandbox, &socket);
-    let compose = format!("name: shop\nservices: {{cms: {{image: '{IMAGE}', stop_grace_period: 1s}}}}\n");
-    std::fs::write(fleet.sandbox.path("compose.yaml"), compose).expect("the file can be written");
-    for (page, left_out) in PAGES {
-        let commands = shown_commands(page);
-        for prefix in left_out {
-            assert!(commands.iter().any(|shown| shown.line.starts_with(prefix)), "{page} shows no {prefix}");
-        }
-        commands
-            .iter()
-            .filter(|shown| !left_out.iter().any(|prefix| shown.line.starts_with(prefix)))
-            .for_each(|shown| {
-                eventually("all engines to answer", TIMEOUT, all_engines_answer);
-                shell.run(shown);
-            });
-        // Several pages use the same name.
-        fleet.peers[0].cli(["op", "rm", "-f", "web"]).run();
-        fleet.peers[0].cli(["deploy", "rm", "shop"]).run();
-        eventually("the containers of the run to be gone", TIMEOUT, || {
-            !fleet.peers[0].cli(["op", "ps", "--all"]).run().ok().contains("web.")
-        });
+    let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(3));
+    reader.follow("docs/keys.md", &[]);
+    reader.follow("docs/redis.md", &["redis-cli"]);
+    reader.follow("docs/api.md", &[]);
+    reader.follow("docs/administration.md", &["longshore join", "longshore recover"]);
+    reader.follow("docs/operations.md", &[]);
+    reader.enter("longshore scale web=3 && longshore rm --force web");
+    reader.follow("README.md", &["scripts/", "apt ", "longshore init", "longshore join"]);
+    reader.follow("docs/guides/troubleshooting.md", &[]);
+    reader.follow("docs/monitoring.md", &["longshore metrics config", "longshore metrics rules"]);
+}
+
+#[test]
+fn project_is_deployed_backed_up_and_failed_over_as_the_manual_says() {
+    if !have(Tool::Docker) {
+        return;
     }
+    let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(3));
+    reader.enter("longshore up --on p1 && longshore exec shop-web sh -c 'echo kept >/data/note'");
+    reader.follow("docs/deploy.md", &[]);
+    reader.follow("docs/points.md", &[]);
+    assert_eq!(reader.enter("longshore exec shop-web cat /data/note"), "kept\n");
+}
+
+#[test]
+fn project_comes_from_compose_and_is_then_deployed_by_ci() {
+    let Some(compose) = compose().filter(|_| have(Tool::Compose) && have(Tool::Docker)) else { return };
+    let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(1));
+    let compose =
+        format!("DOCKER_HOST=unix://{} {}", reader.hosts.engines.socket(0).display(), compose.display());
+    reader.enter(&format!("{compose} up -d && {compose} exec -T web sh -c 'echo kept >/data/note'"));
+    reader.follow("docs/guides/from-compose.md", &[]);
+    reader.follow("docs/guides/ci.md", &[]);
+
+    let before = reader.enter("longshore ps -q");
+    reader.enter("longshore restart shop-web");
+    assert_ne!(reader.enter("longshore ps -q"), before);
+    assert_eq!(reader.enter("longshore exec shop-web cat /data/note"), "kept\n");
+    reader.enter("longshore run --name plain nginx:1.27 && longshore restart plain --idempotency-key a");
+    eventually("a second start", TIMEOUT, || {
+        reader.enter("longshore logs plain").matches(GREETING).count() == 2
+    });
+    reader.hosts.run(0, "op inspect plain").fails(2, &[], &["longshore ps"]);
+
+    let namesake = reader.hosts.write("other/shop/compose.yaml", "services: {a: {image: '${UNSET:?}'}}");
+    let refused = reader.hosts.run(0, &format!("down -f {}", namesake.display()));
+    refused.fails(1, &["was deployed from"], &["longshore down shop"]);
+    reader.enter("longshore down shop");
 }
 
 #[test]
@@ -135,34 +224,18 @@ fn a_team_is_set_up_in_ten_commands() {
     if !have(Tool::Docker) {
         return;
     }
-    let _machine = machine::lock_shared();
-    let hosts = DockerHosts::with_bridges(1).expect("an engine starts");
-    hosts.publish_as_docker_hub(IMAGE, "exec sleep 600").expect("an image");
-    let fleet = Fleet::in_sandbox(Sandbox::new("team"), 1, |spec| {
-        spec.docker(format!("unix://{}", hosts.socket(0).display()))
-    });
-    fleet.peers[0].cli(["op", "run", "--name", "web", "nginx:1.27"]).start().wait(TIMEOUT).ok();
-    let socket = fleet.peers[0].spec.data_dir.join("longshore.sock");
-    let shell = Shell::new(&fleet.sandbox, &socket);
-    let address = fleet.peers[0].spec.listen.ip().to_string();
-    let commands = shown_commands("docs/security.md");
-    assert_eq!(commands.len(), 10);
-    for ShownCommand { place, line } in commands {
-        let line = line.replace("//ash:", &format!("//{address}:"));
-        eventually("the port for users to be open", TIMEOUT, || {
-            !line.contains("https://") || std::net::TcpStream::connect((address.as_str(), 7443)).is_ok()
-        });
-        shell.run(&ShownCommand { place, line });
-    }
+    let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(1));
+    reader.enter("longshore run --name web nginx:1.27");
+    assert_eq!(reader.follow("docs/security.md", &[]).len(), 10);
 }
 
-/// The README forms a fleet on fixed addresses and in `/tmp`. Here both are the test's own.
+/// The manual forms a fleet on fixed addresses and in `/tmp`. Here both are the test's own.
 #[test]
-fn the_fleet_of_the_readme_forms() {
+fn three_nodes_form_a_fleet_on_one_machine() {
     let sandbox = Sandbox::new("readme");
     let net = sandbox.net().host(1).to_string();
     let net = net.strip_suffix('1').expect("the first host of the network");
-    let commands = shown_commands("README.md");
+    let commands = shown_commands("docs/install.md");
     let mut token: Option<String> = None;
     let mut nodes = Vec::new();
     for shown in commands.iter().filter(|shown| shown.line.contains(" --data-dir /tmp/")) {
