@@ -1,20 +1,24 @@
 //! `longshore ps | images | volumes | runs`: lists of what is on all nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use longshore_core::Runtime;
 
-use super::args::ListArgs;
+use super::args::{Format, ListArgs};
 use super::error::CliError;
 use super::output::{self, NONE, Text};
 use super::session::Session;
+use longshore_api::timer::within;
 use longshore_api::types::{
     ContainerStateView, ContainerView, CopyStateView, ImageView, MissingNode, RunView, StaleNode, VolumeView,
 };
 
 /// Digits of an id that are shown.
 const ID_DIGITS: usize = 12;
+/// Containers are worth listing without their ports, as when there is no quorum.
+const PROJECTS_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct EngineListArgs {
@@ -47,8 +51,26 @@ pub(super) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), Cl
         let ids: String = listed.containers.iter().map(|c| format!("{}\n", short(&c.id))).collect();
         return session.print(&ids);
     }
+    if list.format == Format::Table {
+        add_proxied_ports(session, &mut listed.containers).await;
+    }
     let now_ms = Runtime::unix_time_ms();
     session.show(list.format, &listed, |listed, colour| render_containers(&listed.containers, now_ms, colour))
+}
+
+/// The proxy serves the ports of projects, so engines do not know them.
+async fn add_proxied_ports(session: &Session<'_>, containers: &mut [ContainerView]) {
+    let may_have_some = |it: &ContainerView| it.run.is_some() && it.ports.is_empty();
+    if !containers.iter().any(may_have_some) {
+        return;
+    }
+    let Some(Ok(projects)) = within(PROJECTS_WAIT, session.client.list_projects()).await else { return };
+    let ports: BTreeMap<_, _> = (projects.iter().flat_map(|it| &it.services))
+        .flat_map(|service| service.containers.iter().map(|it| (it.name.as_str(), &service.ports)))
+        .collect();
+    for container in containers.iter_mut().filter(|it| may_have_some(it)) {
+        container.ports = ports.get(container.name.as_str()).copied().cloned().unwrap_or_default();
+    }
 }
 
 pub(super) async fn images(session: &mut Session<'_>, args: EngineListArgs) -> Result<(), CliError> {

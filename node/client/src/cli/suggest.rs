@@ -18,7 +18,6 @@ pub(super) const EQUIVALENTS: &[(&str, &[&str])] = &[
     ("rollback", &["up --file EARLIER_FILE"]),
     ("backup", &["point"]),
     ("kill", &["stop"]),
-    ("remove", &["rm", "down"]),
     ("inspect", &["ps", "project inspect", "node inspect"]),
     ("kv", &["cache get"]),
     ("put", &["cache set"]),
@@ -60,7 +59,7 @@ fn commands_like(command: &clap::Command, word: &str, has_better: bool) -> Vec<S
         return paths.iter().map(|path| (*path).to_owned()).collect();
     }
     if command.find_subcommand(word).is_some() && !has_better {
-        return vec![word.to_owned()];
+        return [word].into_iter().chain((word == "rm").then_some("down")).map(str::to_owned).collect();
     }
     let mut all = Vec::new();
     for group in command.get_subcommands() {

@@ -22,7 +22,12 @@ pub(in crate::cli) struct LogsArgs {
 pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
     let LogsArgs { name, service, options } = args;
     let project = match name {
-        None => SourceArgs::default().locate(session.terminal)?.0,
+        None => {
+            // The loader's error would advise `-f`, which means "follow" here.
+            let unnamed = CliError::new(Exit::Usage, "this folder has no compose file that can be read")
+                .hint("name a container or a project; `longshore ps` and `longshore ls` list them");
+            SourceArgs::default().locate(session.terminal).map_err(|_| unnamed)?.0
+        }
         Some(name) if service.is_some() => name,
         Some(name) => match session.client.logs(&name, &options.query()).await {
             Ok(watch) => return streams::print_logs(session, name, &options, watch).await,

@@ -13,6 +13,8 @@ pub(in crate::cli) struct DownArgs {
     /// Name of the project [default: the project of this folder]
     #[arg(value_name = "PROJECT", conflicts_with_all = ["project", "files"])]
     name: Option<String>,
+    #[arg(long, short, hide = true)]
+    volumes: bool,
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
@@ -29,6 +31,10 @@ pub(super) struct RemoveOptions {
 }
 
 pub(in crate::cli) async fn down(session: &mut Session<'_>, args: DownArgs) -> Result<(), CliError> {
+    if args.volumes {
+        return Err(CliError::new(Exit::Usage, "--volumes is not supported: Longshore deletes no data")
+            .hint("leave it out, and then run `docker volume rm` on the host that `down` names"));
+    }
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
         return remove(session, name, args.options).await;
     }

@@ -80,7 +80,7 @@ Examples:
     /// List the services that scale by load
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Keep the number of replicas as it is, and allow `longshore scale`
+    /// Keep the number of replicas as it is, and allow scaling by hand
     Pause(RunArgs),
     /// Let a paused policy decide again
     Resume(RunArgs),

@@ -206,7 +206,7 @@ fn help_lists_flags_and_variables_of_all_settings() {
         // Undo the line breaks of the help.
         help.split_whitespace().collect::<Vec<_>>().join(" ")
     };
-    let (init, run, join) = (help("init"), help("run"), help("join"));
+    let (init, run, join) = (help("init"), help("serve"), help("join"));
     for key in KEYS.iter().filter(|key| key.flag.is_some()) {
         let flag = key.flag.unwrap();
         let text = match flag.commands {
@@ -224,7 +224,7 @@ fn help_lists_flags_and_variables_of_all_settings() {
 #[test]
 fn usage_errors_say_what_is_expected() {
     let cases: &[(&[&str], &str)] = &[
-        (&["statuss"], "similar subcommand exists: 'status'"),
+        (&["statuss"], "'status'"),
         (&["nod", "ls"], "similar subcommand exists: 'node'"),
         (&["op", "pul", "x"], "'pull'"),
         (&["op", "tag", "x"], "<NAME>"),

@@ -128,7 +128,7 @@ fn resource_usage_is_computed_from_two_samples() {
     site.run(&["op", "stats", "db"]).fails(
         Exit::Failed,
         "there is no running container \"db\"",
-        "op ps --all",
+        "longshore ps --all",
     );
 }
 

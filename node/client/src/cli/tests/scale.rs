@@ -30,7 +30,7 @@ fn goals_are_read_as_people_type_them() {
         ("scale set shop --cpu 0.7", "such as 70%"),
         ("scale set shop --cpu 70% --load 5", "cannot be used with"),
         ("scale report shop -5", "from 0"),
-        ("op scale shop 0", "op stop"),
+        ("op scale shop 0", "longshore stop"),
     ] {
         let error = Cli::try_parse_from(["longshore"].into_iter().chain(words.split(' '))).unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");

@@ -64,12 +64,20 @@ fn run_without_an_image_starts_the_node() {
 }
 
 #[test]
-fn restart_asks_for_the_start_after_the_stop() {
+fn restart_checks_that_it_may_start_before_it_stops() {
     let site = TestServer::new();
     site.run(&["restart", "shop", "--detach"]).ok();
     let mut calls = site.fleet.calls();
     calls.retain(|call| call.starts_with("change_run"));
-    assert_eq!(calls, ["change_run shop Stop", "change_run shop Start"]);
+    assert_eq!(calls, ["change_run shop Start", "change_run shop Stop", "change_run shop Start"]);
+}
+
+#[test]
+fn habits_from_compose_get_an_answer() {
+    let site = TestServer::new();
+    site.run(&["down", "-v", "shop"]).fails(Exit::Usage, "deletes no data", "docker volume rm");
+    site.run(&["logs", "-f"]).fails(Exit::Usage, "no compose file", "longshore ls");
+    assert!(site.fleet.calls().is_empty());
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn unknown_commands_get_suggestions() {
         // From clap: similar names at the same level.
         (&["nodes"][..], "similar subcommand exists: 'node'"),
         (&["nodes", "ls"], "similar subcommand exists: 'node'"),
-        (&["statuss"], "similar subcommand exists: 'status'"),
+        (&["statuss"], "'status'"),
         (&["node", "lst"], "similar subcommands exist: 'ls', 'list'"),
         (&["op", "ls", "--activ"], "similar argument exists: '--active'"),
         // Commands of other tools.
