@@ -36,13 +36,13 @@ build_programs() {
     cargo build --release --workspace "${binaries[@]}"
 }
 
-# In a new target directory, leaves out line tables and the data for incremental builds, which cost minutes and gigabytes. A mark
-# keeps that choice, since the other one would build everything again. Delete it when you begin to change the code.
+# build_once_if_new debug|release: in a new folder, leaves out line tables and the data for incremental builds, which cost minutes
+# and gigabytes. A mark keeps that choice, since the other one would build everything again.
 build_once_if_new() {
-    local target
-    target="$(target_directory)"
-    [[ -d "$target/debug" ]] || install -Dm644 /dev/null "$target/debug/.build-once"
-    [[ ! -e "$target/debug/.build-once" ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    local folder
+    folder="$(target_directory)/$1"
+    [[ -d "$folder" ]] || install -Dm644 /dev/null "$folder/.build-once"
+    [[ ! -e "$folder/.build-once" ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_RELEASE_DEBUG=false
 }
 
 # start_job LOG COMMAND...: runs a command in the background. $job is its process group.

@@ -305,7 +305,7 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
 }
 
 fn has_word(code: &str, wanted: &str) -> bool {
-    words(code).any(|word| word == wanted)
+    code.contains(wanted) && words(code).any(|word| word == wanted)
 }
 
 /// Whether the code has `std::module` or `std::{..., module, ...}`.

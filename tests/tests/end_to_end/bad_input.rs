@@ -226,7 +226,7 @@ fn unknown_nodes_operations_tokens_and_sockets_are_reported() {
     peer.cli(["op", "pull", "busybox", "--on", "nobody"]).run().fails(1, &["nobody"], &[]);
     let nowhere = fleet.sandbox.path("nowhere.sock");
     let ended = Cli::new(["--host"]).arg(&nowhere).arg("status").run();
-    ended.fails(1, &["nowhere.sock"], &["run"]);
+    ended.fails(1, &["nowhere.sock"], &["serve"]);
 }
 
 #[test]

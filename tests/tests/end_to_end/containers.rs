@@ -279,7 +279,7 @@ fn a_run_is_kept_up_when_hosts_die_and_return() {
     eventually("no other container to be left", TIMEOUT, || {
         (0..3).map(|n| engine_containers(&testbed, n).len()).sum::<usize>() == 3
     });
-    cli(0, &["op", "rm", "web"]).fails(1, &["web is a run"], &["--force"]);
+    cli(0, &["op", "rm", "web"]).fails(1, &["web is a service"], &["--force"]);
     cli(0, &["op", "rm", "--force", "web"]).ok();
     eventually("all copies to be gone", TIMEOUT, || {
         (0..3).all(|number| engine_containers(&testbed, number).is_empty())

@@ -224,7 +224,7 @@ fn projects_on_one_network_move_together() {
     hosts.deploy(0, &edge).arg("--on=p1").run().fails(
         1,
         &["with shop, which is on p2"],
-        &["session move shop"],
+        &["project move shop"],
     );
     for file in [&edge, &with_data("blog")] {
         hosts.deploy(0, file).run().ok();

@@ -168,7 +168,8 @@ fn a_drain_moves_waiting_operations_and_lets_running_ones_finish() {
 }
 
 #[test]
-fn a_thousand_concurrent_operations_end() {
+fn many_concurrent_operations_end() {
+    let count = if measuring::is_benchmark() { 1_000 } else { 200 };
     if !have(Tool::Docker) {
         return;
     }
@@ -187,7 +188,7 @@ fn a_thousand_concurrent_operations_end() {
             .map(|submitter| {
                 let (testbed, tag) = (&testbed, &tag);
                 scope.spawn(move || -> Vec<String> {
-                    let numbers = (submitter..1_000).step_by(30);
+                    let numbers = (submitter..count).step_by(30);
                     let http = testbed.fleet.peers[submitter % 3].http();
                     let submit = |number| {
                         let request = OperationRequest::new(tag(number), Strategy::Local);
@@ -203,7 +204,7 @@ fn a_thousand_concurrent_operations_end() {
             .collect()
     });
     let submitted = watch.elapsed();
-    assert_eq!(ids.len(), 1_000);
+    assert_eq!(ids.len(), count);
     let mut waiting = ids.clone();
     eventually("all operations to end", TIMEOUT, || {
         waiting.retain(|id| {
@@ -216,11 +217,11 @@ fn a_thousand_concurrent_operations_end() {
     let (ended, used) = (watch.elapsed(), cpu() - before);
     let resident: Vec<u64> = testbed.fleet.running().map(|peer| procfs::resident_bytes(peer.pid())).collect();
     println!(
-        "1000 operations at three peers: submitted after {} ms, all ended after {} ms; {:.2} ms of processor time each over the three \
+        "{count} operations at three peers: submitted after {} ms, all ended after {} ms; {:.2} ms of processor time each over the three \
          peers; resident {:?} MiB",
         submitted.as_millis(),
         ended.as_millis(),
-        used.as_secs_f64(),
+        used.as_secs_f64() * 1e3 / count as f64,
         resident.iter().map(|bytes| bytes >> 20).collect::<Vec<_>>()
     );
     assert!(resident.iter().all(|bytes| *bytes < RESIDENT_MAX), "{resident:?}");

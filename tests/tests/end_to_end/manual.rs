@@ -41,6 +41,17 @@ struct Reader {
 impl Reader {
     fn with_hosts(count: u8) -> Self {
         let hosts = Hosts::with_settings(count, "manual", &[]);
+        for host in 0..count.into() {
+            // The pages name public images.
+            assert!(
+                hosts
+                    .within(host, "ip")
+                    .args(["route", "del", "default"])
+                    .status()
+                    .expect("ip runs")
+                    .success()
+            );
+        }
         let script = format!("trap exit TERM; echo {GREETING}; sleep 600 & wait");
         hosts.engines.publish_as_docker_hub(IMAGE, &script).expect("an image");
         std::os::unix::fs::symlink(binary::longshore(), hosts.fleet.sandbox.path("longshore"))
@@ -144,6 +155,7 @@ fn follow_as_a_newcomer(page: &str, image: &str, left_out: &[&str]) {
     let mut seen = text_of("README.md") + &text_of(page);
     for (shown, printed) in reader.follow(page, left_out) {
         assert!(shown.output.is_empty() || shown.output == printed, "{shown:?} prints {printed:?}");
+        assert!(shown.line != "longshore ps" || printed.contains("8080->80"), "{printed}");
         seen += &printed;
     }
     for word in seen.to_lowercase().split(|it: char| !it.is_alphabetic()) {

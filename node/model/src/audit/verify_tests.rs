@@ -11,7 +11,8 @@ use super::super::{Event, EventKind, Severity};
 use super::*;
 use crate::audit::segment::encode_event;
 
-const EDITS: u32 = 10_000;
+/// For each of the 256 cases of proptest. `scripts/bench audit` asks for more.
+const EDITS_PER_CASE: u32 = 4;
 
 /// A log of four segments, the last one open.
 fn log() -> &'static (Vec<Head>, Vec<Vec<u8>>) {
@@ -235,7 +236,10 @@ fn apply(edit: Edit, segments: &mut Vec<Vec<u8>>) -> Option<u64> {
 fn all_random_edits_are_found() {
     // The same edits each time.
     let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    let config = ProptestConfig { cases: EDITS, ..ProptestConfig::default() };
+    let config = ProptestConfig {
+        cases: EDITS_PER_CASE * ProptestConfig::default().cases,
+        ..ProptestConfig::default()
+    };
     let mut runner = TestRunner::new_with_rng(config, random);
     let found = runner.run(&edit(), |edit| {
         let mut segments = log().1.clone();
