@@ -10,7 +10,7 @@ verify() { "$sim" verify-determinism --timeout 1h "$@"; }
 # Each change of the program gives a plan another course. So a group may lose most of its replicas, and a checker cannot finish
 # its work (exit code 4).
 run_plan() { "$sim" run --plan "$1" --capsule none || (($? == 4)); }
-run_scenario() { "$sim" run --seed 1 --scenario "$1" --capsule none || (($? == 4)); }
+run_scenario() { "$sim" run --seed 1 --scenario "$1" --capsule none; }
 if [[ "${2:-}" == twice ]]; then run_scenario() { verify --seeds 1 --scenario "$1"; }; fi
 export -f verify run_plan run_scenario
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use longshore_core::{Instant, Runtime};
 
-use super::explain::copies;
 use super::parse_copies;
 use crate::cli::args::FormatArgs;
 use crate::cli::engines::render_runs;
@@ -51,12 +50,12 @@ pub(in crate::cli) async fn until_up(
             return Ok(run);
         }
         if shown.replace(up) != Some(up) {
-            session.terminal.report(&format!("{up} of {} up\n", copies(run.copies.len() as u16)));
+            session.terminal.report(&format!("{up} of {} up\n", run.copies.len()));
         }
         tokio::select! {
             biased;
             () = &mut session.interrupt => {
-                return Err(CliError::new(Exit::Interrupted, "interrupted; the fleet goes on starting the copies"));
+                return Err(CliError::new(Exit::Interrupted, "interrupted; the fleet goes on starting the containers"));
             }
             () = Runtime::sleep(POLL) => run = session.client.inspect_run(&run.id).await?,
         }
