@@ -273,7 +273,7 @@ function drawRuns(runs) {
     note: run.why,
   }));
   set($("#runs small"), runs.length ? count(runs.length, "run") : "");
-  drawRows("#runs", rows, "No containers that the fleet keeps running. Start one with: longshore run --replicas 2 IMAGE");
+  drawRows("#runs", rows, "No containers that the fleet keeps running. Deploy a compose file with: longshore up");
 }
 
 function drawOperations(operations) {
