@@ -1,7 +1,7 @@
 //! One Longshore node: what it does with its engine and with other nodes, and its side of the API.
 //!
-//! Code reaches the outside world only through [`ports`]. `docs/design/overview.md` has the order in
-//! which the modules may import each other.
+//! Code reaches the outside world only through [`ports`]. `docs/design/overview.md` has the order
+//! in which the modules may import each other.
 
 pub mod docker;
 pub mod logging;

@@ -159,8 +159,8 @@ impl Attempt {
         Ok(Report::Switch(plans))
     }
 
-    /// Switches back if the containers do not become healthy, and after a test. A failover stays once
-    /// a container has run: that may have accepted writes, and the old host is lost.
+    /// Switches back if the containers do not become healthy, and after a test. A failover stays
+    /// once a container has run: that may have accepted writes, and the old host is lost.
     pub(super) async fn verify(&self) -> Result<Report, Failure> {
         let (began, mut seen) = (Instant::now(), BTreeMap::new());
         let mut why = String::new();

@@ -238,8 +238,8 @@ fn tables_in(folder: PathBuf) -> OpenTables {
     })
 }
 
-/// Saves the settings that the node was started with, so that `longshore serve` needs no flags. Never
-/// overwrites an existing file.
+/// Saves the settings that the node was started with, so that `longshore serve` needs no flags.
+/// Never overwrites an existing file.
 pub(super) fn save_settings(config: &NodeConfig) {
     let path = config.host.data_dir.join(FILE_NAME);
     let mut options = OpenOptions::new();

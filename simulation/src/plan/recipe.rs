@@ -19,7 +19,8 @@ pub(super) struct Recipe {
     pub(super) late_hosts_join: bool,
     /// The release that the hosts begin with, if not this one.
     pub(super) version: Option<&'static str>,
-    /// Lost, duplicated and reordered messages: the percentage of seeds with some, and the most ppm.
+    /// Lost, duplicated and reordered messages: the percentage of seeds with some, and the most
+    /// ppm.
     pub(super) message_faults: &'static [(u64, u64)],
     pub(super) has_slow_syncs: bool,
     pub(super) has_wild_clocks: fn(&mut Dice) -> bool,
@@ -32,7 +33,8 @@ pub(super) struct Recipe {
     pub(super) runs: fn(&mut Dice) -> u64,
     pub(super) has_users: fn(&mut Dice) -> bool,
     pub(super) fault_ms: u64,
-    /// Kinds of faults with their average number in two minutes, in thousandths. A swarm draws its own.
+    /// Kinds of faults with their average number in two minutes, in thousandths. A swarm draws its
+    /// own.
     pub(super) kinds: &'static [(Kind, u64)],
     /// Adds the profile's own load, and the faults that it draws as a whole.
     pub(super) finish: fn(&mut Plan, Option<RequiredFaults>),

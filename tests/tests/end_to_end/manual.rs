@@ -105,8 +105,8 @@ impl Reader {
         ended.stdout
     }
 
-    /// What a person's pace allows for. On a busy machine an engine may not answer for some seconds,
-    /// and the port for users opens just after the first one was added.
+    /// The test types faster than a person. On a busy machine an engine may not answer for some
+    /// seconds, and the port for users opens just after the first one was added.
     fn is_ready_for(&self, line: &str) -> bool {
         let nodes = self.hosts.fleet.peers[0].http().nodes().expect("the node answers").nodes;
         let is_whole = self.hosts.fleet.running().count() == nodes.len();
@@ -115,8 +115,8 @@ impl Reader {
         (engines_answer || !is_whole) && (!line.contains("https://") || has_port())
     }
 
-    /// `left_out`: beginnings of commands that start nodes, need lost ones, or write outside the test.
-    /// Returns each command with its output.
+    /// `left_out`: beginnings of commands that start nodes, need lost ones, or write outside the
+    /// test. Returns each command with its output.
     #[track_caller]
     fn follow(&mut self, page: &str, left_out: &[&str]) -> Vec<(ShownCommand, String)> {
         let mut commands = shown_commands(page);

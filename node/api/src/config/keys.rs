@@ -184,7 +184,8 @@ settings! {
     /// How the fleet's data is distributed over its nodes.
     pub struct RingConfig {
         /// Number of Raft groups that hold the fleet's data: 8, 32, 64, 128 or 256. Later,
-        /// only `longshore snapshot restore --groups` changes it. Use 256 for more than about 50 nodes.
+        /// only `longshore snapshot restore --groups` changes it. Use 256 for more than about 50
+        /// nodes.
         groups: GroupCount = required("ring.groups", parse_groups)
             .default(RingShape::default().groups.get().to_string())
             .flag("--groups", "N")

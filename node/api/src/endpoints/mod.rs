@@ -30,8 +30,8 @@ macro_rules! subjects {
             [$($subject::ENDPOINTS),*].into_iter().flatten()
         }
 
-        /// JSON types of the HTTP API, version 1. Fields that end with `at_ms` are milliseconds since
-        /// the Unix epoch, by the clock of the node that answers.
+        /// JSON types of the HTTP API, version 1. Fields that end with `at_ms` are milliseconds
+        /// since the Unix epoch, by the clock of the node that answers.
         pub mod types {
             pub use crate::errors::{ApiError, ErrorCode, WatchEnd};
             $(pub use super::$subject::types::*;)*

@@ -78,7 +78,8 @@ Examples:
         /// Name or id of the node
         node: String,
         /// Remove the node even if it is alive, has the only copy of some data, or has volumes of
-        /// services. Shows what will be lost before it asks. Refused if the fleet would lose its quorum
+        /// services. Shows what will be lost before it asks. Refused if the fleet would lose its
+        /// quorum
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

@@ -63,7 +63,8 @@ fn parse_with_clap(args: Vec<OsString>, root: &mut Command) -> Result<Cli, Error
 fn node_or_container(args: Vec<OsString>, at: usize, root: &mut Command) -> Result<Cli, Error> {
     let mut serve = args.clone();
     serve[at] = "serve".into();
-    // A clone, since clap adds `--help` to a command that has parsed, which `ArgScanner` would skip.
+    // A clone, since clap adds `--help` to a command that has parsed, which `ArgScanner` would
+    // skip.
     parse_with_clap(serve, &mut root.clone()).or_else(|of_node| {
         parse_with_clap(args, root)
             .map_err(|error| if is_about_a_setting(&error, root) { of_node } else { error })

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Groups of the ring restart through the control group's log (`longshore_model::control::recovery`
-//! and `crate::fleet::ring`). If the control group itself has lost its majority, the node with its best
-//! replica restarts its process, and then restarts the control group before anything else.
+//! and `crate::fleet::ring`). If the control group itself has lost its majority, the node with its
+//! best replica restarts its process, and then restarts the control group before anything else.
 //! Must never: restart a group that can still commit.
 
 mod messages;

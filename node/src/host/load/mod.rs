@@ -2,8 +2,8 @@
 //! shared with the other nodes, and kept in memory.
 //!
 //! [`HostProbe`](crate::ports::HostProbe) reads the host's values, [`Sampler`] calls it at
-//! intervals, [`LoadBroadcaster`](crate::fleet::membership::LoadBroadcaster) sends reports to the others
-//! at a limited rate, and [`Loads`] keeps the latest report of each node. None of this is
+//! intervals, [`LoadBroadcaster`](crate::fleet::membership::LoadBroadcaster) sends reports to the
+//! others at a limited rate, and [`Loads`] keeps the latest report of each node. None of this is
 //! replicated. A node silent for 30 s has unknown load.
 //!
 //! Must never: wake a Raft group at rest, or be the reason why a node counts as alive.

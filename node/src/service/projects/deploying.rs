@@ -266,8 +266,8 @@ impl Service {
         Ok(likely.chain(hosts.states.keys().copied()).find(is_ready).unwrap_or(me))
     }
 
-    /// The data of a service stays behind if the project moves while the service is not in its file.
-    /// A deploy that needs it again would wait without end.
+    /// The data of a service stays behind if the project moves while the service is not in its
+    /// file. A deploy that needs it again would wait without end.
     fn refuse_scattered_data(
         &self,
         project: &Project,

@@ -46,7 +46,7 @@ endpoints! {
         PUT "/v1/access/roles/{role}", ACCESS;
         fn set_role(role: Path, update: Json<RoleUpdate>) -> Json<RoleView>;
 
-        /// Removes a role that nobody has.
+        /// Removes an unused role.
         ///
         /// Returns it as it was.
         DELETE "/v1/access/roles/{role}", ACCESS;

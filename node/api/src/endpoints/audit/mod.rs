@@ -15,8 +15,8 @@ use crate::limits::REPLY_MAX_BYTES;
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 endpoints! {
-    /// The audit log. Reads come from any replica and need no quorum, so the last events may be missing
-    /// for a moment.
+    /// The audit log. Reads come from any replica and need no quorum, so the last events may be
+    /// missing for a moment.
     trait AuditService, tag "audit" {
         /// Lists the events of the audit log, newest first.
         ///
@@ -39,8 +39,8 @@ endpoints! {
     handlers {
         /// Exports the audit log with its hashes, as one JSON value per line.
         ///
-        /// `longshore audit verify --file` checks the lines. Errors are reported as in the watch of an
-        /// operation.
+        /// `longshore audit verify --file` checks the lines. Errors are reported as in the watch of
+        /// an operation.
         GET "/v1/audit/export", AUDIT => export_events {
             params(AuditExportQuery),
             responses((status = 200, body = Object, content_type = "application/x-ndjson"))

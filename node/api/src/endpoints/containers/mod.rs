@@ -7,8 +7,8 @@ use self::attach::attach_to_container;
 use super::prelude::*;
 
 endpoints! {
-    /// Containers, images and volumes on the fleet's engines, whoever created them. Each reply names
-    /// the nodes that did not answer.
+    /// Containers, images and volumes on the fleet's engines, including those created outside
+    /// Longshore. Each reply names the nodes that did not answer.
     trait EngineService, tag "engines" {
         /// Lists the containers on all engines, whether Longshore created them or not.
         GET "/v1/containers", READ;
@@ -30,8 +30,8 @@ endpoints! {
 
     /// Live output of containers and of commands in them.
     trait OutputService, tag "engines" {
-        /// Streams the logs of a container by name or id, or of all copies of a run, as one JSON value per
-        /// line.
+        /// Streams the logs of a container by name or id, or of all copies of a run, as one JSON
+        /// value per line.
         ///
         /// If the stream fails, the last line is `{"error": ...}`.
         GET "/v1/containers/{container}/logs", LOGS, id = "container_logs";
@@ -47,9 +47,10 @@ endpoints! {
     handlers {
         /// Runs a command with input from the client, or attaches to the container's main process.
         ///
-        /// The request body has one JSON value per line: first an `AttachRequest`, then an `InputView` for
-        /// each piece of input. The end of the body closes the input. The reply begins after the first
-        /// line. It streams the output and finally the exit code, as one JSON value per line.
+        /// The request body has one JSON value per line: first an `AttachRequest`, then an
+        /// `InputView` for each piece of input. The end of the body closes the input. The reply
+        /// begins after the first line. It streams the output and finally the exit code, as one
+        /// JSON value per line.
         POST "/v1/containers/{container}/attach", EXEC, body = BodyKind::Conversation => attach_to_container {
             request_body(content = AttachRequest, content_type = "application/x-ndjson"),
             responses((status = 200, body = OutputView, content_type = "application/x-ndjson"))
@@ -80,8 +81,8 @@ endpoints! {
     handlers {
         /// Stops, starts or removes a run.
         ///
-        /// Replies when the change is recorded. The containers follow soon after; those on unreachable
-        /// hosts follow when the hosts return.
+        /// Replies when the change is recorded. The containers follow soon after; those on
+        /// unreachable hosts follow when the hosts return.
         POST "/v1/runs/{run}", START_OR_STOP => change_run {
             request_body = RunChangeRequest,
             responses((status = 200, body = RunView))
@@ -100,8 +101,8 @@ endpoints! {
 
         /// Sets or replaces the credentials of a registry.
         ///
-        /// The fleet stores them encrypted and passes them to engines with each pull and push. They are not
-        /// verified until then.
+        /// The fleet stores them encrypted and passes them to engines with each pull and push. They
+        /// are not verified until then.
         PUT "/v1/registries/{registry}", REGISTRIES;
         fn log_in(registry: Path, login: Json<RegistryLogin>) -> Json<RegistryView>;
 

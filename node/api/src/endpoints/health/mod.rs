@@ -41,14 +41,15 @@ endpoints! {
 
         /// Readiness: status 200 if the node can do its work, else 503 with the reasons.
         ///
-        /// A node is ready if it knows a leader, has applied all committed entries, and its engine answers.
+        /// A node is ready if it knows a leader, has applied all committed entries, and its engine
+        /// answers.
         GET "/readyz", OPEN => readyz {
             responses((status = 200, body = HealthView), (status = 503, body = HealthView))
         }
     }
     methods {
-        /// Live: the process works. Ready: the node knows a leader, has applied all committed entries,
-        /// and its engine answers or none is configured.
+        /// Live: the process works. Ready: the node knows a leader, has applied all committed
+        /// entries, and its engine answers or none is configured.
         async fn health(&self) -> Result<HealthView, ApiError>;
     }
 
@@ -77,8 +78,8 @@ endpoints! {
     trait EventService, tag "health" {
         /// Lists what happened in the fleet within the last day, oldest first.
         ///
-        /// Elections, hosts that come and go, moved and failed operations, and changes of health, as
-        /// sentences for people. The audit log has who did what. Works without a quorum.
+        /// Elections, hosts that come and go, moved and failed operations, and changes of health,
+        /// as sentences for people. The audit log has who did what. Works without a quorum.
         GET "/v1/events", READ;
         fn fleet_events(query: Query<FleetEventQuery>) -> Json<FleetEventList>;
     }
@@ -102,16 +103,17 @@ endpoints! {
 
         /// Lists the nodes for Prometheus's `http_sd_configs`.
         ///
-        /// Prometheus reads all of them through the answering node. A node that is down stays in the list
-        /// until it is removed from the fleet. With `of=containers`, lists the published ports of all
-        /// containers with a label `longshore.metrics=PORT`.
+        /// Prometheus reads all of them through the answering node. A node that is down stays in
+        /// the list until it is removed from the fleet. With `of=containers`, lists the published
+        /// ports of all containers with a label `longshore.metrics=PORT`.
         GET "/v1/targets", READ => scrape_targets {
             params(("of" = Option<String>, Query, description = "`nodes` (default) or `containers`")),
             responses((status = 200, body = Vec<ScrapeTarget>))
         }
     }
     methods {
-        /// The text of a node, by name or id. `None`: the answering one. Never older than the question.
+        /// The text of a node, by name or id. `None`: the answering one. Never older than the
+        /// question.
         ///
         /// # Errors
         /// `Busy`: the node did not answer within `timeout`.

@@ -14,8 +14,8 @@ endpoints! {
     handlers {
         /// Returns the value of a key.
         ///
-        /// The header `ETag` is its version in quotes; `x-longshore-ttl-ms` is its remaining time to live,
-        /// if it expires.
+        /// The header `ETag` is its version in quotes; `x-longshore-ttl-ms` is its remaining time
+        /// to live, if it expires.
         GET "/v1/keys/{namespace}/{key}", KEYS => get_key {
             params(
                 ("namespace" = String, Path,
@@ -27,8 +27,8 @@ endpoints! {
 
         /// Sets a key to the request body; the content type is ignored.
         ///
-        /// If the condition `if` does not hold, the status is 409 and the error contains `current_version`.
-        /// `Idempotency-Key` is ignored: use `if` to avoid writing twice.
+        /// If the condition `if` does not hold, the status is 409 and the error contains
+        /// `current_version`. `Idempotency-Key` is ignored: use `if` to avoid writing twice.
         PUT "/v1/keys/{namespace}/{key}", KEYS => set_key {
             params(
                 ("namespace" = String, Path,
@@ -58,8 +58,8 @@ endpoints! {
 
         /// Lists the keys of a namespace, sorted by their bytes.
         ///
-        /// Keys and values are `{"text": ...}` if they are UTF-8, else `{"base64": ...}`. For the next
-        /// page, pass `next` as `after`.
+        /// Keys and values are `{"text": ...}` if they are UTF-8, else `{"base64": ...}`. For the
+        /// next page, pass `next` as `after`.
         GET "/v1/keys/{namespace}", KEYS => scan_keys {
             params(
                 ("prefix" = Option<String>, Query,
@@ -93,13 +93,13 @@ endpoints! {
             key: Vec<u8>,
             condition: KeyCondition,
         ) -> Result<KeyDeletedView, ApiError>;
-        /// One page of the keys of the whole fleet, in key order. Each group answers linearizably, but
-        /// not all at the same moment.
+        /// One page of the keys of the whole fleet, in key order. Each group answers linearizably,
+        /// but not all at the same moment.
         async fn scan_keys(&self, namespace: String, query: KeyScanQuery) -> Result<KeyPageView, ApiError>;
     }
 
-    /// Settings of namespaces. Each method returns the namespace after the change, and `remove` as it
-    /// was before.
+    /// Settings of namespaces. Each method returns the namespace after the change, and `remove` as
+    /// it was before.
     trait NamespaceService, tag "keys" {
         /// Lists the namespaces that have settings.
         GET "/v1/namespaces", KEYS;
@@ -121,7 +121,8 @@ endpoints! {
         DELETE "/v1/namespaces/{namespace}", KEYS;
         fn remove_namespace(name: Path) -> Json<NamespaceView>;
 
-        /// Returns what the Redis clients do on all nodes: rates, sizes and hot keys of each namespace.
+        /// Returns what the Redis clients do on all nodes: rates, sizes and hot keys of each
+        /// namespace.
         ///
         /// Needs no quorum.
         GET "/v1/cache/activity", KEYS;

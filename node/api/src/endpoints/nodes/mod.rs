@@ -53,14 +53,14 @@ endpoints! {
 
         /// Removes a dead node for good.
         ///
-        /// With `force`, also removes a node that is alive, has the only copy of some data, or has volumes
-        /// of runs. Always refused if the fleet would lose its quorum.
+        /// With `force`, also removes a node that is alive, has the only copy of some data, or has
+        /// volumes of runs. Always refused if the fleet would lose its quorum.
         DELETE "/v1/nodes/{node}", NODES;
         fn remove_node(node: Path, query: Query<RemoveQuery>) -> Json<RemovedView>,
             own_client(call_remove_node);
 
-        /// Makes the answering node leave the fleet: it is drained, transfers its leadership, and its
-        /// process ends soon after the reply.
+        /// Makes the answering node leave the fleet: it is drained, transfers its leadership, and
+        /// its process ends soon after the reply.
         POST "/v1/leave", NODES, tag = "fleet";
         fn leave(query: Query<LeaveQuery>) -> Json<LeaveView>, own_client(call_leave);
     }
@@ -120,8 +120,8 @@ endpoints! {
         }
     }
     methods {
-        /// The tar of a snapshot, as [`snapshot`](crate::snapshot) describes it, with the fleet's keys.
-        /// It ends with `error.json` if it cannot be finished.
+        /// The tar of a snapshot, as [`snapshot`](crate::snapshot) describes it, with the fleet's
+        /// keys. It ends with `error.json` if it cannot be finished.
         async fn save_snapshot(&self, query: SnapshotQuery) -> Result<ApiStream<Bytes>, ApiError>;
     }
 }

@@ -22,17 +22,18 @@ endpoints! {
         GET "/v1/operations/{id}", READ;
         fn inspect_operation(id: Path) -> Json<OperationView>;
 
-        /// Streams the operation, now and after every change until it ends, as one JSON value per line.
+        /// Streams the operation, now and after every change until it ends, as one JSON value per
+        /// line.
         ///
-        /// If the watch fails, the last line is `{"error": ...}`. If the stream ends without an error
-        /// before the operation does, the node is stopping: watch again.
+        /// If the watch fails, the last line is `{"error": ...}`. If the stream ends without an
+        /// error before the operation does, the node is stopping: watch again.
         GET "/v1/operations/{id}/watch", READ;
         fn watch_operation(id: Path) -> Watch<OperationView>;
 
         /// Cancels all unfinished sub-operations.
         ///
-        /// Running ones stop within about a second; the results of finished ones remain. Cancelling again
-        /// changes nothing.
+        /// Running ones stop within about a second; the results of finished ones remain. Cancelling
+        /// again changes nothing.
         POST "/v1/operations/{id}/cancel", STOP;
         fn cancel_operation(id: Path) -> Json<OperationView>;
     }
@@ -50,8 +51,8 @@ endpoints! {
             responses((status = 202, body = OperationView))
         }
 
-        /// Retries the failed and cancelled sub-operations of an operation that has ended: submits them as
-        /// a new operation, on the same nodes and in the same session.
+        /// Retries the failed and cancelled sub-operations of an operation that has ended: submits
+        /// them as a new operation, on the same nodes and in the same session.
         POST "/v1/operations/{id}/retry", OPERATE => retry_operation {
             params(
                 ("Idempotency-Key" = Option<String>, Header,
@@ -82,17 +83,18 @@ endpoints! {
 
         /// Returns a build context by digest, if this node has it.
         ///
-        /// The request counts as a use: the node keeps the context for another hour, and as long as an
-        /// unfinished build needs it.
+        /// The request counts as a use: the node keeps the context for another hour, and as long as
+        /// an unfinished build needs it.
         GET "/v1/contexts/{digest}", BUILD;
         fn find_context(digest: Path) -> Json<ContextView>, own_client(call_find_context);
     }
     handlers {
-        /// Sends a build context to this node, as a tar, for builds that are submitted to the same node.
+        /// Sends a build context to this node, as a tar, for builds that are submitted to the same
+        /// node.
         ///
-        /// The maximum size is `limits.build_context`. There is no time limit as long as data arrives. The
-        /// node keeps the context for an hour after its last use, and as long as an unfinished build needs
-        /// it. The error is `busy` if there is no space.
+        /// The maximum size is `limits.build_context`. There is no time limit as long as data
+        /// arrives. The node keeps the context for an hour after its last use, and as long as an
+        /// unfinished build needs it. The error is `busy` if there is no space.
         POST "/v1/contexts", BUILD, body = BodyKind::Stream => take_context {
             request_body(content = Vec<u8>, content_type = "application/x-tar"),
             responses((status = 201, body = ContextView))

@@ -31,8 +31,8 @@ endpoints! {
 
         /// Begins a job: a point, a restore, a test, a move, a failover or an undo.
         ///
-        /// All but a point with a pause need the permission `admin`. The error is `busy` while the session
-        /// has another job. The session shows how the job goes on.
+        /// All but a point with a pause need the permission `admin`. The error is `busy` while the
+        /// session has another job. The session shows how the job goes on.
         POST "/v1/sessions/{session}/job", RUN;
         fn begin_job(name: Path, submission: Json<JobSubmission>) -> Json<JobPlan>;
 
@@ -66,7 +66,8 @@ endpoints! {
         DELETE "/v1/points/{id}", ADMIN;
         fn remove_point(id: Path) -> Json<PointView>;
 
-        /// Lets the holders of a point read all of it, and repair it. They are `verifying` meanwhile.
+        /// Lets the holders of a point read all of it, and repair it. They are `verifying`
+        /// meanwhile.
         POST "/v1/points/{id}/verify", ADMIN;
         fn verify_point(id: Path) -> Json<PointView>;
     }
@@ -85,7 +86,8 @@ endpoints! {
             responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"))
         }
 
-        /// Takes an export of this fleet, and begins the job that lists it with its session, pinned.
+        /// Takes an export of this fleet, and begins the job that lists it with its session,
+        /// pinned.
         POST "/v1/points", ADMIN, body = BodyKind::Stream => import_point {
             request_body(content = Vec<u8>, content_type = "application/octet-stream"),
             responses((status = 200, body = JobPlan))

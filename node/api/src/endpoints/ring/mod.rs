@@ -13,8 +13,8 @@ endpoints! {
         GET "/v1/ring", READ, id = "show_ring";
         fn ring() -> Json<RingView>;
 
-        /// Streams the running changes and their progress until the ring has settled, as one JSON value per
-        /// line.
+        /// Streams the running changes and their progress until the ring has settled, as one JSON
+        /// value per line.
         ///
         /// Errors are reported as in the watch of an operation.
         GET "/v1/ring/watch", READ;
@@ -71,8 +71,8 @@ endpoints! {
         GET "/v1/groups", READ;
         fn list_groups(query: Query<GroupQuery>) -> Json<GroupList>, own_client(call_list_groups);
 
-        /// Returns a group by id (`g7` or `7`), with its number of keys and bytes if the group has a
-        /// quorum.
+        /// Returns a group by id (`g7` or `7`), with its number of keys and bytes if the group has
+        /// a quorum.
         GET "/v1/groups/{id}", READ;
         fn inspect_group(id: Path) -> Json<GroupView>;
 

@@ -31,7 +31,8 @@ endpoints! {
     handlers {
         /// Sets the number of a run's copies. Returns before they have started or stopped.
         ///
-        /// More copies need the permission `run`, fewer `stop`. A run with an active policy refuses.
+        /// More copies need the permission `run`, fewer `stop`. A run with an active policy
+        /// refuses.
         PUT "/v1/runs/{run}/copies", START_OR_STOP => resize_run {
             request_body = CopyCount,
             responses((status = 200, body = RunView))

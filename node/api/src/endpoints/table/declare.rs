@@ -12,8 +12,8 @@
 /// ```
 ///
 /// Arguments are those of [`input`](super::input), and replies those of [`output`](super::output).
-/// [`Options`](super::Options) may follow the permission. `, own_client(NAME)` after the reply makes
-/// the client's method a private one of that name, for a public one that is written by hand.
+/// [`Options`](super::Options) may follow the permission. `, own_client(NAME)` after the reply
+/// makes the client's method a private one of that name, for a public one that is written by hand.
 ///
 /// Other endpoints go into a block `handlers`, each with a handler of axum and its description in
 /// the syntax of `utoipa::path`. A block `methods` adds what those call to the trait.

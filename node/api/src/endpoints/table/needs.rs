@@ -18,7 +18,7 @@ pub(crate) enum Need {
 }
 
 impl Need {
-    /// For the OpenAPI document. `None`: nobody is refused.
+    /// For the OpenAPI document. `None` if the endpoint needs no permission.
     pub(super) fn reason_for_a_refusal(self) -> Option<String> {
         Some(match self {
             Nothing => return None,

@@ -141,7 +141,8 @@ impl Description {
 mod tests {
     use super::*;
 
-    /// `LONGSHORE_RECORD=1` rewrites the file. It has each permission, so a review sees every change.
+    /// `LONGSHORE_RECORD=1` rewrites the file. It has each permission, so a review sees every
+    /// change.
     #[test]
     fn document_is_the_recorded_one() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
