@@ -222,6 +222,8 @@ async fn dropped_transport_is_closed() {
     let b: TransportRef = network.quic(B, Probe::echo());
     introduce(&[(A, &a), (B, &b)]);
     assert_eq!(ask_until_answered(&a, B, "x").await, "x");
+    // A connection that ends before it was announced is never announced.
+    probe.until("the connection announced at A", |p| p.connections() == [(B, true)]).await;
     drop(b);
     probe.until("the loss announced at A", |p| p.connections() == [(B, true), (B, false)]).await;
     within("closing", a.close()).await;
