@@ -7,6 +7,7 @@ pub(crate) mod observed_replica;
 pub(crate) mod packing;
 pub(crate) mod policy;
 pub(crate) mod stored;
+pub(crate) mod turns;
 
 use std::sync::Arc;
 

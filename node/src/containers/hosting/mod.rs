@@ -50,6 +50,7 @@ pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::table::GroupRoutes;
 use crate::containers::builds::BuildRunner;
 use crate::core::Core;
+use crate::core::turns::Turns;
 use crate::docker::{Container, ContainerEngine, EngineError};
 use crate::fleet::ring::PartitionRouter;
 use crate::ports::{InUse, ProjectHost};
@@ -108,7 +109,8 @@ pub(crate) struct Hosting {
     has_listed: std::sync::atomic::AtomicBool,
     preparations: Mutex<preparation::Preparations>,
     preparing: Semaphore,
-    building: Mutex<preparation::Building>,
+    /// By image.
+    building: Turns,
     wake: Notify,
 }
 
@@ -130,7 +132,7 @@ impl Hosting {
             promised: Mutex::default(),
             has_listed: false.into(),
             preparations: Mutex::default(),
-            building: Mutex::default(),
+            building: Turns::default(),
             preparing: Semaphore::new(PREPARATIONS_MAX),
             wake: Notify::new(),
         })

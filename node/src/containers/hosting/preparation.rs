@@ -1,7 +1,7 @@
 //! Fetches the image and the archives of a service before a container needs them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
@@ -21,9 +21,6 @@ const KEPT_FOR: Duration = Duration::from_secs(3_600);
 
 /// By project, its revision, and the version of the service. With the time of the last news.
 pub(super) type Preparations = BTreeMap<(String, u64, u64), (Preparation, Instant)>;
-
-/// A lock for each image that is being built.
-pub(super) type Building = BTreeMap<ImageReference, Weak<tokio::sync::Mutex<()>>>;
 
 fn describe(spec: &ContainerSpec, progress: PullProgress) -> String {
     let PullProgress { layers_total, layers_done, current_bytes, total_bytes } = progress;
@@ -160,14 +157,7 @@ impl Hosting {
         let (engine, Some((image, names))) = (self.engine()?, build.tags.split_first()) else {
             return Ok(());
         };
-        let lock = {
-            let mut all = self.building.lock();
-            all.retain(|_, lock| lock.strong_count() > 0);
-            let lock = all.get(image).and_then(Weak::upgrade).unwrap_or_default();
-            all.insert(image.clone(), Arc::downgrade(&lock));
-            lock
-        };
-        let _alone = lock.lock().await;
+        let _alone = self.building.take(image.to_string()).await;
         if engine.inspect_image(image).await?.is_none() {
             return self.parts.builds.build(engine, build.clone(), Arc::clone(on_progress)).await.map(drop);
         }

@@ -19,6 +19,7 @@ use crate::containers::engines::{ExpectedContainers, Lifecycle};
 use crate::containers::leases::Leases;
 use crate::core::Core;
 use crate::core::credentials::allowed;
+use crate::core::turns::Turns;
 use crate::docker::{ContainerEngine, EngineError};
 use crate::fleet::ring::PartitionRouter;
 use crate::telemetry::counters::{Outcome, Reason};
@@ -39,6 +40,8 @@ pub(crate) struct AttemptTools {
     pub(crate) builds: Arc<BuildRunner>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    /// By repository.
+    pub(crate) pushes: Arc<Turns>,
 }
 
 /// The result of a claim.
@@ -264,7 +267,7 @@ async fn check_image(core: &Core, engine: &dyn ContainerEngine, work: &Work) -> 
 async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
-    AttemptTools { expected, builds, leases, lifecycle }: AttemptTools,
+    AttemptTools { expected, builds, leases, lifecycle, pushes }: AttemptTools,
     (lease, worker): (Arc<HeldLease>, Arc<Worker>),
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
@@ -280,7 +283,11 @@ async fn perform(
             let pulled = allowed(&core, engine, &image).pull(&image, on_progress(&lease)).await?;
             if is_pinned { set_tag(engine.as_ref(), &image, pulled).await? } else { pulled }
         }
-        Work::Push(image) => allowed(&core, engine, &image).push(&image, on_progress(&lease)).await?,
+        Work::Push(image) => {
+            // A registry can refuse a manifest while another push uploads one of its blobs again.
+            let _alone = pushes.take(image.name()).await;
+            allowed(&core, engine, &image).push(&image, on_progress(&lease)).await?
+        }
         Work::Tag { source, target } => engine.tag(&source, &target).await?,
         Work::Build(spec) => builds.build(engine, *spec, on_progress(&lease)).await?,
         Work::Run { name, container, kept } => {

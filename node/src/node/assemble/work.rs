@@ -225,6 +225,7 @@ impl Base<'_> {
             builds: self.build_runner(),
             leases,
             lifecycle,
+            pushes: Arc::default(),
         };
         let executor = Executor::new(
             core.clone(),
