@@ -1,6 +1,7 @@
 //! Three hosts for projects: each has a network of its own, with an engine and a node in it.
 //! The nodes have the limits of the packaged unit.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use longshore_client::api::types::ProjectView;
 use crate::cli::{Cli, CommandOutput};
 use crate::docker_hosts::DockerHosts;
 use crate::fleet::{Fleet, Sandbox};
+use crate::peer::PeerSpec;
 use crate::units::as_service;
 use crate::wait::pause;
 
@@ -65,6 +67,11 @@ impl Hosts {
 
     /// The same with other flags for the nodes.
     pub fn with_settings(count: u8, label: &str, flags: &[&str]) -> Self {
+        Self::with(count, label, |spec| spec.with(flags.iter().copied()))
+    }
+
+    /// The same with any change of the nodes.
+    pub fn with(count: u8, label: &str, change: impl Fn(PeerSpec) -> PeerSpec) -> Self {
         let engines = DockerHosts::with_bridges(count.into()).expect("engines start");
         let fleet = Fleet::in_sandbox(Sandbox::new(label), count, |mut spec| {
             let host = spec.name[1..].parse::<usize>().expect("peers are named p1, p2, ...") - 1;
@@ -72,7 +79,7 @@ impl Hosts {
             spec.wrapper =
                 vec!["nsenter".into(), format!("--net=/run/netns/{}", namespace_of(&engines, host)).into()];
             let spec = spec.docker(format!("unix://{}", engines.socket(host).display()));
-            as_service(spec, &engines.engine_dir(host)).with(flags.iter().copied())
+            change(as_service(spec, &engines.engine_dir(host)))
         });
         Self { fleet, engines }
     }
@@ -106,6 +113,26 @@ impl Hosts {
     pub fn home(&self, asked: usize, name: &str) -> usize {
         self.project(asked, name).host.expect("it has a host")[1..].parse::<usize>().expect("p1, p2 or p3")
             - 1
+    }
+
+    /// The id and the time of the start of each running container.
+    pub fn processes(&self) -> BTreeSet<String> {
+        let lines = |docker: &mut Command| {
+            let printed = docker.output().expect("docker runs").stdout;
+            Vec::from_iter(String::from_utf8_lossy(&printed).lines().map(str::to_owned))
+        };
+        let of_host = |host| {
+            let ids = lines(self.engines.docker(host).args(["ps", "--quiet"]));
+            lines(
+                self.engines
+                    .docker(host)
+                    .args(["inspect", "--format", "{{.Id}} {{.State.StartedAt}}"])
+                    .args(ids),
+            )
+        };
+        let all = BTreeSet::from_iter((0..self.engines.count()).flat_map(of_host));
+        assert!(!all.is_empty(), "no container runs");
+        all
     }
 
     /// See [`get`].

@@ -9,6 +9,7 @@ use longshore_client::api::types::AccessTokenCreated;
 use longshore_core::access_token::AccessToken;
 use rustix::thread::set_thread_uid;
 
+use crate::cli::Cli;
 use crate::fleet::Fleet;
 use crate::peer::Peer;
 use crate::wait::eventually;
@@ -44,6 +45,11 @@ pub fn tls_client(peer: &Peer, token: &str) -> Client {
     let tls = TlsClient::new(Trust::Fleet(token.authority), None).expect("a client without a certificate");
     let target = Target::parse_with(&tls_host(peer), Some(&tls)).expect("a valid address");
     Client::new(target).with_token(&token).expect("the address is that of TLS")
+}
+
+/// A command that sends this access token. Its words are separated by spaces.
+pub fn tls_cli(peer: &Peer, token: &str, words: &str) -> Cli {
+    Cli::new(words.split(' ')).env("LONGSHORE_HOST", tls_host(peer)).env("LONGSHORE_TOKEN", token)
 }
 
 impl Fleet {

@@ -20,6 +20,7 @@ mod projects;
 mod recovery;
 mod ring;
 mod ring_plan;
+mod rotation;
 mod runs;
 mod scaling;
 mod sessions;
@@ -69,6 +70,7 @@ struct State {
     policies: Vec<PolicyView>,
     calls: Vec<String>,
     is_recovered: bool,
+    rotations: u32,
     audit: audit::FakeAudit,
 }
 

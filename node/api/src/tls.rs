@@ -180,12 +180,11 @@ impl TlsClient {
                 )
             }
             CertificateError::UnknownIssuer | CertificateError::BadSignature => match &self.trust {
-                Trust::Fleet(_) => "the server does not belong to the fleet of the access token; check the \
-                                    address and the token"
-                    .into(),
+                Trust::Fleet(_) => "the server does not belong to the fleet of the access token; check the address and the \
+                     token. After `longshore rotate`, make a new one on a host: `longshore access token create USER`".into(),
                 Trust::File(path) => format!(
                     "the server's certificate was not signed by the authority in {}; check the address and \
-                     the file",
+                     the file. After `longshore rotate`, make new files on a host: `longshore access cert create USER`",
                     path.display()
                 ),
             },
@@ -203,7 +202,8 @@ impl TlsClient {
                 folder.display()
             ),
             (alert, Some(folder)) if is_about_certificate(alert) => format!(
-                "the node refused the certificate in {}: it is not the certificate of a user of its fleet",
+                "the node refused the certificate in {}: it is not the certificate of a user of its fleet, \
+                 or from before `longshore rotate`; create another with `longshore access cert create`",
                 folder.display()
             ),
             (Alert::ProtocolVersion | Alert::HandshakeFailure, _) => {

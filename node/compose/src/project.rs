@@ -54,6 +54,10 @@ pub enum Failover {
 pub struct Service {
     /// `FILE:LINE` of its definition, for messages.
     pub place: String,
+    /// The same for each of its keys, and then for the items of that which name something.
+    pub places: BTreeMap<String, (String, Vec<(String, String)>)>,
+    /// The projects that may reach it without a shared network. `x-longshore: {allow: [...]}`.
+    pub allow: Option<Vec<String>>,
     pub image: Option<String>,
     pub build: Option<Build>,
     /// `pull_policy: build`. The other policies are the option `pull`.
@@ -370,4 +374,13 @@ pub struct Volume {
     pub labels: BTreeMap<String, String>,
     /// All hosts see the same data: NFS or CIFS in `driver_opts`, or `x-longshore: {shared: true}`.
     pub is_shared: bool,
+}
+
+impl Service {
+    /// `FILE:LINE` of a key, or of that item of it which a message names.
+    pub fn place_of(&self, key: &str, message: &str) -> &str {
+        let Some((place, items)) = self.places.get(key) else { return &self.place };
+        let named = items.iter().filter(|(name, _)| message.contains(name));
+        named.max_by_key(|(name, _)| name.len()).map_or(place, |(_, place)| place)
+    }
 }

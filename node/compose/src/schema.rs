@@ -161,7 +161,7 @@ pub(crate) const SERVICE: Table = &[
     ("volumes", List(&TextOr(&Keys(MOUNT)))),
     ("volumes_from", TEXTS),
     ("working_dir", Text),
-    ("x-longshore", Keys(&[("scratch", OneOrList(&Text))])),
+    ("x-longshore", Keys(&[("allow", OneOrList(&Text)), ("scratch", OneOrList(&Text))])),
 ];
 
 const BUILD: Table = &[

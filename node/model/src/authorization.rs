@@ -51,7 +51,9 @@ pub fn authorize(policy: &CompiledPolicy, kind: &OperationKind) -> Authorization
             for image in mounted_images(&run.container) {
                 all.add(decide(policy, &image, ImageAction::Run), Some((&image, ImageAction::Run)));
             }
-            (ImageAction::Run, vec![&run.container.image])
+            let built = run.container.service.as_ref().filter(|setup| setup.build.is_some());
+            let is_own = built.is_some_and(|setup| policy.document().sessions.may_build(&setup.project));
+            (ImageAction::Run, if is_own { Vec::new() } else { vec![&run.container.image] })
         }
         OperationKind::Build(build) => (ImageAction::Tag, build.tags.iter().collect()),
         OperationKind::Tag { source, targets } => {

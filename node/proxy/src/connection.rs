@@ -76,7 +76,10 @@ impl Shared {
         if ends.destination.port() == SIDE_PORT && SERVICE_ADDRESSES.contains(ends.destination.ip()) {
             ends.destination.set_port(rustix::net::sockopt::ip_original_dst(&stream).ok()?.port());
         }
-        let (table, client) = (self.router.table(), ends.client.ip());
+        let (mut table, client) = (self.router.table(), ends.client.ip());
+        if table.purpose(client, ends.destination).is_none() && table.awaits(client) {
+            table = self.router.table_where(|it| !it.awaits(client)).await?;
+        }
         let (bind, purpose) = table.purpose(client, ends.destination)?;
         let is_public = bind.is_wildcard() && !client.is_loopback();
         let (purpose, is_balancer) = (purpose.clone(), table.is_balancer(client));

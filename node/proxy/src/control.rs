@@ -26,7 +26,7 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A proxy that hands over drops the calls that it has not answered; its successor gets the next.
 const CALL_ATTEMPTS: usize = 3;
 
-/// What a proxy needs besides its routes. A change of `listen` or of a certificate resets the
+/// What a proxy needs besides its routes. A change of `listen` or of the key resets the
 /// connections between hosts.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
@@ -41,6 +41,12 @@ pub struct Setup {
     pub authority_pem: String,
     /// Nodes that are refused.
     pub removed: Vec<u64>,
+    /// The BLAKE3 hashes of the keys that nodes must have.
+    #[serde(default)]
+    pub keys: Vec<(u64, [u8; 32])>,
+    /// Other nodes are refused, also with a certificate of the authority.
+    #[serde(default)]
+    pub is_closed: bool,
     /// DNS servers. If empty, those of `/etc/resolv.conf`, which is read again every second.
     pub upstreams: Vec<SocketAddr>,
 }
@@ -185,6 +191,8 @@ mod tests {
             listen: ([127, 0, 0, 1], 7403).into(),
             behind_nat: None,
             key_pem: "SECRET".into(),
+            keys: Vec::new(),
+            is_closed: false,
             certificate_pem: String::new(),
             authority_pem: String::new(),
             removed: vec![3],

@@ -67,6 +67,7 @@ pub(crate) fn load(folder: &Path) -> Option<List> {
         .ok()?;
     if saved_in.is_empty() || saved_in != boot_id() {
         list.routes.bridges.clear();
+        list.routes.clients.clear();
         list.routes.forwarding = Default::default();
         for service in &mut list.routes.services {
             service.backends.clear();

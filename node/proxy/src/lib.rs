@@ -30,6 +30,7 @@ mod listeners;
 mod netlink;
 mod nftables;
 mod port_users;
+mod reach;
 mod redirects;
 mod relay;
 mod replies;

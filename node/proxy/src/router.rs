@@ -1,7 +1,7 @@
 //! Finds a container for a connection, here or behind another proxy, and counts connections.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -24,6 +24,10 @@ use crate::table::{Table, Target};
 /// How long a connection waits for a container. A failover takes up to 5 s, and a connection from
 /// its first moment should see its end.
 const WAIT_MAX: Duration = Duration::from_secs(8);
+/// The node names a container only after it has started, and may have asked. So this many queries
+/// and connections of unknown clients wait for this long.
+const STRANGERS_MAX: usize = 128;
+const NEW_CONTAINER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most connections that wait for a container. Further ones are reset.
 const WAITING_MAX: usize = 4096;
 /// If an attempt has no answer after this long, the next one starts beside it.
@@ -79,6 +83,7 @@ pub(crate) struct Router {
     /// One lock, so that a container is counted before the table that it came from is replaced.
     state: Mutex<State>,
     changed: Notify,
+    strangers: Semaphore,
     waiting: Semaphore,
 }
 
@@ -119,7 +124,12 @@ impl<'a> Attempts<'a> {
 
 impl Router {
     pub(crate) fn new() -> Self {
-        Self { state: Mutex::default(), changed: Notify::new(), waiting: Semaphore::new(WAITING_MAX) }
+        Self {
+            state: Mutex::default(),
+            changed: Notify::new(),
+            waiting: Semaphore::new(WAITING_MAX),
+            strangers: Semaphore::new(STRANGERS_MAX),
+        }
     }
 
     pub(crate) fn table(&self) -> Arc<Table> {
@@ -131,14 +141,16 @@ impl Router {
         self.changed.notify_waiters();
     }
 
-    /// The first table that knows the client's network. The wait has no limit.
-    pub(crate) async fn table_with(&self, client: IpAddr) -> Arc<Table> {
+    /// The first table that fulfils a condition about a new container. `None`: none has come in time.
+    pub(crate) async fn table_where(&self, holds: impl Fn(&Table) -> bool) -> Option<Arc<Table>> {
+        let (_permit, deadline) =
+            (self.strangers.try_acquire().ok()?, Runtime::now() + NEW_CONTAINER_TIMEOUT);
         loop {
             let (changed, table) = (self.changed.notified(), self.table());
-            if table.is_inside(client) {
-                return table;
+            if holds(&table) {
+                return Some(table);
             }
-            changed.await;
+            Runtime::timeout_at(deadline, changed).await.ok()?;
         }
     }
 

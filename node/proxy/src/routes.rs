@@ -1,6 +1,6 @@
 //! What a node tells its proxy, and what the proxy answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ pub struct Routes {
     pub services: Vec<ServiceRoutes>,
     /// The Docker networks on this host. Only their containers may use names and service addresses.
     pub bridges: Vec<Bridge>,
+    /// The containers of projects on this host.
+    pub clients: Vec<Client>,
     /// Load balancers, as addresses or in CIDR notation. They may send a PROXY header.
     pub balancers: Vec<String>,
     /// The UDP ports that the engine publishes, each with the start of its container in Unix ms.
@@ -70,6 +72,29 @@ pub struct ServiceRoutes {
     pub backends: Vec<Backend>,
     /// The other nodes that have a container of it. Only their proxies know whether it is healthy.
     pub nodes: Vec<u64>,
+    /// `None` before release 0.17.0: all containers may use its names and its address.
+    pub walls: Option<Walls>,
+}
+
+/// Who may use the names and the address of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Walls {
+    /// Its networks, each with its names there in lower case.
+    pub names: BTreeMap<String, BTreeSet<String>>,
+    /// The projects on this host that need no such network.
+    pub projects: BTreeSet<String>,
+    /// They may leave out `.internal`, as before release 0.17.0.
+    pub is_open: bool,
+}
+
+/// A container that may ask for services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    pub project: String,
+    /// By the name of the network.
+    pub addresses: BTreeMap<String, IpAddr>,
 }
 
 /// A TCP port that every host listens on.
@@ -113,6 +138,9 @@ pub struct WayBack {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bridge {
     pub project: String,
+    /// Its name.
+    #[serde(default)]
+    pub network: String,
     /// In CIDR notation.
     pub subnet: String,
     pub gateway: IpAddr,

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicUsize;
 
 use serde::{Deserialize, Serialize};
 
+use crate::reach::{Origin, Reach};
 use crate::routes::{Backend, Caveat, Conflict, PortCaveat, Routes, ServiceRoutes};
 use crate::subnet::Subnet;
 
@@ -96,17 +97,13 @@ pub(crate) struct Table {
     pub(crate) problems: Vec<String>,
     /// By project and name.
     services: BTreeMap<String, BTreeMap<String, Service>>,
-    /// By `name.project`, in lower case.
-    names: BTreeMap<String, Ipv4Addr>,
-    /// `PROJECT.internal`, in lower case.
-    zones: BTreeSet<String>,
-    bridges: Vec<(Subnet, String)>,
+    pub(crate) reach: Reach,
     balancers: Vec<Subnet>,
 }
 
 impl Table {
     pub(crate) fn new(routes: &Routes) -> Self {
-        let mut table = Self::default();
+        let mut table = Self { reach: Reach::new(routes), ..Self::default() };
         for service in &routes.services {
             table.add_ports(
                 service,
@@ -120,9 +117,7 @@ impl Table {
             subnet
         };
         table.balancers = routes.balancers.iter().filter_map(|text| subnet(text)).collect();
-        let bridges = routes.bridges.iter();
-        table.bridges =
-            bridges.filter_map(|it| Some((subnet(&it.subnet)?, it.project.to_lowercase()))).collect();
+        routes.bridges.iter().for_each(|bridge| _ = subnet(&bridge.subnet));
         for bridge in routes.bridges.iter().filter(|bridge| bridge.uses_names) {
             if let (IpAddr::V4(gateway), Some(subnet)) = (bridge.gateway, Subnet::parse(&bridge.subnet)) {
                 table.asking.insert(gateway, subnet);
@@ -202,12 +197,6 @@ impl Table {
             let purpose = Purpose::Exposed(target_of(routes, port, false));
             self.listeners.insert(Bind { port, ip: Some((*address).into()) }, purpose);
         }
-        self.zones.insert(format!("{project}.internal").to_lowercase());
-        // A service's own name wins over another one's alias.
-        self.names.insert(format!("{name}.{project}").to_lowercase(), *address);
-        for alias in &routes.aliases {
-            self.names.entry(format!("{alias}.{project}").to_lowercase()).or_insert(*address);
-        }
     }
 
     /// What a connection is for, whichever listener has accepted it. `None` if it is not served.
@@ -215,7 +204,7 @@ impl Table {
         let at = |ip| self.listeners.get_key_value(&Bind { port: destination.port(), ip });
         let any = match destination.ip() {
             IpAddr::V4(ip) if self.addresses.contains(&ip) => {
-                return at(Some(ip.into())).filter(|_| self.is_inside(client));
+                return at(Some(ip.into())).filter(|_| self.reach.admits(self.origin(client), ip, None));
             }
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -223,11 +212,20 @@ impl Table {
         [Some(destination.ip()), Some(any), None].into_iter().find_map(at)
     }
 
-    /// Whether `client` is a container or this host, which uses the destination as its source.
+    /// This host uses the destination as its source.
+    pub(crate) fn origin(&self, client: IpAddr) -> Origin {
+        let is_own = matches!(client, IpAddr::V4(ip) if self.addresses.contains(&ip));
+        if is_own || client.is_loopback() { Origin::Host } else { Origin::Address(client) }
+    }
+
+    /// Whether `client` is a container or this host.
     pub(crate) fn is_inside(&self, client: IpAddr) -> bool {
-        client.is_loopback()
-            || matches!(client, IpAddr::V4(ip) if self.addresses.contains(&ip))
-            || self.project_of(client).is_some()
+        matches!(self.origin(client), Origin::Host) || self.reach.is_container(client)
+    }
+
+    /// Whether `client` may be a container that has just started, and has more networks.
+    pub(crate) fn awaits(&self, client: IpAddr) -> bool {
+        self.reach.is_container(client) && !self.reach.knows(client)
     }
 
     pub(crate) fn is_balancer(&self, client: IpAddr) -> bool {
@@ -238,23 +236,6 @@ impl Table {
     pub(crate) fn service(&self, target: &Target) -> Option<&Service> {
         let service = self.services.get(&target.project)?.get(&target.service)?;
         service.ports.contains(&target.port).then_some(service)
-    }
-
-    /// The address of `name`, which is in lower case and has no final dot.
-    pub(crate) fn resolve(&self, name: &str, client: IpAddr) -> Option<Ipv4Addr> {
-        let in_project =
-            self.project_of(client).and_then(|project| self.names.get(&format!("{name}.{project}")));
-        let qualified = || self.names.get(name).or_else(|| self.names.get(name.strip_suffix(".internal")?));
-        in_project.or_else(qualified).copied()
-    }
-
-    /// Whether `name` ends with `.PROJECT.internal`, so that no other server knows it.
-    pub(crate) fn is_own_name(&self, name: &str) -> bool {
-        name.match_indices('.').any(|(dot, _)| self.zones.contains(&name[dot + 1..]))
-    }
-
-    fn project_of(&self, client: IpAddr) -> Option<&str> {
-        self.bridges.iter().find(|(subnet, _)| subnet.contains(client)).map(|(_, project)| project.as_str())
     }
 }
 

@@ -7,8 +7,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 
-use longshore_core::Runtime;
-use longshore_raft::transport::pki::Identity;
+use longshore_core::{NodeId, Runtime};
+use longshore_raft::transport::pki::{Identity, Roster};
 use longshore_raft::transport::tunnel::{Tunnel, TunnelOptions};
 
 use crate::connection::Shared;
@@ -66,9 +66,14 @@ impl TunnelSocket {
 
     /// Starts the tunnel unless it runs with this setup. The error is a sentence for the operator.
     pub(crate) async fn update(&mut self, list: &List, shared: &Arc<Shared>) -> Result<(), String> {
-        let essence =
-            |it: &Setup| Setup { removed: Vec::new(), upstreams: Vec::new(), behind_nat: None, ..it.clone() };
-        if self.running.as_ref().is_some_and(|(_, setup)| *setup == essence(&list.setup)) {
+        if let Some((tunnel, setup)) = &mut self.running
+            && (setup.listen, &setup.key_pem) == (list.setup.listen, &list.setup.key_pem)
+        {
+            if *setup != list.setup {
+                let identity = identity_of(&list.setup)?;
+                tunnel.update_identity(&identity, identity.roster());
+                setup.clone_from(&list.setup);
+            }
             return Ok(());
         }
         self.close(shared).await;
@@ -76,7 +81,7 @@ impl TunnelSocket {
         let listen = list.setup.listen;
         let tunnel =
             started.map_err(|why| format!("other hosts cannot be reached from UDP {listen}: {why}"))?;
-        self.running = Some((tunnel.clone(), essence(&list.setup)));
+        self.running = Some((tunnel.clone(), list.setup.clone()));
         self.set_peers(list);
         shared.router.set_tunnel(Some(tunnel));
         Ok(())
@@ -84,9 +89,7 @@ impl TunnelSocket {
 
     async fn start(&mut self, setup: &Setup, shared: &Arc<Shared>) -> Result<Arc<Tunnel>, String> {
         let (socket, predecessor) = self.inherited.take().unzip();
-        let [key, certificate, authority] =
-            [&setup.key_pem, &setup.certificate_pem, &setup.authority_pem].map(String::as_bytes);
-        let identity = Identity::from_pem(key, certificate, authority).map_err(|error| error.to_string())?;
+        let identity = identity_of(setup)?;
         let bound = match (socket.map_or_else(|| UdpSocket::bind(setup.listen), Ok), setup.behind_nat) {
             (Err(error), Some(inner)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                 UdpSocket::bind(inner)
@@ -123,6 +126,15 @@ impl TunnelSocket {
             tunnel.close().await;
         }
     }
+}
+
+fn identity_of(setup: &Setup) -> Result<Identity, String> {
+    let [key, certificate, authority] =
+        [&setup.key_pem, &setup.certificate_pem, &setup.authority_pem].map(String::as_bytes);
+    let identity = Identity::from_pem(key, certificate, authority).map_err(|error| error.to_string())?;
+    let keys = setup.keys.iter().map(|(node, key)| (NodeId(*node), *key)).collect();
+    identity.update(&identity, Roster { keys, is_closed: setup.is_closed });
+    Ok(identity)
 }
 
 /// There are two only while the queries move from one port to the other.

@@ -58,7 +58,7 @@ impl Connection {
     /// Serves the client until it disconnects or breaks the protocol.
     pub(super) async fn run(mut self) -> io::Result<()> {
         loop {
-            self.parser.is_stranger = self.session.check_access(&self.server).is_err();
+            self.parser.is_stranger = self.session.check_access(&self.server, &[]).is_err();
             self.session.record.set_stranger(self.parser.is_stranger);
             // A login changes the limits for what follows it.
             let most = if self.parser.is_stranger { 1 } else { PIPELINE_MAX };
@@ -128,7 +128,7 @@ impl Connection {
                 true => Ok(None),
                 false => self
                     .session
-                    .check_access(&self.server)
+                    .check_access(&self.server, &words)
                     .and_then(|()| self.plan(info.name, &words[1..], now_unix_ms)),
             };
             match plan {

@@ -18,6 +18,6 @@ pub(crate) trait Logins: Send + Sync {
 
 /// A client that has logged in.
 pub(crate) trait Login: Send + Sync {
-    /// Whether the client may still use keys, according to this node's copy of the users.
-    fn check(&self) -> Result<(), ApiError>;
+    /// Whether the client may use this namespace, according to this node's copy of the users.
+    fn check(&self, namespace: &str) -> Result<(), ApiError>;
 }

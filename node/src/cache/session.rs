@@ -71,17 +71,25 @@ impl Session {
         self.refreshed = None;
     }
 
-    /// Whether the client may use keys at the moment.
+    /// Whether the client may use the keys of its namespace, or of the one that `command` selects.
     ///
     /// # Errors
     /// In Redis's words, after which clients log in.
-    pub(super) fn check_access(&self, server: &CacheServer) -> Result<(), Reply> {
+    pub(super) fn check_access(&self, server: &CacheServer, command: &[Bytes]) -> Result<(), Reply> {
+        let wanted = || match command {
+            [name, verb, other]
+                if name.eq_ignore_ascii_case(b"longshore") && verb.eq_ignore_ascii_case(b"ns") =>
+            {
+                namespace(other)
+            }
+            _ => Ok(&*self.scope.namespace),
+        };
         match &self.access {
             None if server.needs_login(self.record.door) => {
                 Err(Reply::Error("NOAUTH Authentication required.".into()))
             }
             None => Ok(()),
-            Some(access) => access.check().map_err(|error| Reply::Error(format!("NOPERM {error}"))),
+            Some(access) => access.check(wanted()?).map_err(|error| Reply::Error(format!("NOPERM {error}"))),
         }
     }
 

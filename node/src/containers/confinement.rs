@@ -7,19 +7,24 @@
 //! [`docker::gateway`]: crate::docker::gateway
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_core::Runtime;
-use longshore_model::container::ContainerSpec;
+use longshore_model::container::{ContainerSpec, Owner, Resource};
 
 use crate::core::policy::ActivePolicy;
-use crate::docker::gateway::{EngineLink, References, Refusal, check_run};
+use crate::docker::gateway::{
+    Body, EngineLink, FoundContainer, References, Refusal, check_run, check_service,
+};
 use crate::ports::{GatewayHost, Subnet};
 
 /// Most containers that a request may refer to, with those that they refer to in turn.
 pub(crate) const CONTAINERS_MAX: usize = 64;
+
+/// The container's folders were checked for links, since it was confined.
+pub(crate) const CHECKED_LABEL: &str = "dev.longshore.checked";
 
 /// Whose a container is, and what it can reach.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -32,7 +37,7 @@ pub(crate) struct ContainerAccess {
     pub(crate) reaches_host: Option<String>,
 }
 
-/// Checks a container of `longshore run` for a client without the permission `host`, as it is
+/// Checks a container of a run or a service for a client without the permission `host`, as it is
 /// about to be created.
 ///
 /// # Errors
@@ -42,12 +47,85 @@ pub(crate) async fn check_new(
     policy: &ActivePolicy,
     host: &Arc<dyn GatewayHost>,
 ) -> Result<(), Refusal> {
-    let references = check_run(container, &|path, read_only| policy.may_mount(path, read_only))?;
-    if references.volumes.is_empty() && references.host_paths.is_empty() {
+    let may_mount = |path: &str, read_only| policy.may_mount(path, read_only);
+    let mut references = match &container.service {
+        Some(setup) => check_service(container, setup, &may_mount).map_err(|(_, refusal)| refusal)?,
+        None => check_run(container, &may_mount)?,
+    };
+    if references == References::default() {
         return Ok(());
     }
-    let mut link = EngineLink::open(host.dial_engine().await).await?;
+    let (mut link, own) = (EngineLink::open(host.dial_engine().await).await?, Owner::of(container));
+    for name in &references.containers {
+        let ContainerAccess { session, reaches_host, .. } = access_to(name, policy, host).await?;
+        let foreign =
+            (session != own.session).then(|| format!("the container {name} is not part of the project"));
+        foreign.or(reaches_host).map_or(Ok(()), |reason| Err(Refusal::confined(reason, "")))?;
+    }
+    let subnets = std::mem::take(&mut references.subnets);
+    // Before the networks are looked up: another container may be creating one of them.
+    let is_free = check_host(References { subnets: subnets.clone(), ..References::default() }, host).await;
+    let own_subnets = check_owners(container, &references, policy, &mut link).await?;
+    if is_free.is_err() {
+        references.subnets = &subnets - &own_subnets;
+    }
     check_references(references, policy, &mut link, host).await
+}
+
+/// Returns the subnets of the networks that exist.
+async fn check_owners(
+    container: &ContainerSpec,
+    references: &References,
+    policy: &ActivePolicy,
+    link: &mut EngineLink,
+) -> Result<BTreeSet<String>, Refusal> {
+    let (own, mut subnets) = (Owner::of(container), BTreeSet::new());
+    let Some(limits) = container.owner_limits() else { return Ok(subnets) };
+    for (resource, name) in Vec::from_iter(references.resources()) {
+        let Some(found) = link.resource(resource, name).await? else { continue };
+        refuse_host_network(resource, &found.name)?;
+        // The receiving node has asked the fleet's records about older volumes, which have no labels.
+        let is_old = resource == Resource::Volume && found.owner.is_none();
+        let is_shared = policy.sessions().of(&own.session).any(|rule| rule.shares(resource, &found.name));
+        if !(is_old || is_shared || limits.allow(&own, found.owner.as_ref())) {
+            return Err(Refusal::foreign(resource, &found.name, found.owner.as_ref()));
+        }
+        subnets.extend(found.subnets);
+    }
+    Ok(subnets)
+}
+
+/// A client can name it by its id.
+pub(crate) fn refuse_host_network(resource: Resource, name: &str) -> Result<(), Refusal> {
+    match (resource, name) {
+        (Resource::Network, "host") => {
+            Err(Refusal::confined("the network is that of the host", "omit --network"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Lets the missing volumes of a new container belong to its session and its user.
+pub(crate) async fn own_volumes(
+    container: &ContainerSpec,
+    host: &Arc<dyn GatewayHost>,
+) -> Result<(), Refusal> {
+    let (body, labels) = (Body::of_run(container)?, Vec::from_iter(Owner::of(container).labels()));
+    EngineLink::open(host.dial_engine().await).await?.create_volumes(&body, &labels).await
+}
+
+/// Looks up a container. What this node has mounted for its project does not reach the host.
+pub(crate) async fn find_container(
+    name: &str,
+    link: &mut EngineLink,
+    host: &Arc<dyn GatewayHost>,
+) -> Result<FoundContainer, Refusal> {
+    let mut found = link.container(name).await?;
+    let (project, is_checked) = (found.session.clone(), found.has_label(CHECKED_LABEL));
+    // A container that can write to `data/a` could replace `data/a/b` by a link.
+    let is_safe = |rest: &Path| rest.starts_with("files") || rest.components().count() == 2 || is_checked;
+    found.accept_paths(|path| host.within_project(Path::new(path), &project).is_some_and(is_safe));
+    Ok(found)
 }
 
 /// Describes a container that exists.
@@ -60,7 +138,7 @@ pub(crate) async fn access_to(
     host: &Arc<dyn GatewayHost>,
 ) -> Result<ContainerAccess, Refusal> {
     let mut link = EngineLink::open(host.dial_engine().await).await?;
-    let found = link.container(container).await?;
+    let found = find_container(container, &mut link, host).await?;
     let (owner, session) = (found.owner.clone(), found.session.clone());
     let checked = async {
         let may_mount = |path: &str, read_only| policy.may_mount(path, read_only);
@@ -74,7 +152,7 @@ pub(crate) async fn access_to(
                 });
             }
             if seen.insert(name.clone()) {
-                open.extend(link.container(&name).await?.check(&may_mount)?);
+                open.extend(find_container(&name, &mut link, host).await?.check(&may_mount)?);
             }
         }
         check_references(open, policy, &mut link, host).await

@@ -6,9 +6,13 @@
 use std::sync::Arc;
 
 use longshore_core::Runtime;
-use longshore_model::control::{AuthorityRecord, ControlState, CredentialRecord};
+use longshore_model::container::SecretMount;
+use longshore_model::control::{
+    AuthorityRecord, ControlState, CredentialRecord, RotationCommand, SealedItem,
+};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::BuildSecret;
+use longshore_model::projects::{Project, Service};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
@@ -21,7 +25,7 @@ const SECRET_CONTEXT: &str = "longshore 2026-12-21 build secrets";
 const PROJECT_CONTEXT: &str = "longshore 2026-12-26 secrets of projects";
 const NONCE_CONTEXT: &str = "longshore 2026-12-26 nonces for secrets of projects";
 
-/// Derives a key from that of the authority. Every member has that key, so whoever can read a data
+/// Derives a key from a data key. Every member has that key, so whoever can read a data
 /// folder can decrypt the credentials.
 fn derive_key(context: &str, authority: &AuthorityRecord) -> LessSafeKey {
     let key = Zeroizing::new(blake3::derive_key(context, &authority.key_pem));
@@ -59,6 +63,15 @@ fn open_bytes(key: &LessSafeKey, associated_data: Vec<u8>, sealed: &[u8]) -> Opt
     Some(Zeroizing::new(opened.to_vec()))
 }
 
+fn open_named(context: &str, key: &AuthorityRecord, name: &str, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    open_bytes(&derive_key(context, key), name.as_bytes().to_vec(), sealed)
+}
+
+/// These values do not name their key: they are small, rarely opened, and mostly have the newest.
+fn with_any_key<T>(state: &ControlState, open: impl Fn(&AuthorityRecord) -> Option<T>) -> Option<T> {
+    state.data_keys().rev().find_map(open)
+}
+
 pub(crate) fn seal(authority: &AuthorityRecord, registry: &str, username: &str, password: &str) -> Vec<u8> {
     seal_bytes(
         &derive_key(REGISTRY_CONTEXT, authority),
@@ -86,10 +99,8 @@ pub(crate) fn seal_secret(authority: &AuthorityRecord, id: &str, value: &[u8]) -
 
 /// Decrypts the secrets of a build. Skips those that another fleet encrypted.
 pub(crate) fn open_secrets(state: &ControlState, secrets: &[BuildSecret]) -> Vec<Secret> {
-    let Some(fleet) = &state.fleet else { return Vec::new() };
-    let key = derive_key(SECRET_CONTEXT, &fleet.authority);
     let opened = secrets.iter().filter_map(|secret| {
-        let value = open_bytes(&key, secret.id.as_bytes().to_vec(), &secret.sealed)?;
+        let value = with_any_key(state, |key| open_named(SECRET_CONTEXT, key, &secret.id, &secret.sealed))?;
         Some(Secret { id: secret.id.clone(), value })
     });
     opened.collect()
@@ -111,27 +122,63 @@ pub(crate) fn open_project_secret(
     name: &str,
     sealed: &[u8],
 ) -> Option<Zeroizing<Vec<u8>>> {
-    open_bytes(
-        &derive_key(PROJECT_CONTEXT, &state.fleet.as_ref()?.authority),
-        name.as_bytes().to_vec(),
-        sealed,
-    )
+    with_any_key(state, |key| open_named(PROJECT_CONTEXT, key, name, sealed))
+}
+
+/// Whether a secret of a project was encrypted before the last rotation.
+pub(crate) fn has_old_key(state: &ControlState, secret: &SecretMount) -> bool {
+    state
+        .data_key()
+        .is_some_and(|(_, key)| open_named(PROJECT_CONTEXT, key, &secret.name, &secret.sealed).is_none())
+}
+
+/// Gives the secrets whose values have not changed the bytes that the project has for them. These
+/// count for the version of a service, so a new data key would otherwise replace its containers.
+pub(crate) fn keep_sealed(state: &ControlState, services: &mut [Service], project: &Project) {
+    longshore_core::mutant!("restart-for-a-new-key" => return);
+    let value = |it: &SecretMount| open_project_secret(state, &it.name, &it.sealed);
+    for setup in services.iter_mut().filter_map(|it| it.container.service.as_deref_mut()) {
+        let before = || {
+            project.all_services().filter(|it| it.name == setup.service).flat_map(|it| &it.setup().secrets)
+        };
+        for secret in &mut setup.secrets {
+            if let Some(same) = before().find(|old| old.name == secret.name && value(old) == value(secret)) {
+                secret.sealed.clone_from(&same.sealed);
+            }
+        }
+    }
+}
+
+/// The command that encrypts an item with the present data key. `None`: it needs none.
+pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationCommand> {
+    let (_, key) = state.data_key()?;
+    let (old, new) = match &item {
+        SealedItem::Secret(name) => {
+            let old = &state.secrets.get(name)?.sealed;
+            (old, seal_project_secret(key, name, &open_project_secret(state, name, old)?))
+        }
+        SealedItem::Registry(name) => {
+            let record = state.credentials.get(name).filter(|record| open(key, name, record).is_none())?;
+            let password = with_any_key(state, |key| open(key, name, record))?;
+            (&record.sealed, seal(key, name, &record.username, &password))
+        }
+    };
+    (*old != new).then(|| RotationCommand::Reseal { item, old: old.clone(), new })
 }
 
 /// The fleet's credentials for the registry of an image.
 pub(crate) fn credentials_for(state: &ControlState, image: &ImageReference) -> Option<Credentials> {
-    let (registry, fleet) = (image.registry(), state.fleet.as_ref()?);
+    let registry = image.registry();
     let record = state.credentials.get(registry)?;
-    let password = open(&fleet.authority, registry, record)?;
+    let password = with_any_key(state, |key| open(key, registry, record))?;
     Some(Credentials { registry: registry.to_owned(), username: record.username.clone(), password })
 }
 
 /// All credentials of the fleet. A build needs them, since only its Dockerfile names the base
 /// images.
 pub(crate) fn all_credentials(state: &ControlState) -> Vec<Credentials> {
-    let Some(fleet) = &state.fleet else { return Vec::new() };
     let opened = state.credentials.all().filter_map(|(registry, record)| {
-        let password = open(&fleet.authority, registry, record)?;
+        let password = with_any_key(state, |key| open(key, registry, record))?;
         Some(Credentials { registry: registry.clone(), username: record.username.clone(), password })
     });
     opened.collect()
@@ -153,7 +200,10 @@ pub(crate) fn allowed(
 mod recorded_tests;
 #[cfg(test)]
 mod tests {
-    use longshore_core::NodeId;
+    use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
+    use longshore_core::membership::NodeProfile;
+    use longshore_core::{FleetId, FormatLevel, NodeId};
+    use longshore_model::control::{Command, RotationStep};
 
     use super::*;
 
@@ -202,5 +252,36 @@ mod tests {
         assert_eq!(opened(SECRET_CONTEXT, "other"), None);
         assert_eq!(opened(REGISTRY_CONTEXT, "npm"), None);
         assert!(!format!("{secret:?}").contains("sealed"), "{secret:?}");
+    }
+
+    #[test]
+    fn secret_from_after_a_rotation_needs_the_new_key() {
+        let key = |byte| AuthorityRecord { certificate_pem: vec![byte], key_pem: vec![byte] };
+        let mut state = ControlState::default();
+        let at = ApplyContext { index: 1, position: 0, time: LogTime(1), level: FormatLevel::V0_17 };
+        let profile = NodeProfile {
+            name: "alder".into(),
+            address: ([127, 0, 0, 1], 7400).into(),
+            zone: None,
+            region: None,
+            labels: Default::default(),
+            version: "0.17.0".into(),
+            weight: 1024,
+        };
+        let (fleet, authority, ring) = (FleetId([7; 16]), key(1), Default::default());
+        state.apply(at, Command::Init { fleet, authority, key_hash: [1; 32], profile, ring, unix_ms: 0 });
+        let seal = |state: &ControlState| seal_project_secret(state.data_key().unwrap().1, "pw", b"value");
+        let stolen = state.clone();
+        for command in [
+            RotationCommand::Begin { number: 1, absent: [NodeId(1)].into(), unix_ms: 0 },
+            RotationCommand::Install { number: 1, nodes: key(2), users: None },
+            RotationCommand::Advance((1, RotationStep::Distribute)),
+        ] {
+            state.apply(at, Command::Rotation(Box::new(command)));
+        }
+        let opens = |reader| {
+            [&stolen, &state].map(|writer| open_project_secret(reader, "pw", &seal(writer)).is_some())
+        };
+        assert_eq!([opens(&stolen), opens(&state)], [[true, false], [true, true]]);
     }
 }

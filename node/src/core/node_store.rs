@@ -13,10 +13,12 @@ use bincode::{Decode, Encode};
 use longshore_core::{FleetId, FormatLevel, NodeId, ReplicaId};
 use longshore_model::codec;
 use longshore_model::control::RecoveryOrder;
-use longshore_raft::transport::pki::{Authority, Identity, NodeKey};
+use longshore_raft::transport::pki::{Authority, Identity, NodeKey, PkiError, Roster};
 use longshore_storage::Disk;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+use super::stored::Stored;
 
 const IDENTITY: &str = "identity.json";
 const KEY: &str = "node.key";
@@ -29,6 +31,12 @@ const FOUNDING_KEY: &str = "founding.key";
 const RECOVERY: &str = "recovery.order";
 /// First byte of `recovery.order`.
 const RECOVERY_VERSION: u8 = 1;
+/// Both certificates in PEM, and the roster. A rotation must change them in one step, so this counts
+/// before [`CERTIFICATE`] and [`AUTHORITY`]. Since release 0.17.0.
+const TRUST: Stored = Stored { dir: "trust", magic: b"LST1", bytes_max: 16 << 20 };
+const TRUST_FILE: &str = "peers";
+type Trust = (String, String, Roster);
+
 /// Size limit of each of these files. They usually have a few kilobytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -201,7 +209,8 @@ impl NodeStore {
         let Some(file) = self.identity_file()? else { return Ok(None) };
         let (key, certificate, authority) =
             (self.must_read(KEY)?, self.must_read(CERTIFICATE)?, self.must_read(AUTHORITY)?);
-        let identity = Identity::from_pem(&key, &certificate, &authority)
+        let identity = self
+            .newest_identity(&key, Identity::from_pem(&key, &certificate, &authority))
             .map_err(|e| NodeStoreError::Damaged { file: CERTIFICATE, detail: e.to_string() })?;
         if identity.node() != NodeId(file.node) || identity.fleet().to_string() != file.fleet {
             let detail = format!(
@@ -229,8 +238,7 @@ impl NodeStore {
         met: &[(NodeId, SocketAddr)],
     ) -> Result<(), NodeStoreError> {
         self.save_key(identity.key())?;
-        self.save_certificate(identity)?;
-        self.write(AUTHORITY, identity.authority_pem().as_bytes())?;
+        self.save_certificates(identity)?;
         self.write_identity(&IdentityFile {
             layout: FormatLevel::V0_1.number(),
             release: None,
@@ -285,8 +293,42 @@ impl NodeStore {
         self.identity_file()?.ok_or_else(missing)
     }
 
-    pub(crate) fn save_certificate(&self, identity: &Identity) -> Result<(), NodeStoreError> {
-        self.write(CERTIFICATE, identity.certificate_pem().as_bytes())
+    fn save_certificates(&self, identity: &Identity) -> Result<(), NodeStoreError> {
+        for (file, text) in [(CERTIFICATE, identity.certificate_pem()), (AUTHORITY, identity.authority_pem())]
+        {
+            if self.read(file)?.as_deref() != Some(text.as_bytes()) {
+                self.write(file, text.as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores what has changed of the certificates and the roster.
+    pub(crate) fn save_trust(&self, identity: &Identity) -> Result<(), NodeStoreError> {
+        let trust: Trust = (identity.certificate_pem(), identity.authority_pem(), identity.roster());
+        if TRUST.load(&*self.disk, TRUST_FILE).as_ref() != Some(&trust) {
+            let saved = TRUST.save(&*self.disk, TRUST_FILE, &trust);
+            saved.map_err(|source| NodeStoreError::Io { action: "write", file: TRUST.dir, source })?;
+        }
+        self.save_certificates(identity)
+    }
+
+    /// `of_files`: a crash may have left a new certificate beside the old authority.
+    fn newest_identity(
+        &self,
+        key: &[u8],
+        of_files: Result<Identity, PkiError>,
+    ) -> Result<Identity, PkiError> {
+        let newest =
+            TRUST.load(&*self.disk, TRUST_FILE).and_then(|(certificate, authority, roster): Trust| {
+                let identity = Identity::from_pem(key, certificate.as_bytes(), authority.as_bytes()).ok()?;
+                identity.update(&identity, roster);
+                Some(identity)
+            });
+        match (of_files, newest) {
+            (Ok(_) | Err(PkiError::ForeignAuthority(_)), Some(newest)) => Ok(newest),
+            (of_files, _) => of_files,
+        }
     }
 
     pub(crate) fn save_key(&self, key: &NodeKey) -> Result<(), NodeStoreError> {

@@ -29,7 +29,7 @@ impl PeersView for ObservedPeers {
 
 /// Details that only one of the two kinds of groups has.
 pub(crate) trait GroupDetails {
-    fn changed_ring(&self, _known: Option<&Ring>) -> Option<Ring> {
+    fn as_control(&self) -> Option<&ControlState> {
         None
     }
     fn group_epoch(&self) -> Option<u64> {
@@ -38,8 +38,8 @@ pub(crate) trait GroupDetails {
 }
 
 impl GroupDetails for ControlState {
-    fn changed_ring(&self, known: Option<&Ring>) -> Option<Ring> {
-        self.ring.as_ref().filter(|ring| known != Some(*ring)).cloned()
+    fn as_control(&self) -> Option<&ControlState> {
+        Some(self)
     }
 }
 
@@ -67,7 +67,13 @@ impl<M: StateMachine + GroupDetails> ReplicaView for ObservedReplica<M> {
     }
 
     fn ring(&self, known: Option<&Ring>) -> Option<Ring> {
-        self.0.with_state(|state| state.changed_ring(known))
+        self.0.with_state(|state| {
+            state.as_control()?.ring.as_ref().filter(|ring| known != Some(*ring)).cloned()
+        })
+    }
+
+    fn with_control(&self, look: &mut dyn FnMut(&ControlState)) {
+        self.0.with_state(|state| state.as_control().map(look));
     }
 
     fn epoch(&self) -> Option<u64> {

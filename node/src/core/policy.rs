@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use longshore_model::control::PolicyRecord;
 use longshore_model::operations::PolicyResult;
-use longshore_model::policy::{CompiledPolicy, Mode, Policy, PolicyError, WhenFull};
+use longshore_model::policy::{CompiledPolicy, Mode, Policy, PolicyError, SessionRules, WhenFull};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -27,6 +27,10 @@ impl ActivePolicy {
     /// Whether confined containers may mount a path of their host.
     pub(crate) fn may_mount(&self, path: &str, read_only: bool) -> bool {
         self.rules.document().mounts.iter().any(|rule| rule.allows(path, read_only))
+    }
+
+    pub(crate) fn sessions(&self) -> &SessionRules {
+        &self.rules.document().sessions
     }
 
     /// What the log must know to decide about a request. `limited`: the client is no admin.

@@ -7,10 +7,11 @@ use async_trait::async_trait;
 use longshore_api::identity::Identity;
 use longshore_model::access::{Actor, Denial, Permission, Rights, Target};
 use longshore_model::audit::{EventDetails, EventId, EventKind, Subject, Text};
+use longshore_model::container::{Owner, Resource};
 use longshore_model::control::owner_name;
 use longshore_model::image::ImageReference;
 use longshore_model::policy::{
-    ImageAction, Mode, Place, Text as PolicyText, Violation, check_texts, decide, recheck,
+    ImageAction, Mode, Place, SessionRule, Text as PolicyText, Violation, check_texts, decide, recheck,
 };
 
 use crate::core::policy::ActivePolicy;
@@ -30,6 +31,9 @@ pub(crate) trait Guard: Send + Sync + 'static {
         socket_user: Option<&str>,
         need: Permission,
     ) -> Result<Caller, Refusal>;
+    /// The projects and sessions whose records name a volume or a network.
+    async fn claimants(&self, resource: Resource, name: &str) -> Result<Vec<Owner>, Refusal>;
+
     /// Records a refusal, or what the policy would have refused. Returns the event's id, for the
     /// client.
     async fn report(&self, event: EventDetails) -> Option<EventId>;
@@ -111,6 +115,22 @@ impl Caller {
         let is_own = container.session.is_empty() && !container.owner.is_empty();
         let session = if is_own { own.as_str() } else { container.session.as_str() };
         self.check_in(permission, Some(&container.owner), Some(session))
+    }
+
+    /// Whether the caller may do this to all that this host has.
+    pub(super) fn is_unlimited(&self, permission: Permission) -> bool {
+        self.check_owned(permission, &Owner::default()).is_ok()
+    }
+
+    pub(super) fn check_owned(&self, permission: Permission, owner: &Owner) -> Result<(), Denial> {
+        self.check_in(permission, Some(owner.user.as_deref().unwrap_or_default()), Some(&owner.session))
+    }
+
+    /// The rules of the policy for the sessions in which the caller may do this.
+    pub(super) fn rules(&self, permission: Permission) -> impl Iterator<Item = &SessionRule> {
+        let is_own =
+            move |pattern: &String| pattern == "*" || self.check_in(permission, None, Some(pattern)).is_ok();
+        self.policy.sessions().0.iter().filter(move |rule| rule.sessions.iter().any(is_own))
     }
 
     fn check_in(

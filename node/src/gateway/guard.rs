@@ -8,6 +8,7 @@ use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::access::{Permission, Permissions};
 use longshore_model::audit::{EventDetails, EventId, EventKind, Text};
+use longshore_model::container::{Owner, Resource};
 use longshore_model::operations::{Client, PolicyResult, SessionId, SubmitError};
 use longshore_model::partition::EngineRequest;
 use longshore_model::policy::WhenFull;
@@ -68,6 +69,14 @@ impl Guard for NodeGuard {
         });
         let (actor, rights) = (client.actor, client.rights);
         Ok(Caller { actor, rights, policy, user_agent, owner_label, node_labels })
+    }
+
+    async fn claimants(&self, resource: Resource, name: &str) -> Result<Vec<Owner>, Refusal> {
+        let claims = self.router.claims().await.map_err(|error| Refusal::Unavailable {
+            message: format!("cannot find out whose {resource} this is: {error}"),
+            hint: Some("longshore status".to_owned()),
+        })?;
+        Ok(claims.on(resource, name))
     }
 
     async fn report(&self, event: EventDetails) -> Option<EventId> {

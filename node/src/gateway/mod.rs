@@ -14,6 +14,7 @@
 mod caller;
 mod events;
 mod guard;
+mod owners;
 mod proxy;
 mod references;
 mod server;

@@ -13,17 +13,21 @@ use hyper::{Request as HttpRequest, Response, StatusCode};
 use longshore_api::identity::{Identity, Peer};
 use longshore_api::timer::within;
 use longshore_core::Runtime;
-use longshore_model::access::{Denial, Permission};
+use longshore_model::access::Permission;
 use longshore_model::audit::{EventId, EventKind};
+use longshore_model::container::Owner;
 use tokio::sync::{Mutex, mpsc};
 
 use super::caller::{Caller, Guard, NotRecorded};
 use super::events::{self, Facts};
+use super::owners;
 use super::references;
 use super::takeover::Takeover;
+use crate::containers::confinement::find_container;
 use crate::docker::gateway::{
     ApiVersion, BODY_BYTES_MAX, Body, BodyType, EngineLink, HostPaths, ImageUse, OWNER_LABEL, ObjectKind,
-    Outgoing, Payload, Pieces, References, Refusal, Request, check, client_reply, engine_request, raw_reply,
+    Outgoing, Payload, Pieces, Redactor, References, Refusal, Request, check, client_reply, engine_request,
+    hide_label, raw_reply,
 };
 use crate::ports::GatewayHost;
 
@@ -118,8 +122,8 @@ impl Proxy {
         let mut link = self.link(slot.take()).await.map_err(unrecorded)?;
         let (head, body) = request.into_parts();
         let mut request = self.parse(from, &head, link.announced()).await.map_err(unrecorded)?;
-        let body = match self.authorize(from, &head, &mut request, body, &mut link).await {
-            Ok(body) => body,
+        let (body, caller) = match self.authorize(from, &head, &mut request, body, &mut link).await {
+            Ok(accepted) => accepted,
             Err(refused) => {
                 // The engine is not to blame, so its connection can be used again.
                 *slot = Some(link);
@@ -137,7 +141,7 @@ impl Proxy {
         }
         let reply = client_reply(&request, reply, link.announced()).await.map_err(unrecorded)?;
         *slot = Some(link);
-        Ok(reply)
+        Ok(hide_label(request.route, redacted(&request, reply, caller)))
     }
 
     /// Parses the head of a request. Whoever may not use the gateway has to learn that before all
@@ -160,7 +164,7 @@ impl Proxy {
         request: &mut Request,
         body: Incoming,
         link: &mut EngineLink,
-    ) -> Result<Outgoing, Refused> {
+    ) -> Result<(Outgoing, Caller), Refused> {
         let (user, need) = (from.user.as_deref(), request.route.permission);
         let mut body = Received::Unread(body);
         for _ in 0..POLICY_TRIES {
@@ -183,7 +187,7 @@ impl Proxy {
                     if let Some(event) = events::tolerated(request, &facts, &caller) {
                         self.guard.report(event).await;
                     }
-                    return Ok(outgoing(body, decoded));
+                    return Ok((outgoing(body, decoded), caller));
                 }
                 Err(NotRecorded::PolicyChanged) => {}
                 Err(NotRecorded::Refused(refusal)) => return Err(recorded(refusal)),
@@ -242,7 +246,8 @@ impl Proxy {
             body.set_label(OWNER_LABEL, if is_image { "" } else { &caller.owner_label });
         }
         check_images(request, decoded.as_ref(), caller, facts, link).await?;
-        references.extend(check_object(request, caller, facts, link).await?);
+        owners::check(request, (decoded.as_ref(), &references), caller, &*self.guard, link).await?;
+        references.extend(check_object(request, caller, facts, link, &self.host).await?);
         references::check(references, request.route.permission, caller, link, &self.host).await?;
         Ok(decoded)
     }
@@ -309,15 +314,18 @@ impl Proxy {
     }
 }
 
-/// Creates the volumes that a new container mounts. Otherwise the engine would, and they would
-/// belong to nobody.
 async fn own_volumes(body: Option<&Body>, caller: &Caller, link: &mut EngineLink) -> Result<(), Refusal> {
-    if !caller.is_unconfined() {
-        for volume in body.map(Body::mounted_volumes).unwrap_or_default() {
-            link.create_volume(volume, &caller.owner_label).await?;
-        }
+    let Some(body) = body.filter(|_| !caller.is_unconfined()) else { return Ok(()) };
+    link.create_volumes(body, &[(OWNER_LABEL.to_owned(), caller.owner_label.clone())]).await
+}
+
+fn redacted(request: &Request, reply: Response<Pieces>, caller: Caller) -> Response<Pieces> {
+    if caller.is_unlimited(Permission::Exec) {
+        return reply;
     }
-    Ok(())
+    let sees_images = caller.check(Permission::Pull, None).is_ok();
+    let may_enter = Box::new(move |owner: &Owner| caller.check_owned(Permission::Exec, owner).is_ok());
+    Redactor { may_enter, sees_images }.apply(request.route, reply)
 }
 
 /// The body for the engine, after all checks.
@@ -377,27 +385,29 @@ async fn check_images(
     Ok(())
 }
 
-/// Checks who owns what a request acts on, and whether a container that the caller wants to enter
+/// Checks who owns the container of a request, and whether one that the caller wants to enter
 /// can reach the host. Returns what else must be checked.
 async fn check_object(
     request: &mut Request,
     caller: &Caller,
     facts: &mut Facts,
     link: &mut EngineLink,
+    host: &Arc<dyn GatewayHost>,
 ) -> Result<References, Refusal> {
     let need = request.route.permission;
+    // The processes of a container show their arguments, and with `ps e` their variables.
+    if let Some((_, name)) = request.object.as_ref().filter(|_| request.route.path.ends_with("/top")) {
+        caller.check_container(Permission::Exec, &link.container(name).await?)?;
+    }
     let Some((kind, name)) = request.object.clone().filter(|_| need != Permission::Read) else {
         return Ok(References::default());
     };
-    let not_owner = |kind, denial| match denial {
-        Denial::Owner { user, permission, owner } => Refusal::NotOwner { user, permission, kind, owner },
-        other => other.into(),
-    };
+
     let container = match kind {
         ObjectKind::Container => {
             // With standard input, `attach` is as powerful as a command.
             facts.program = (need == Permission::Exec).then(String::new);
-            link.container(&name).await?
+            find_container(&name, link, host).await?
         }
         ObjectKind::Exec => {
             let command = link.command(&name).await?;
@@ -408,18 +418,9 @@ async fn check_object(
                 });
             }
             facts.program = Some(command.program);
-            link.container(&command.container).await?
+            find_container(&command.container, link, host).await?
         }
-        ObjectKind::Volume => {
-            let volume = link.volume(&name).await?;
-            let checked = volume.map(|volume| caller.check(need, Some(&volume.owner)));
-            return checked.transpose().map(|_| References::default()).map_err(|e| not_owner("volumes", e));
-        }
-        ObjectKind::Network if need == Permission::Stop => {
-            let checked = caller.check(need, Some(&link.network_owner(&name).await?));
-            return checked.map(|()| References::default()).map_err(|e| not_owner("networks", e));
-        }
-        ObjectKind::Network | ObjectKind::Image => return Ok(References::default()),
+        ObjectKind::Volume | ObjectKind::Network | ObjectKind::Image => return Ok(References::default()),
     };
     caller.check_container(need, &container)?;
     request.resolve_container(&container.id);

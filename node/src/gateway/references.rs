@@ -7,7 +7,7 @@ use longshore_model::access::Permission;
 use longshore_model::policy::ImageAction;
 
 use super::caller::Caller;
-use crate::containers::confinement::{CONTAINERS_MAX, check_references};
+use crate::containers::confinement::{CONTAINERS_MAX, check_references, find_container};
 use crate::docker::gateway::{EngineLink, References, Refusal};
 use crate::ports::GatewayHost;
 
@@ -32,7 +32,7 @@ pub(super) async fn check(
                 reason: format!("it refers to more than {CONTAINERS_MAX} containers"),
             });
         }
-        let found = link.container(&name).await?;
+        let found = find_container(&name, link, host).await?;
         seen.insert(name);
         caller.check_container(permission, &found)?;
         if !caller.is_unconfined() {

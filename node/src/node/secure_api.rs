@@ -52,8 +52,8 @@ pub(super) struct SecureApiServer {
     pub(super) stop: CancellationToken,
 }
 
-/// What the certificate names: the node, and the address that it advertises.
-type Names = (String, IpAddr);
+/// What the certificate names: the node, the address that it advertises, and the authority.
+type Names = (String, IpAddr, Option<Vec<u8>>);
 
 impl SecureApiServer {
     pub(super) async fn run(self) {
@@ -135,11 +135,15 @@ impl SecureApiServer {
         self.core.group.with_state(|state| {
             let me = state.membership.get(self.core.me);
             let address = me.map_or(self.port.address().ip(), |me| me.profile.address.ip());
-            (me.map(|me| me.profile.name.clone()).unwrap_or_default(), address)
+            (
+                me.map(|me| me.profile.name.clone()).unwrap_or_default(),
+                address,
+                state.access.authority().map(|it| it.certificate_pem.clone()),
+            )
         })
     }
 
-    /// Replaces the certificate before it expires, and when the node's address has changed. Never
+    /// Replaces the certificate before it expires, and when one of its names has changed. Never
     /// returns.
     async fn keep_certificate(&self, acceptor: &ApiAcceptor, mut names: Names) {
         loop {
@@ -149,7 +153,8 @@ impl SecureApiServer {
                 () = Runtime::sleep(CERTIFICATE_AGE_MAX) => {}
             }
             let issued = self.service.issue_certificate(&names.0, names.1).await;
-            let replaced = issued.and_then(|(_, new)| acceptor.replace(&new).map_err(|e| e.to_string()));
+            let replaced = issued
+                .and_then(|(authority, new)| acceptor.replace(&authority, &new).map_err(|e| e.to_string()));
             if let Err(error) = replaced {
                 tracing::error!(%error, "cannot renew the certificate of {}", self.served.names().0);
             }

@@ -160,8 +160,10 @@ impl<'a> Capture<'a> {
         }
         // The earlier attempts may have failed because packs of the base are lost.
         let base = job.draft.as_ref().or(job.source.as_ref()).filter(|_| job.failures < 2);
+        let keys = points.keys()?;
         let previous = async {
-            let source = points.source(base?).await.ok()?;
+            // The ids of chunks are keyed, so the first point after a rotation shares none.
+            let source = points.source(base?).await.ok().filter(|it| it.keys.number == keys.number)?;
             source.check_presence().await.ok()?;
             Some((source.root.clone(), source.trees().await.ok()?))
         };
@@ -172,7 +174,7 @@ impl<'a> Capture<'a> {
         let preferred = [&[job.target][..], &sources].concat();
         let candidates = points.holder_candidates(&info.session.name, job.home, &preferred);
         let uploader = Uploader::new(points, job.id, candidates, sources).await?;
-        let (keys, mut nonce) = (points.keys()?, [0; 12]);
+        let mut nonce = [0; 12];
         Runtime::entropy(&mut nonce);
         let scanner = blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, previous))).await?;
         Ok(Self { attempt, scanner: Some(scanner), uploader, volumes, base })

@@ -45,7 +45,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::sessions::{SessionChange, SessionInfo, SessionRead, SessionReply};
 use longshore_raft::transport::TransportRef;
 use longshore_storage::{Disk, MinFreeSpace};
-use longshore_volumes::PointKeys;
+use longshore_volumes::{PointKeys, Root};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -150,12 +150,27 @@ impl Points {
         })
     }
 
-    /// Derived from the key of the fleet's authority, which every node and every snapshot has.
+    /// For new points. Every node and every snapshot has the data keys.
     fn keys(&self) -> Result<PointKeys, Failure> {
-        let keys = self.core.group.with_state(|state| {
-            state.fleet.as_ref().map(|fleet| PointKeys::new(fleet.id.0, &fleet.authority.key_pem))
-        });
+        let number = self.core.group.with_state(|state| Some(state.data_key()?.0));
+        let keys = number.and_then(|number| self.keys_numbered(number));
         keys.ok_or_else(|| Failure::passing("this node has not received the fleet's record yet"))
+    }
+
+    fn keys_numbered(&self, number: u32) -> Option<PointKeys> {
+        self.core.group.with_state(|state| {
+            let key = state.data_keys().nth(number as usize)?;
+            Some(PointKeys::new(self.core.fleet.0, &key.key_pem).numbered(number))
+        })
+    }
+
+    /// Those that a stored root names.
+    async fn keys_of(&self, root: &[u8]) -> Result<PointKeys, Failure> {
+        let number = Root::key_number(root);
+        if self.keys_numbered(number).is_none() {
+            self.core.group.read_barrier().await.map_err(Failure::passing)?;
+        }
+        self.keys_numbered(number).ok_or_else(|| Failure::lasting(format!("the point needs the keys of rotation {number}; restore the fleet from a snapshot that was saved after it")))
     }
 
     fn name(&self, node: NodeId) -> String {

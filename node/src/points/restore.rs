@@ -65,7 +65,11 @@ impl Attempt {
         }
         for (name, tree) in names.iter().zip(source.trees().await?) {
             let volume = staged.get(name).ok_or(SessionError::Changed)?;
-            let files = if is_new { host.create(volume).await? } else { host.open(volume).await? };
+            let files = if is_new {
+                host.create(volume, self.info.session.name.as_str()).await?
+            } else {
+                host.open(volume).await?
+            };
             // Reading it saves the network, but is slower than decrypting local packs.
             let is_holder = self.source_point()?.holder(self.points.core.me).is_some();
             let former = self.info.session.volumes.get(name).unwrap_or(name);

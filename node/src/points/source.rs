@@ -44,7 +44,7 @@ impl Points {
         let members = point.holders.iter().map(|holder| holder.node).filter(|node| self.is_member(*node));
         let mut holders: Vec<NodeId> = members.collect();
         holders.sort_by_key(|node| (*node != self.core.me, self.core.peer_state(*node) != PeerState::Alive));
-        let (keys, mut silent) = (self.keys()?, None);
+        let mut silent = None;
         for node in holders.clone() {
             let stored: Bytes = match self.pieces_at(node, root_of(point)).await {
                 Ok(pieces) => pieces.unwrap_or_default().concat().into(),
@@ -54,6 +54,7 @@ impl Points {
                 }
             };
             if blake3::hash(&stored) == point.root.0 {
+                let keys = self.keys_of(&stored).await?;
                 let root = Root::open(&keys, &stored)?;
                 return Ok(Arc::new(Source {
                     points: Arc::clone(self),

@@ -99,7 +99,7 @@ impl Points {
             (Input { pieces: pieces.fuse().boxed(), buffer: BytesMut::new() }, self.keys()?);
         let len = Root::stored_len(&keys, input.peek(ROOT_HEADER_BYTES).await?)?;
         let stored = Pack::of(input.take(len).await?.to_vec());
-        let root = Root::open(&keys, &stored.bytes)?;
+        let root = Root::open(&self.keys_of(&stored.bytes).await?, &stored.bytes)?;
         let Payload { session, unix_ms, .. } = Payload::of(&root)?;
         let packs: Vec<PackInfo> = root.packs.values().copied().collect();
         let kept = self.store.expect(packs.iter().chain([&stored.info]).map(|pack| pack.digest).collect());

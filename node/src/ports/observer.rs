@@ -5,7 +5,9 @@ use std::sync::Arc;
 use longshore_core::NodeId;
 use longshore_core::machine::GroupStatus;
 use longshore_core::ring::Ring;
+use longshore_model::control::ControlState;
 use longshore_raft::transport::BoxFuture;
+use longshore_raft::transport::pki::Identity;
 
 /// One replica, as an observer sees it.
 pub trait ReplicaView: Send + Sync {
@@ -20,6 +22,8 @@ pub trait ReplicaView: Send + Sync {
     fn ring(&self, _known: Option<&Ring>) -> Option<Ring> {
         None
     }
+    /// Shows the state, if this is a replica of the control group.
+    fn with_control(&self, _look: &mut dyn FnMut(&ControlState)) {}
     /// The group's epoch as this replica has applied it. Only groups with partitions have one.
     fn epoch(&self) -> Option<u64> {
         None
@@ -39,6 +43,8 @@ pub trait PeersView: Send + Sync {
 pub trait Observer: Send + Sync {
     /// Called once, before the node opens a replica.
     fn on_peers(&self, _node: NodeId, _peers: Arc<dyn PeersView>) {}
+    /// The same. The identity follows the node's own.
+    fn on_identity(&self, _identity: &Identity) {}
     /// Called once for each replica, after it is opened and before it serves requests.
     fn on_replica(&self, node: NodeId, replica: Arc<dyn ReplicaView>);
 }

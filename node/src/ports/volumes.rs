@@ -42,7 +42,7 @@ pub trait VolumeHost: Send + Sync + 'static {
     /// mounted looks like an empty folder.
     fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
     /// Creates an empty volume. Fails if the name is taken.
-    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
+    fn create<'a>(&'a self, volume: &'a str, session: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
     /// Removes a volume that no container refers to. A missing one is no error.
     fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()>;
     /// Free bytes for new volumes.

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::publisher::Publisher;
 use super::{Outages, Projects};
 use crate::containers::operations::{NodeOutage, Offer, Pool};
+use crate::core::credentials::keep_sealed;
 use crate::fleet::ring::PartitionReplica;
 
 /// Intervals of the passes: while this node holds no project, while all run, and otherwise.
@@ -175,8 +176,10 @@ impl Projects {
     /// A deploy of the same services, if one of their secrets has a new value.
     fn new_secrets(&self, project: &Project) -> Option<Deployment> {
         self.parts.core.group.with_state(|state| {
-            let (services, secrets_revision) =
+            let (mut services, secrets_revision) =
                 (project.with_new_secrets(&state.secrets)?, state.secrets.revision());
+            keep_sealed(state, &mut services, project);
+            set_versions(&mut services);
             let (after, origin) = (project.revision, project.origin.clone());
             Some(Deployment { after, origin, services, secrets_revision, ..Deployment::default() })
         })

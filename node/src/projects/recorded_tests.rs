@@ -1,4 +1,4 @@
-//! The bytes of requests about projects, as releases 0.14.0 to 0.16.0 encode them.
+//! The bytes of requests about projects, as releases 0.14.0 to 0.17.0 encode them.
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
@@ -20,6 +20,7 @@ fn routes() -> GroupRoutes {
         name: "web".into(),
         aliases: ["www".to_owned()].into(),
         site: Default::default(),
+        walls: Default::default(),
         address: Some([198, 18, 0, 1].into()),
         published: vec![Published { ip: None, port: 803, target: 804, proxy_protocol: true }],
         exposed: vec![805],
@@ -103,5 +104,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
         |hold| ServiceRoutes { site: Some(site(hold)).into(), ..routes().projects[0].services[0].clone() };
     let sites = vec![("routes-with-sites", [Hold::Data, Hold::Settings, Hold::Nothing].map(with_site))];
     records.check(sites, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
+    let walled = vec![("routes-with-walls", ServiceRoutes { walls, ..with_site(Hold::Data) })];
+    records.check(walled, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     records.finish();
 }

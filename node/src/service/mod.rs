@@ -15,6 +15,7 @@ mod points;
 mod policy;
 mod projects;
 mod ring;
+mod rotation;
 mod scaling;
 mod validation;
 mod views;
@@ -33,6 +34,7 @@ use longshore_storage::MinFreeSpace;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use self::operations::contexts::Uploads;
 use crate::cache::CacheRunner;
 use crate::containers::builds::Contexts;
 use crate::containers::engines::{Engines, ExpectedContainers};
@@ -100,6 +102,7 @@ pub(crate) struct Service {
     recent_placements: Arc<RecentPlacements>,
     overviews: Arc<Overviews>,
     open_sessions: Arc<OpenSessions>,
+    uploads: Arc<Uploads>,
     reported_runs: Arc<ReportedRuns>,
     ended: Arc<EndedOperations>,
     /// Limits the tasks that record warnings of the policy.
@@ -134,6 +137,7 @@ impl Service {
             recent_placements: RecentPlacements::new(),
             overviews: Arc::default(),
             open_sessions: Arc::default(),
+            uploads: Arc::default(),
             reported_runs: Arc::default(),
             ended: Arc::default(),
             warning_reports: Arc::new(Semaphore::new(WARNING_REPORTS_MAX)),
@@ -184,6 +188,8 @@ impl Service {
             Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
             Command::Secret(command) => change(&format!("secret/{}", command.name)),
             Command::Ring(_) => change("ring"),
+            Command::ShareSecret { name, .. } => change(&format!("secret/{name}")),
+            Command::Rotation(_) => change("rotation"),
             _ => return None,
         };
         Some(self.event(kind).about(subject))

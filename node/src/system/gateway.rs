@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use rustix::net::SendFlags;
 use tokio::net::UnixStream;
 
+use super::project_files::ProjectFiles;
 use crate::ports::{GatewayClient, GatewayHost, GatewayListener, Subnet};
 
 /// Flag of a usable route (`RTF_UP` in linux/route.h).
@@ -24,12 +25,14 @@ const ROUTE_UP: u32 = 0x1;
 pub(super) struct UnixGatewayHost {
     sockets: GatewaySockets,
     engine: PathBuf,
+    files: ProjectFiles,
 }
 
 impl UnixGatewayHost {
     /// For the node with this data folder, and the engine behind this socket.
     pub(super) fn new(data_dir: &Path, engine: &Path) -> Self {
-        Self { sockets: GatewaySockets::of(data_dir), engine: engine.to_owned() }
+        let files = ProjectFiles::new(&std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()));
+        Self { sockets: GatewaySockets::of(data_dir), engine: engine.to_owned(), files }
     }
 }
 
@@ -64,6 +67,10 @@ impl GatewayHost for UnixGatewayHost {
             }
         }
         Ok(None)
+    }
+
+    fn within_project<'a>(&self, path: &'a Path, project: &str) -> Option<&'a Path> {
+        self.files.within(path, project)
     }
 
     fn routes(&self) -> io::Result<Vec<Subnet>> {

@@ -22,6 +22,8 @@ use crate::ports::{InUse, Place, Sequential};
 /// mounts it without swap. Every host has the second. But any user can take a name there, and
 /// logind deletes the files of a user who logs out (`RemoveIPC`).
 const MEMORY: [&str; 2] = ["/run/longshore-secrets", "/dev/shm"];
+/// Setuid and setgid. Data keeps them, since its container can set them anyway.
+const SET_ID: u32 = 0o6000;
 /// The type of tmpfs in statfs(2).
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 /// What the option `z` of a mount sets: all containers may use the file.
@@ -101,9 +103,11 @@ pub(super) fn make_private(folder: &Path) -> io::Result<()> {
 }
 
 /// Unpacks a tar, and returns the path of the one entry at its top.
-fn unpack(content: impl Read, into: &Path) -> io::Result<PathBuf> {
+/// `mask`: the bits of modes to clear.
+fn unpack(content: impl Read, into: &Path, mask: u32) -> io::Result<PathBuf> {
     let mut archive = tar::Archive::new(io::BufReader::with_capacity(256 << 10, content));
     archive.set_preserve_permissions(true);
+    archive.set_mask(mask);
     archive.set_preserve_ownerships(rustix::process::geteuid().is_root());
     // Clients leave the times out, so that another checkout of the same files is no change.
     archive.set_preserve_mtime(false);
@@ -151,7 +155,9 @@ impl ProjectFiles {
         let partial = self.disk.join(format!(".partial/files/{:016x}", Runtime::random_u64()));
         [&partial, path.parent().unwrap_or(&path)].into_iter().try_for_each(fs::create_dir_all)?;
         let filled = match content {
-            Some(content) => unpack(content, &partial),
+            Some(content) => {
+                unpack(content, &partial, if matches!(place, Place::Files { .. }) { SET_ID } else { 0 })
+            }
             None => fs::create_dir(partial.join("empty")).map(|()| partial.join("empty")),
         };
         let placed = filled.and_then(|top| {
@@ -167,6 +173,12 @@ impl ProjectFiles {
     fn is_own_name(&self, folder: &Path) -> bool {
         let name = folder.file_name().unwrap_or_default().as_encoded_bytes();
         name.starts_with(self.prefix.as_bytes()) && self.memory.iter().any(|it| folder.parent() == Some(it))
+    }
+
+    /// The rest of a path in the folder of a project, on disk or in memory.
+    pub(super) fn within<'a>(&self, path: &'a Path, project: &str) -> Option<&'a Path> {
+        let root = path.ancestors().find(|it| *it == self.disk || self.is_own_name(it))?;
+        path.strip_prefix(root.join(project)).ok().filter(|_| !project.is_empty())
     }
 
     /// This node's folders in a place in memory.

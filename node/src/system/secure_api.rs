@@ -50,6 +50,8 @@ impl Listener for TlsListener {
             let (stream, client) = self.listener.accept().await?;
             // Replies are small and written at once. Nagle's algorithm would only delay them.
             stream.set_nodelay(true)?;
+            let signer =
+                Signer { authority: self.acceptor.authority(), acceptor: Arc::clone(&self.acceptor) };
             let handshake = self.acceptor.accept(stream);
             let (ip, on_refused) = (client.ip().to_canonical(), Arc::clone(&self.on_refused));
             Ok(Box::pin(async move {
@@ -59,7 +61,7 @@ impl Listener for TlsListener {
                     }
                     io::Error::other(error)
                 });
-                accepted.map(|(stream, user)| connection(stream, user, ip))
+                accepted.map(|(stream, user)| connection(stream, user, ip, signer))
             }) as Accepted)
         })
     }
@@ -69,18 +71,31 @@ impl Listener for TlsListener {
     }
 }
 
-fn connection(stream: ApiStream, user: Option<UserCertificate>, ip: IpAddr) -> (Box<dyn ByteStream>, Peer) {
-    let expires_unix_ms = user.as_ref().map_or(u64::MAX, |user| user.expires_unix_ms);
-    let certificate =
-        user.map(|UserCertificate { user, number, serial, .. }| PeerCertificate { user, number, serial });
-    (Box::new(ExpiringStream { stream, expires_unix_ms }), Peer::Tls { ip, certificate })
+/// The authority of users when a client connected.
+struct Signer {
+    authority: [u8; 32],
+    acceptor: Arc<ApiAcceptor>,
 }
 
-/// A connection that accepts no data after the client's certificate has expired. Otherwise only the
-/// handshake would check that.
+fn connection(
+    stream: ApiStream,
+    user: Option<UserCertificate>,
+    ip: IpAddr,
+    signer: Signer,
+) -> (Box<dyn ByteStream>, Peer) {
+    let expires_unix_ms = user.as_ref().map_or(u64::MAX, |user| user.expires_unix_ms);
+    let signer = user.is_some().then_some(signer);
+    let certificate =
+        user.map(|UserCertificate { user, number, serial, .. }| PeerCertificate { user, number, serial });
+    (Box::new(ExpiringStream { stream, expires_unix_ms, signer }), Peer::Tls { ip, certificate })
+}
+
+/// A connection that accepts no data after the client's certificate has expired, or its authority was
+/// replaced. Otherwise only the handshake would check that.
 struct ExpiringStream<S> {
     stream: S,
     expires_unix_ms: u64,
+    signer: Option<Signer>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ExpiringStream<S> {
@@ -90,7 +105,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ExpiringStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if read.is_ready() && Runtime::unix_time_ms() >= self.expires_unix_ms {
+        let is_replaced = self.signer.as_ref().is_some_and(|it| it.authority != it.acceptor.authority());
+        if read.is_ready() && (is_replaced || Runtime::unix_time_ms() >= self.expires_unix_ms) {
             return Poll::Ready(Err(io::Error::other("the client's certificate has expired")));
         }
         read
@@ -130,7 +146,8 @@ mod tests {
     #[tokio::test]
     async fn connection_ends_with_its_certificate() {
         let (mut client, stream) = tokio::io::duplex(64);
-        let mut valid = ExpiringStream { stream, expires_unix_ms: Runtime::unix_time_ms() + 60_000 };
+        let mut valid =
+            ExpiringStream { stream, expires_unix_ms: Runtime::unix_time_ms() + 60_000, signer: None };
         client.write_all(b"ab").await.unwrap();
         assert_eq!(valid.read_u8().await.unwrap(), b'a');
         let mut expired = ExpiringStream { expires_unix_ms: Runtime::unix_time_ms(), ..valid };

@@ -72,7 +72,7 @@ impl VolumeHost for LocalVolumes {
         })
     }
 
-    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+    fn create<'a>(&'a self, volume: &'a str, session: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
         Box::pin(async move {
             if volume_folder(volume).is_some() {
                 check_root(volume)?;
@@ -80,7 +80,7 @@ impl VolumeHost for LocalVolumes {
             }
             match self.engine.volume_folder(volume).await? {
                 Some(_) => Err(VolumeError::Exists(volume.to_owned())),
-                None => files_in(volume, self.engine.create_volume(volume).await?).await,
+                None => files_in(volume, self.engine.create_volume(volume, session).await?).await,
             }
         })
     }

@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 16] = [
+const RELEASES: [&str; 17] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0",
+    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0",
 ];
 
 impl FormatLevel {
@@ -51,6 +51,8 @@ impl FormatLevel {
     pub const V0_15: Self = Self(15);
     /// Adds requests through a third node, and what keeps applications up without a quorum.
     pub const V0_16: Self = Self(16);
+    /// Adds the walls between projects, and the rotation of keys.
+    pub const V0_17: Self = Self(17);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -158,7 +160,8 @@ mod tests {
             ("0.13.0", FormatLevel::V0_13),
             ("0.14.1", FormatLevel::V0_14),
             ("0.15.0", FormatLevel::V0_15),
-            ("0.16.0", FormatLevel::LATEST),
+            ("0.16.0", FormatLevel::V0_16),
+            ("0.17.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

@@ -61,9 +61,8 @@ pub enum HandshakeError {
 
 /// Accepts the API's connections.
 pub struct ApiAcceptor {
-    /// The CA of users.
-    authority: CertificateDer<'static>,
-    config: RwLock<Arc<rustls::ServerConfig>>,
+    /// With the CA of users.
+    config: RwLock<(CertificateDer<'static>, Arc<rustls::ServerConfig>)>,
 }
 
 impl fmt::Debug for ApiAcceptor {
@@ -76,14 +75,19 @@ impl ApiAcceptor {
     /// Accepts clients with certificates of `authority`, and clients without a certificate.
     pub fn new(authority: &UserAuthority, server: &ServerCertificate) -> Result<Self, TlsError> {
         let authority = CertificateDer::from(authority.certificate().to_vec());
-        let config = RwLock::new(server_config(&authority, server)?);
-        Ok(Self { authority, config })
+        let config = server_config(&authority, server)?;
+        Ok(Self { config: RwLock::new((authority, config)) })
     }
 
-    /// Uses another server certificate for new connections.
-    pub fn replace(&self, server: &ServerCertificate) -> Result<(), TlsError> {
-        *self.config.write() = server_config(&self.authority, server)?;
+    /// Uses this authority and another server certificate for new connections.
+    pub fn replace(&self, authority: &UserAuthority, server: &ServerCertificate) -> Result<(), TlsError> {
+        *self.config.write() = Self::new(authority, server)?.config.into_inner();
         Ok(())
+    }
+
+    /// The fingerprint of the present authority.
+    pub fn authority(&self) -> [u8; 32] {
+        super::pki::fingerprint(&self.config.read().0)
     }
 
     /// Performs the handshake, and returns the encrypted stream and the client's certificate if it
@@ -92,8 +96,8 @@ impl ApiAcceptor {
         &self,
         stream: TcpStream,
     ) -> BoxFuture<Result<(ApiStream, Option<UserCertificate>), HandshakeError>> {
-        let acceptor = TlsAcceptor::from(self.config.read().clone());
-        let authority = self.authority.clone();
+        let (authority, config) = self.config.read().clone();
+        let acceptor = TlsAcceptor::from(config);
         Box::pin(async move {
             let handshake = Runtime::timeout(HANDSHAKE_TIMEOUT, handshake(acceptor, stream));
             let stream = match handshake.await {

@@ -146,7 +146,7 @@ async fn clients_with_an_invalid_certificate_are_told_why() {
         Runtime::sleep(Duration::from_millis(50)).await;
     }
     for (what, identity, alerts) in [
-        ("a node", (node.chain(), node.key().to_rustls()), &["UnknownCA"][..]),
+        ("a node", (node.chain().to_vec(), node.key().to_rustls()), &["UnknownCA"][..]),
         ("a user of another fleet", foreign, &["UnknownCA", "DecryptError"]),
         ("a server", (own.chain(), own.key()), &["UnsupportedCertificate"]),
         ("an expired certificate", expired, &["CertificateExpired"]),
@@ -170,7 +170,7 @@ async fn server_certificate_is_replaced_while_the_server_runs() {
     let old = seen().await;
     assert_eq!(seen().await, old);
     let new = server.authority.issue_server(&["oak"], &[]).unwrap();
-    server.acceptor.replace(&new).unwrap();
+    server.acceptor.replace(&server.authority, &new).unwrap();
     assert_eq!(seen().await, new.chain()[0]);
 }
 

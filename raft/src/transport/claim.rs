@@ -14,7 +14,7 @@ use quinn::ConnectionError;
 use super::endpoint::{Core, certified_node};
 use super::frame::reason_bytes;
 use super::gatekeeper::{CLAIM_MAX_BYTES, ClaimError};
-use super::join::ANY_NODE;
+
 use super::link::{CloseCode, close};
 use super::name;
 
@@ -38,11 +38,9 @@ pub(super) async fn ask(
     claim: Bytes,
 ) -> Result<(NodeId, Bytes), ClaimError> {
     let failed = |e: &dyn std::fmt::Display| ClaimError::Failed(format!("{address}: {e}"));
-    let (config, name) = match to {
-        Some(node) => (&core.claimant, name::dns_name(node, core.fleet)),
-        None => (&core.any_node_claimant, ANY_NODE.to_owned()),
-    };
-    let connecting = core.endpoint.connect_with(config.clone(), address, &name).map_err(|e| failed(&e))?;
+    let name = to.map_or_else(|| name::ANY_NODE.to_owned(), |node| name::dns_name(node, core.fleet));
+    let connecting =
+        core.endpoint.connect_with(core.claimant.clone(), address, &name).map_err(|e| failed(&e))?;
     let connection = connecting.await.map_err(|e| match &e {
         ConnectionError::ConnectionClosed(end) if u64::from(end.error_code) == NO_PROTOCOL => {
             ClaimError::Unknown

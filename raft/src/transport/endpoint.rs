@@ -19,7 +19,6 @@ use longshore_core::ids::{FleetId, NodeId};
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
 use quinn::crypto::rustls::HandshakeData;
-use rustls::pki_types::CertificateDer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::admission::Stamp;
@@ -29,8 +28,10 @@ use super::link::{CloseCode, Link, close};
 use super::name;
 use super::peer::{Admission, DisconnectReason, Peer};
 use super::peer_queue::PeerQueue;
+use super::pki::Identity;
 use super::tls::{ALPN_CLAIM, ALPN_JOIN, ALPN_RAFT, ALPN_RAFT_1, PEER_STREAMS, RECEIVE_WINDOW_BYTES};
 use super::traffic::Traffic;
+use super::verifier::{certificate_of, is_accepted};
 use super::warnings::Warnings;
 use super::{Handler, JoinHandler, claim, join};
 
@@ -62,10 +63,10 @@ pub(super) struct Core {
     pub(super) fleet: FleetId,
     pub(super) endpoint: quinn::Endpoint,
     pub(super) client: quinn::ClientConfig,
-    /// For claims to a certain node.
+
     pub(super) claimant: quinn::ClientConfig,
-    /// For claims to any node of the fleet.
-    pub(super) any_node_claimant: quinn::ClientConfig,
+
+    pub(super) identity: Identity,
     pub(super) gatekeeper: Arc<dyn Gatekeeper>,
     pub(super) handler: Arc<dyn Handler>,
     pub(super) join: Option<Arc<dyn JoinHandler>>,
@@ -96,7 +97,7 @@ pub(super) struct CoreParts {
     pub(super) endpoint: quinn::Endpoint,
     pub(super) client: quinn::ClientConfig,
     pub(super) claimant: quinn::ClientConfig,
-    pub(super) any_node_claimant: quinn::ClientConfig,
+    pub(super) identity: Identity,
     pub(super) gatekeeper: Arc<dyn Gatekeeper>,
     pub(super) handler: Arc<dyn Handler>,
     pub(super) join: Option<Arc<dyn JoinHandler>>,
@@ -105,18 +106,8 @@ pub(super) struct CoreParts {
 
 impl Core {
     pub(super) fn new(parts: CoreParts) -> Arc<Self> {
-        let CoreParts {
-            me,
-            fleet,
-            endpoint,
-            client,
-            claimant,
-            any_node_claimant,
-            gatekeeper,
-            handler,
-            join,
-            queue,
-        } = parts;
+        let CoreParts { me, fleet, endpoint, client, claimant, identity, gatekeeper, handler, join, queue } =
+            parts;
         let mut incarnation = [0u8; 8];
         Runtime::entropy(&mut incarnation);
         let directory = Directory { peers: BTreeMap::new(), removed: BTreeSet::new(), closed: false };
@@ -126,7 +117,7 @@ impl Core {
             endpoint,
             client,
             claimant,
-            any_node_claimant,
+            identity,
             gatekeeper,
             handler,
             join,
@@ -149,6 +140,15 @@ impl Core {
     fn link(&self, connection: quinn::Connection) -> Arc<Link> {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
         Link::new(generation, connection, Arc::clone(&self.traffic))
+    }
+
+    /// Closes a link whose peer would no longer pass a handshake. Returns whether it stays.
+    pub(super) fn review(&self, link: &Link) -> bool {
+        let stays = is_accepted(&link.connection, &self.identity);
+        if !stays {
+            link.close(CloseCode::Unauthorised, "the fleet does not know this key");
+        }
+        stays
     }
 
     fn warn(&self, address: SocketAddr, why: &str) {
@@ -216,12 +216,20 @@ impl From<String> for DialFailure {
 async fn dial(core: Arc<Core>, peer: Arc<Peer>, attempt: u64, address: SocketAddr) {
     let dialled = Runtime::timeout(DIAL_TIMEOUT, connect(&core, &peer, attempt, address)).await;
     let failure = match dialled {
-        Ok(Ok(link)) => return link.run(peer, core.handler.clone()).await,
+        Ok(Ok(link)) => return run(&core, link, peer).await,
         Ok(Err(failure)) => failure,
         Err(_) => format!("no answer from {address} within {} s", DIAL_TIMEOUT.as_secs()).into(),
     };
     tracing::debug!(peer = %peer.id, %address, why = ?failure.why, "dial failed");
     peer.dial_failed(attempt, failure.why, failure.is_lasting);
+}
+
+/// The roster may have changed between the handshake and the link's installation.
+async fn run(core: &Core, link: Arc<Link>, peer: Arc<Peer>) {
+    match core.review(&link) {
+        true => link.run(peer, core.handler.clone()).await,
+        false => peer.link_lost(link.generation, DisconnectReason::Unreachable("its key is unknown".into())),
+    }
 }
 
 async fn connect(
@@ -320,7 +328,7 @@ async fn answer(core: Arc<Core>, incoming: quinn::Incoming, permit: OwnedSemapho
             drop(permit);
             if admit(&core, &peer, &link, hello, reply).await {
                 tracing::debug!(peer = %peer.id, %address, "accepted");
-                link.run(peer, core.handler.clone()).await;
+                run(&core, link, peer).await;
             }
         }
         Ok(Ok(Caller::Claimant(from, connection))) => {
@@ -430,6 +438,5 @@ fn alpn(connection: &quinn::Connection) -> Option<Vec<u8>> {
 
 /// The node that the peer's certificate names. The handshake has verified the certificate's chain.
 pub(super) fn certified_node(connection: &quinn::Connection, fleet: FleetId) -> Option<NodeId> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    name::node_id_of(chain.first()?, fleet).ok()
+    name::node_id_of(&certificate_of(connection)?, fleet).ok()
 }

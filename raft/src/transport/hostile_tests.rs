@@ -205,7 +205,7 @@ async fn clients_without_a_valid_certificate_are_refused() {
     let key = NodeKey::generate();
     let (user, _) = users.sign(&key.signing_request().unwrap(), "n9", 9, USER_VALIDITY).unwrap();
     let user = CertificateDer::from(pem::decode(user.as_bytes(), pem::CERTIFICATE).unwrap());
-    for (chain, key) in [(foreign.chain(), foreign.key()), (vec![user], &key)] {
+    for (chain, key) in [(foreign.chain().to_vec(), foreign.key()), (vec![user], &key)] {
         // The client trusts the node's CA, so that only the client's own certificate can fail.
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from(network.authority.certificate().to_vec())).unwrap();

@@ -52,9 +52,6 @@ pub const ADDRESSES_MAX: usize = 64;
 pub(super) const GRANTED: u8 = 0;
 pub(super) const REFUSED: u8 = 1;
 
-/// The server name that a joining node requests, since it does not know the name of any node.
-pub(super) const ANY_NODE: &str = "join.longshore";
-
 /// Why joining failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
@@ -64,7 +61,8 @@ pub enum JoinError {
     /// The request was not sent. Either the token or the address is wrong.
     #[error(
         "the node at {address} belongs to another fleet than the join token \
-         (the fingerprint of its CA is {}, not {})",
+         (the fingerprint of its CA is {}, not {}), or the fleet has rotated its keys; \
+         `longshore token create` on one of its hosts makes a new token",
         hex(.found), hex(.expected)
     )]
     CaMismatch { address: SocketAddr, expected: [u8; 32], found: [u8; 32] },
@@ -181,7 +179,7 @@ async fn ask(
     body: Bytes,
 ) -> Result<Bytes, AttemptError> {
     let unsent = |e: &dyn fmt::Display| AttemptError::Unsent(e.to_string());
-    let connecting = endpoint.connect_with(config, address, ANY_NODE).map_err(|e| unsent(&e))?;
+    let connecting = endpoint.connect_with(config, address, name::ANY_NODE).map_err(|e| unsent(&e))?;
     let connection = match Runtime::timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(connection) => connection.map_err(|e| unsent(&e))?,
         Err(_) => {
@@ -209,7 +207,7 @@ async fn ask(
 }
 
 /// Accepts the certificates of all nodes whose CA has the expected fingerprint.
-pub(super) struct AuthorityVerifier {
+struct AuthorityVerifier {
     expected: [u8; 32],
     crypto: Arc<CryptoProvider>,
     /// Why the last certificate was rejected, if there is a specific reason.
@@ -232,7 +230,7 @@ impl fmt::Debug for AuthorityVerifier {
 }
 
 impl AuthorityVerifier {
-    pub(super) fn new(expected: [u8; 32], crypto: Arc<CryptoProvider>) -> Self {
+    fn new(expected: [u8; 32], crypto: Arc<CryptoProvider>) -> Self {
         Self { expected, crypto, rejection: Mutex::new(None) }
     }
 

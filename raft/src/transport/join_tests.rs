@@ -92,7 +92,7 @@ async fn joining_node_sends_nothing_to_another_fleet() {
     // An impostor shows the right CA certificate, but its own certificate was not signed by that
     // CA.
     let foreign = theirs.identity(NodeId(1));
-    let mut chain = foreign.chain();
+    let mut chain = foreign.chain().to_vec();
     chain[1] = ours.authority.certificate().to_vec().into();
     let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(tls::default_crypto()))
         .with_protocol_versions(&[&rustls::version::TLS13])

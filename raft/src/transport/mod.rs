@@ -14,7 +14,7 @@
 //! - `peer` holds the state of one peer and its waiting requests;
 //! - `admission`, `delivery_fence`, `outbox`, `pending_replies`, `frame` and `lanes` are pure parts
 //!   of these;
-//! - `pki`, `name`, `pem` and `tls` handle keys, certificates and TLS;
+//! - `pki`, `name`, `pem`, `verifier` and `tls` handle keys, certificates and TLS;
 //! - `user_pki` and `api_tls` secure the HTTP API, which has an authority of its own;
 //! - `gatekeeper` and `claim` detect a node that runs on a copy of its data folder;
 //! - `join` serves nodes that have no certificate yet;
@@ -56,6 +56,7 @@ mod traffic;
 pub mod tunnel;
 pub mod user_pki;
 pub mod validity;
+mod verifier;
 mod warnings;
 
 #[cfg(any(test, feature = "testing"))]
@@ -166,7 +167,7 @@ pub trait Transport: Send + Sync + 'static {
     /// ([`Handler::on_removed`]), and never accepts it again, since ids are not reused. A node in
     /// neither list stays unchanged: it may have joined recently, and its certificate proves that.
     /// The lists may contain this node. An address only says where to dial; the certificate
-    /// identifies the node.
+    /// identifies the node. Connections that the node's identity no longer accepts are closed.
     fn set_peers(&self, peers: Vec<(NodeId, SocketAddr)>, removed: Vec<NodeId>);
     /// Asks a peer to accept this start of the node, before the two connect. The peer is `to`, or
     /// any node of the fleet at `address`. Resolves to the node that answered, and the answer of

@@ -17,6 +17,8 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::pki_error::PkiError;
 
+/// The server name that a joining node requests, since it does not know the name of any node.
+pub(super) const ANY_NODE: &str = "join.longshore";
 const SUFFIX: &str = ".longshore";
 const AUTHORITY_PREFIX: &str = "longshore fleet ";
 const USER_AUTHORITY_PREFIX: &str = "longshore users of fleet ";

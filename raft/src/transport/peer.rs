@@ -454,6 +454,11 @@ impl Peer {
         self.settled.notified()
     }
 
+    /// The connection in use.
+    pub(super) fn link(&self) -> Option<Arc<Link>> {
+        if let LinkState::Up { link, .. } = &self.state.lock().route { Some(link.clone()) } else { None }
+    }
+
     /// The streams that have queued requests.
     pub(super) fn queued_streams(&self) -> Vec<StreamIndex> {
         let state = self.state.lock();

@@ -4,13 +4,19 @@
 //! signs a key for a node id, and ignores everything else in a signing request, so that a joining
 //! node cannot request additional rights.
 //!
+//! A peer that the node knows must have the key with which it joined, whoever has signed it. So the
+//! authority's key cannot pose as a member, and members stay connected while the authority changes.
+//! The authority only vouches for nodes that this one has not heard of yet.
+//!
 //! This module owns all private keys of the transport. They are never printed, and are wiped from
 //! memory on drop.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
 use longshore_core::Runtime;
 use longshore_core::ids::{FleetId, NodeId};
 use parking_lot::Mutex;
@@ -148,6 +154,16 @@ pub struct Authority {
 impl Authority {
     /// Creates the authority of a new fleet.
     pub fn create(fleet: FleetId) -> Result<Self, PkiError> {
+        Self::valid_from(fleet, Duration::from_millis(Runtime::unix_time_ms()).saturating_sub(BACKDATED))
+    }
+
+    /// Creates the authority that replaces this one. It is valid from the same time, so a wrong clock
+    /// on this host does no harm.
+    pub fn successor(&self) -> Result<Self, PkiError> {
+        Self::valid_from(self.fleet, Duration::from_secs(ValidFrom::of(&self.certificate)?.unix_s()))
+    }
+
+    fn valid_from(fleet: FleetId, from: Duration) -> Result<Self, PkiError> {
         let key = NodeKey::generate();
         let mut params = CertificateParams::default();
         params.distinguished_name = name::authority(fleet);
@@ -155,7 +171,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.serial_number = Some(serial(NodeId(0)));
         let now = Duration::from_millis(Runtime::unix_time_ms());
-        set_validity(&mut params, now.saturating_sub(BACKDATED), now + AUTHORITY_VALIDITY);
+        set_validity(&mut params, from, now.max(from) + AUTHORITY_VALIDITY);
         let certificate = params.self_signed(&key.signer()?.0).map_err(|e| malformed("authority", e))?;
         Ok(Self { fleet, certificate: certificate.into(), key })
     }
@@ -284,6 +300,22 @@ pub(super) fn set_validity(params: &mut CertificateParams, from: Duration, until
     params.not_after = epoch + until;
 }
 
+/// The nodes that a node knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Roster {
+    /// The BLAKE3 hashes of their public keys.
+    pub keys: BTreeMap<NodeId, [u8; 32]>,
+    /// All others are refused, because the authority's key may be stolen.
+    pub is_closed: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Current {
+    certificate: CertificateDer<'static>,
+    authority: CertificateDer<'static>,
+    roster: Roster,
+}
+
 /// A node's key and certificates, with which peers authenticate each other.
 #[derive(Debug, Clone)]
 pub struct Identity {
@@ -291,8 +323,7 @@ pub struct Identity {
     node: NodeId,
     key: NodeKey,
     /// Shared by all clones, so that a renewal reaches the transport.
-    certificate: Arc<Mutex<CertificateDer<'static>>>,
-    authority: CertificateDer<'static>,
+    current: Arc<Mutex<Current>>,
 }
 
 impl Identity {
@@ -309,7 +340,8 @@ impl Identity {
         if name::public_key_of(&certificate)? != key.public_key()? {
             return Err(PkiError::KeyMismatch(node.to_string()));
         }
-        Ok(Self { fleet, node, key, certificate: Arc::new(Mutex::new(certificate)), authority })
+        let current = Current { certificate, authority, roster: Roster::default() };
+        Ok(Self { fleet, node, key, current: Arc::new(Mutex::new(current)) })
     }
 
     /// Like [`Identity::new`], but from PEM.
@@ -332,17 +364,17 @@ impl Identity {
     /// The start of the validity of this node's certificate. A host whose clock is behind it
     /// considers the certificates of its peers invalid.
     pub fn valid_from(&self) -> Result<ValidFrom, PkiError> {
-        ValidFrom::of(&self.certificate.lock())
+        ValidFrom::of(&self.certificate())
     }
 
     /// The end of the validity of this node's certificate, in seconds since 1970.
     pub fn valid_until_s(&self) -> Result<u64, PkiError> {
-        name::not_after(&self.certificate.lock()).map(|unix_s| unix_s.max(0) as u64)
+        name::not_after(&self.certificate()).map(|unix_s| unix_s.max(0) as u64)
     }
 
     /// The same for the CA certificate.
     pub fn authority_valid_until_s(&self) -> Result<u64, PkiError> {
-        name::not_after(&self.authority).map(|unix_s| unix_s.max(0) as u64)
+        name::not_after(&self.authority()).map(|unix_s| unix_s.max(0) as u64)
     }
 
     /// Whether less than half of its validity is left. So a host can be off for years.
@@ -351,12 +383,44 @@ impl Identity {
         self.valid_until_s().is_ok_and(|end_s| end_s < soon_s)
     }
 
-    /// Gets a new certificate for the same key. New connections of all clones present it.
-    pub fn renew(&self, authority: &Authority) -> Result<(), PkiError> {
+    /// Another identity with the same key, and a new certificate of this authority.
+    pub fn signed_by(&self, authority: &Authority) -> Result<Self, PkiError> {
         let certificate = authority.sign(&self.key.signing_request()?, self.node)?;
-        Self::new(self.key.clone(), certificate.clone(), self.authority.to_vec())?;
-        *self.certificate.lock() = certificate.into();
-        Ok(())
+        Self::new(self.key.clone(), certificate, authority.certificate.to_vec())
+    }
+
+    /// Takes over the certificates of `other`, which has the same key. They and the roster count for
+    /// new connections of all clones.
+    pub fn update(&self, other: &Self, roster: Roster) {
+        let [certificate, authority] = other.chain();
+        *self.current.lock() = Current { certificate, authority, roster };
+    }
+
+    pub fn roster(&self) -> Roster {
+        self.current.lock().roster.clone()
+    }
+
+    /// Whether the owner of a certificate may be connected. `None`: the authority decides.
+    pub(super) fn knows(&self, certificate: &[u8]) -> Option<bool> {
+        longshore_core::mutant!("trust-the-authority-alone" => return None);
+        let node = name::node_id_of(certificate, self.fleet).ok();
+        let key = name::public_key_of(certificate).ok().map(|key| *blake3::hash(&key).as_bytes());
+        let roster = &self.current.lock().roster;
+        match node.and_then(|node| roster.keys.get(&node)) {
+            Some(known) => Some(key == Some(*known)),
+            None => roster.is_closed.then_some(false),
+        }
+    }
+
+    /// Whether the owner of a certificate (DER) may be connected. Only a handshake checks its dates.
+    pub fn accepts(&self, certificate: &[u8]) -> bool {
+        self.knows(certificate)
+            .unwrap_or_else(|| name::signed_by(certificate, &self.authority()).unwrap_or(false))
+    }
+
+    /// In DER form.
+    pub fn certificate(&self) -> Vec<u8> {
+        self.current.lock().certificate.to_vec()
     }
 
     pub fn key(&self) -> &NodeKey {
@@ -364,25 +428,26 @@ impl Identity {
     }
 
     pub fn certificate_pem(&self) -> String {
-        pem::encode(&self.certificate.lock(), pem::CERTIFICATE).to_string()
+        pem::encode(&self.certificate(), pem::CERTIFICATE).to_string()
     }
 
     pub fn authority_pem(&self) -> String {
-        pem::encode(&self.authority, pem::CERTIFICATE).to_string()
+        pem::encode(&self.authority(), pem::CERTIFICATE).to_string()
     }
 
     pub fn authority_fingerprint(&self) -> [u8; 32] {
-        fingerprint(&self.authority)
+        fingerprint(&self.authority())
     }
 
-    pub(super) fn authority(&self) -> &CertificateDer<'static> {
-        &self.authority
+    pub(super) fn authority(&self) -> CertificateDer<'static> {
+        self.current.lock().authority.clone()
     }
 
     /// The certificate chain that this node presents. It includes the CA certificate, since joining
     /// nodes know only its fingerprint.
-    pub(super) fn chain(&self) -> Vec<CertificateDer<'static>> {
-        vec![self.certificate.lock().clone(), self.authority.clone()]
+    pub(super) fn chain(&self) -> [CertificateDer<'static>; 2] {
+        let current = self.current.lock();
+        [current.certificate.clone(), current.authority.clone()]
     }
 }
 

@@ -18,7 +18,7 @@ use rustls::crypto::CryptoProvider;
 use super::claim;
 use super::endpoint::{self, Core, CoreParts, Directory};
 use super::gatekeeper::{CLAIM_MAX_BYTES, ClaimError, Gatekeeper};
-use super::join::AuthorityVerifier;
+
 use super::link::CloseCode;
 use super::peer::{DisconnectReason, Peer};
 use super::peer_queue::PeerQueue;
@@ -112,8 +112,7 @@ impl QuicTransport {
         let server = tls::server_config(&identity, &crypto, &identity.key().derive(TOKEN_SECRET))?;
         let client = tls::client_config(&identity, &crypto, &[tls::ALPN_RAFT, tls::ALPN_RAFT_1])?;
         let claimant = tls::client_config(&identity, &crypto, &[tls::ALPN_CLAIM])?;
-        let verifier = Arc::new(AuthorityVerifier::new(identity.authority_fingerprint(), crypto.clone()));
-        let any_node_claimant = tls::any_node_claim_config(&identity, &crypto, verifier)?;
+
         let config = tls::endpoint_config(&identity.key().derive(RESET_SECRET));
         let endpoint = socket.endpoint(config, Some(server))?;
         let local_addr = endpoint.local_addr()?;
@@ -123,7 +122,7 @@ impl QuicTransport {
             endpoint,
             client,
             claimant,
-            any_node_claimant,
+            identity,
             gatekeeper,
             handler,
             join,
@@ -212,7 +211,11 @@ impl Transport for QuicTransport {
         }
         let Directory { peers, removed, .. } = &mut *directory;
         let gone: Vec<_> = peers.extract_if(.., |node, _| removed.contains(node)).collect();
+        let links: Vec<_> = peers.values().filter_map(|peer| peer.link()).collect();
         drop(directory);
+        for link in links {
+            self.core.review(&link);
+        }
         for (_, peer) in gone {
             peer.end(
                 DisconnectReason::Unreachable("it was removed from the fleet".into()),

@@ -1,6 +1,6 @@
 //! Settings for TLS 1.3 and QUIC: trusted certificates, limits, and sources of time and randomness.
 //!
-//! A peer must present a certificate that the fleet's CA signed for the dialled node id. A joining
+//! A peer must present a certificate for the dialled node id that `verifier` accepts. A joining
 //! node has no certificate, and can use only the join protocol.
 //!
 //! Time and randomness come from [`Runtime`], so that simulations control them. The only exception
@@ -12,16 +12,16 @@ use std::time::{Duration, SystemTime};
 
 use longshore_core::Runtime;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use rustls::RootCertStore;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, GetRandomFailed, SecureRandom};
 use rustls::pki_types::UnixTime;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::time_provider::TimeProvider;
 
 use super::lanes::STREAMS;
 use super::pki::Identity;
+use super::verifier::PeerVerifier;
 
 /// The protocol between peers. ALPN selects the protocol of a connection, and an incompatible
 /// change needs a new name. `longshore-ops/1` is reserved for operators' tools.
@@ -181,19 +181,19 @@ fn transport_config(streams: u32, receive_window: u32) -> Arc<quinn::TransportCo
 
 /// Presents the certificate that a node has at the time of each handshake.
 #[derive(Debug)]
-struct Presented {
+pub(super) struct Presented {
     identity: Identity,
     key: Arc<dyn SigningKey>,
 }
 
 impl Presented {
-    fn new(identity: &Identity, crypto: &CryptoProvider) -> Result<Arc<Self>, TlsError> {
+    pub(super) fn new(identity: &Identity, crypto: &CryptoProvider) -> Result<Arc<Self>, TlsError> {
         let key = crypto.key_provider.load_private_key(identity.key().to_rustls()).map_err(TlsError::new)?;
         Ok(Arc::new(Self { identity: identity.clone(), key }))
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        Arc::new(CertifiedKey::new(self.identity.chain(), Arc::clone(&self.key)))
+        Arc::new(CertifiedKey::new(self.identity.chain().into(), Arc::clone(&self.key)))
     }
 }
 
@@ -213,12 +213,6 @@ impl ResolvesClientCert for Presented {
     }
 }
 
-pub(super) fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    roots.add(identity.authority().clone()).map_err(TlsError::new)?;
-    Ok(Arc::new(roots))
-}
-
 /// The settings for incoming connections. The handshake verifies a client certificate if there is
 /// one. Whether the client needs one is checked after the handshake, since joining nodes have none.
 pub(super) fn server_config(
@@ -226,10 +220,7 @@ pub(super) fn server_config(
     crypto: &Arc<CryptoProvider>,
     token_secret: &[u8; 32],
 ) -> Result<quinn::ServerConfig, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity)?, crypto.clone())
-        .allow_unauthenticated()
-        .build()
-        .map_err(TlsError::new)?;
+    let verifier = Arc::new(PeerVerifier::new(identity, crypto).with_joiners());
     let mut tls = rustls::ServerConfig::builder_with_details(crypto.clone(), Arc::new(RuntimeProvider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::new)?
@@ -260,26 +251,11 @@ pub(super) fn client_config(
     let mut tls = rustls::ClientConfig::builder_with_details(crypto.clone(), Arc::new(RuntimeProvider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::new)?
-        .with_root_certificates(roots(identity)?)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(PeerVerifier::new(identity, crypto)))
         .with_client_cert_resolver(Presented::new(identity, crypto)?);
     tls.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     finish_client(tls, PEER_STREAMS)
-}
-
-/// The settings for sending a claim to any node of the fleet. `verifier` must accept all of them.
-pub(super) fn any_node_claim_config(
-    identity: &Identity,
-    crypto: &Arc<CryptoProvider>,
-    verifier: Arc<dyn rustls::client::danger::ServerCertVerifier>,
-) -> Result<quinn::ClientConfig, TlsError> {
-    let mut tls = rustls::ClientConfig::builder_with_details(crypto.clone(), Arc::new(RuntimeProvider))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(TlsError::new)?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_client_cert_resolver(Presented::new(identity, crypto)?);
-    tls.alpn_protocols = vec![ALPN_CLAIM.to_vec()];
-    finish_client(tls, 0)
 }
 
 /// The settings for joining. The client has no certificate, and verifies servers with `verifier`.

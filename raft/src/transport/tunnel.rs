@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
-use longshore_core::{FleetId, Instant, NodeId, Runtime};
+use longshore_core::{Instant, NodeId, Runtime};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -28,8 +28,9 @@ use self::stream::Link;
 pub use self::stream::{Incoming, OPENING_BYTES_MAX, Reader, Stream, Writer};
 use super::endpoint::certified_node;
 use super::name::dns_name;
-use super::pki::Identity;
+use super::pki::{Identity, Roster};
 use super::quic::StartError;
+use super::verifier::is_accepted;
 
 /// Short, because the pauses between the retransmissions of one handshake double.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl fmt::Debug for TunnelOptions {
 
 /// The QUIC endpoint of a proxy.
 pub struct Tunnel {
-    fleet: FleetId,
+    identity: Identity,
     endpoint: quinn::Endpoint,
     socket: Arc<SharedSocket>,
     handler: Box<dyn Fn(Incoming) + Send + Sync>,
@@ -127,9 +128,10 @@ impl Tunnel {
         let stop = stop.child_token();
         let socket = SharedSocket::new(socket, predecessor, stop.clone())?;
         let endpoint = config::endpoint(&identity, &socket)?;
-        let (fleet, directory, stopped) = (identity.fleet(), Mutex::default(), CancellationToken::new());
+        let (directory, stopped) = (Mutex::default(), CancellationToken::new());
         let retired = stop.child_token();
-        let tunnel = Arc::new(Self { fleet, endpoint, socket, handler, directory, stop, stopped, retired });
+        let tunnel =
+            Arc::new(Self { identity, endpoint, socket, handler, directory, stop, stopped, retired });
         Runtime::run_worker("tunnel", tunnel.clone().run());
         Ok(tunnel)
     }
@@ -155,6 +157,16 @@ impl Tunnel {
             });
         }
         directory.sweep();
+    }
+
+    /// See [`Identity::update`]. Only the connections of peers that it no longer accepts are closed.
+    pub fn update_identity(&self, other: &Identity, roster: Roster) {
+        self.identity.update(other, roster);
+        for link in self.directory.lock().links.iter().filter_map(Weak::upgrade) {
+            if !is_accepted(&link.connection, &self.identity) {
+                link.connection.close(REFUSED.into(), b"not a node of this fleet");
+            }
+        }
     }
 
     /// Whether `node` is a connected peer that has sent a packet in the last 1.5 s.
@@ -254,16 +266,19 @@ impl Tunnel {
     }
 
     async fn dial(&self, node: NodeId, address: SocketAddr) -> io::Result<Arc<Link>> {
-        let connecting = self.endpoint.connect(address, &dns_name(node, self.fleet));
+        let connecting = self.endpoint.connect(address, &dns_name(node, self.identity.fleet()));
         let link = self.admit(connecting.map_err(io::Error::other)?.await?);
         link.filter(|link| link.node == node).ok_or_else(|| io::Error::other("another node answered"))
     }
 
     /// Registers a connection, or closes it if its node is refused.
     fn admit(&self, connection: quinn::Connection) -> Option<Arc<Link>> {
-        let node = certified_node(&connection, self.fleet);
+        let node = certified_node(&connection, self.identity.fleet());
         let mut directory = self.directory.lock();
-        let Some(node) = node.filter(|node| !directory.removed.contains(node)) else {
+        let Some(node) = node
+            .filter(|node| !directory.removed.contains(node))
+            .filter(|_| is_accepted(&connection, &self.identity))
+        else {
             connection.close(REFUSED.into(), b"not a node of this fleet");
             return None;
         };

@@ -131,8 +131,7 @@ impl ServerCertificate {
 }
 
 impl UserAuthority {
-    /// Creates the authority. A fleet does this once, since all certificates of its users depend on
-    /// it.
+    /// Creates an authority. All certificates and access tokens of users depend on it.
     pub fn create(fleet: FleetId) -> Result<Self, PkiError> {
         let key = EcdsaKey::generate()?;
         let mut params = CertificateParams::default();

@@ -29,6 +29,7 @@
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`applications`] | the six promises of `docs/guarantees.md` |
+//! | [`rotation`] | old keys are locked out, and no member lacks the key in use |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
@@ -55,6 +56,7 @@ pub mod policy;
 pub mod projects;
 pub mod raft;
 pub mod ring;
+pub mod rotation;
 pub mod scaling;
 pub mod tasks;
 pub mod terms;
@@ -107,6 +109,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     all.extend(plan.load.demands.first().map(|_| Box::new(scaling::Scaling::default()) as _));
     all.extend(plan.load.validates.then(|| Box::new(validation::Validations::default()) as _));
     all.extend(plan.load.deploys.then(|| Box::new(projects::Projects::default()) as _));
+    all.extend(plan.load.rotates.then(|| Box::new(rotation::Rotations::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

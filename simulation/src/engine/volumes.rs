@@ -167,7 +167,7 @@ impl VolumeHost for HostEngine {
         })
     }
 
-    fn create<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
+    fn create<'a>(&'a self, volume: &'a str, _: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
         Box::pin(async move {
             self.call().await?;
             (!self.has(volume))

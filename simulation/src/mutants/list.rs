@@ -1,7 +1,7 @@
 //! The list of mutants.
 
 use super::applications;
-use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects};
+use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -571,6 +571,10 @@ pub const MUTANTS: &[Mutant] = &[
     applications::FAIL_OVER_TO_AN_OLD_DEPLOY,
     applications::FORGET_THE_CATALOG,
     applications::KEEP_CONTAINERS_FROM_BEFORE_A_RECOVERY,
+    rotation::TRUST_THE_AUTHORITY_ALONE,
+    rotation::KEEP_THE_FIRST_DATA_KEY,
+    rotation::LEAVE_THE_DOOR_OPEN,
+    rotation::RESTART_FOR_A_NEW_KEY,
     Mutant {
         name: "switch-without-a-stop",
         description: "a restore or a move starts the new containers while the old ones run",

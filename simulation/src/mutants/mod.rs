@@ -11,6 +11,7 @@
 mod applications;
 mod list;
 mod projects;
+mod rotation;
 
 use crate::disk::{DiskMutant, HostDisk};
 use crate::network::{Fabric, NetworkMutant};

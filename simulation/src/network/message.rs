@@ -53,7 +53,7 @@ impl Network for MessageNetwork {
         let node = identity.node();
         let endpoint = Endpoint {
             node,
-            authority: identity.authority_fingerprint(),
+            identity: identity.clone(),
             gatekeeper,
             handler,
             join,

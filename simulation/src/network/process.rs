@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use longshore_core::NodeId;
 use longshore_raft::consensus::inspect_wire::{MessageKind, kind_of};
+use longshore_raft::transport::pki::Identity;
 use longshore_raft::transport::{APPEND_STREAMS, Gatekeeper, Handler, JoinHandler, Lane, Replier};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -54,7 +55,7 @@ struct State {
 /// State of a started transport.
 pub(super) struct Endpoint {
     pub(super) node: NodeId,
-    pub(super) authority: [u8; 32],
+    pub(super) identity: Identity,
     pub(super) gatekeeper: Arc<dyn Gatekeeper>,
     pub(super) handler: Arc<dyn Handler>,
     pub(super) join: Arc<dyn JoinHandler>,
@@ -266,7 +267,7 @@ impl Process {
             Payload::Claim { from, body, sender, .. } => self.on_claim(fabric, from, body, sender),
             Payload::Goodbye { from, why, .. } => self.on_goodbye(from, why),
             Payload::JoinHello { sender } => {
-                let authority = self.endpoint(|e| e.authority);
+                let authority = self.endpoint(|e| e.identity.authority_fingerprint());
                 let answer = authority.map(|a| Bytes::copy_from_slice(&a));
                 let answer = answer.ok_or(Failure::NoReply("the transport is closed"));
                 fabric.reply(self.host, None, sender, Kind::JoinWelcome, answer);

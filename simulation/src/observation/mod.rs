@@ -9,6 +9,7 @@ pub mod applications;
 pub mod cache;
 pub mod points;
 pub mod projects;
+pub mod rotation;
 pub mod scaling;
 pub mod validation;
 
@@ -384,6 +385,7 @@ pub enum Seen {
     Points(points::PointEvent),
     Scaling(scaling::ScaleEvent),
     Validation(validation::ValidationEvent),
+    Rotation(rotation::RotationEvent),
     Project(projects::ProjectEvent),
     App(applications::AppEvent),
     /// A node's process started. `incarnation` increases with each start on this host.

@@ -50,6 +50,9 @@ pub struct Load {
     /// Whether a client deploys projects, again and again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deploys: bool,
+    /// Whether an operator rotates the keys, again and again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rotates: bool,
     /// Projects whose operator follows the plan. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applications: Option<ApplicationLoad>,
@@ -67,7 +70,7 @@ impl Load {
 
     /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
-        self.points.is_some() || !self.demands.is_empty() || self.validates || self.deploys
+        self.points.is_some() || !self.demands.is_empty() || self.validates || self.deploys || self.rotates
     }
 }
 

@@ -21,6 +21,7 @@ mod recipe;
 mod recovery;
 #[cfg(test)]
 mod regressions;
+mod rotation;
 mod scaling;
 pub mod scenario;
 mod script;

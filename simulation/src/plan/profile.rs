@@ -50,10 +50,12 @@ pub enum Profile {
     Projects,
     /// What users are promised: data, one writer, truth, uptime, hints and jobs, on 1 to 7 hosts
     Applications,
+    /// The keys are rotated again and again, while hosts fail, are removed or are upgraded
+    Rotation,
 }
 
 impl Profile {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -74,6 +76,7 @@ impl Profile {
         Self::Validation,
         Self::Projects,
         Self::Applications,
+        Self::Rotation,
     ];
 
     pub fn name(self) -> &'static str {

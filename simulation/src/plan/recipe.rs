@@ -6,8 +6,8 @@ use super::essentials::RequiredFaults;
 use super::expand::{FAULT_MS, add_fair, break_permanently};
 use super::profile::Profile;
 use super::{
-    EngineShape, Latency, Plan, applications, cache, hosts, points, recovery, scaling, storm, upgrade,
-    validation,
+    EngineShape, Latency, Plan, applications, cache, hosts, points, recovery, rotation, scaling, storm,
+    upgrade, validation,
 };
 
 /// Each function gets the dice of its aspect.
@@ -348,6 +348,22 @@ impl Profile {
                 uses_ring: false,
                 fault_ms: applications::FAULT_MS,
                 finish: |plan, _| add_fair(applications::draw(plan), plan),
+                ..FEATURE
+            },
+            Self::Rotation => Recipe {
+                name: "rotation",
+                fault_ms: rotation::FAULT_MS,
+                has_slow_syncs: true,
+                kinds: &[
+                    (Kind::Kill, 8_000),
+                    (Kind::PowerLoss, 8_000),
+                    (Kind::Isolate, 6_000),
+                    (Kind::Split, 3_000),
+                    (Kind::OneWay, 2_000),
+                    (Kind::Pause, 3_000),
+                    (Kind::Restart, 2_000),
+                ],
+                finish: |plan, _| rotation::draw(plan),
                 ..FEATURE
             },
         }

@@ -16,11 +16,12 @@ pub(super) const EARLIER: &str = "0.1.0";
 pub(super) fn draw(plan: &mut Plan) {
     let dice = &mut Dice::new(plan.seed, "upgrade");
     let hosts: Vec<HostId> = (1..=plan.fleet.hosts.len() as HostId).collect();
+    let earlier = plan.fleet.version.clone().unwrap_or_else(|| EARLIER.to_owned());
     let mut script = FaultSchedule::from(dice.within(1_000..=8_000));
     for host in dice.shuffled(&hosts) {
         script.restart_with(dice, host, VERSION);
         if dice.percent(20) {
-            script.restart_with(dice, host, EARLIER);
+            script.restart_with(dice, host, &earlier);
             script.restart_with(dice, host, VERSION);
         }
         script.maybe_kill(dice, &hosts);
@@ -29,7 +30,7 @@ pub(super) fn draw(plan: &mut Plan) {
     let last = dice.pick(&hosts);
     script.at_ms += dice.magnitude(10..=5_000);
     if dice.percent(50) {
-        script.restart_with(dice, last, EARLIER);
+        script.restart_with(dice, last, &earlier);
         script.at_ms += dice.within(1_000..=6_000);
         script.restart_with(dice, last, VERSION);
     }

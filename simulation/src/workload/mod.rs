@@ -13,6 +13,7 @@ mod mutes;
 mod points;
 mod projects;
 mod resp;
+mod rotation;
 mod runs;
 mod scaling;
 mod users;
@@ -105,6 +106,9 @@ impl Workload {
             workload.add(world, 0, format!("v{number}"), |_, stop| {
                 validation::run(Arc::clone(world), number, stop)
             });
+        }
+        if world.plan.load.rotates {
+            workload.add(world, 0, "k1".to_owned(), |_, stop| rotation::run(Arc::clone(world), stop));
         }
         if world.plan.load.deploys {
             workload.add(world, 0, "d1".to_owned(), |_, stop| projects::run(Arc::clone(world), stop));

@@ -15,6 +15,7 @@ mod load;
 mod points;
 mod process;
 mod recovery;
+mod thief;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +66,8 @@ pub struct World {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) traffic: Arc<Traffic>,
     hosts: Mutex<BTreeMap<HostId, Host>>,
-    /// The founder's join token.
-    invitation: Mutex<Option<String>>,
+    /// The founder's join token, or that of the operator who has rotated the keys.
+    pub(crate) invitation: Mutex<Option<String>>,
     /// Time at which the fleet had formed. Times in a plan are relative to it.
     formed_ns: Mutex<Option<u64>>,
     /// Random stream for faults: what survives a power loss, which bits rot.

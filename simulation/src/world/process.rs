@@ -2,7 +2,7 @@
 //! the operator react.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use longshore_api::config::{
@@ -20,6 +20,7 @@ use longshore_node::ports::{
     ApiEndpoint, NodeOptions, Observer, PeersView, PointTimings, Ports, ReplicaView,
 };
 use longshore_raft::consensus::config::Timings;
+use longshore_raft::transport::pki::Identity;
 use tokio_util::sync::CancellationToken;
 
 use super::World;
@@ -128,7 +129,11 @@ impl World {
             shutdown: CancellationToken::new(),
         };
         host.process = Some(process.clone());
-        let observer = Watcher { host: id, recorder: Arc::clone(&self.recorder) };
+        let observer = Watcher {
+            host: id,
+            recorder: Arc::clone(&self.recorder),
+            robbed: self.plan.load.rotates.then(OnceLock::new),
+        };
         let ports = context.enter(|| Ports {
             disk: Arc::new(host.disk.clone()),
             drive: Box::new(disk::drive(&host.disk)),
@@ -366,6 +371,8 @@ pub(crate) const QUIET: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 struct Watcher {
     host: HostId,
+    /// The identity, if a thief tries keys on it.
+    robbed: Option<OnceLock<Identity>>,
     recorder: Arc<Recorder>,
 }
 
@@ -385,7 +392,20 @@ impl Observer for Watcher {
         }));
     }
 
+    fn on_identity(&self, identity: &Identity) {
+        if let Some(robbed) = &self.robbed {
+            robbed.get_or_init(|| identity.clone());
+        }
+    }
+
     fn on_replica(&self, node: NodeId, replica: Arc<dyn ReplicaView>) {
+        if let Some(identity) = self.robbed.as_ref().and_then(OnceLock::get)
+            && replica.status().group.0 == 0
+        {
+            let thief =
+                super::thief::watch(identity.clone(), Arc::clone(&replica), Arc::clone(&self.recorder));
+            drop(runtime::spawn_in(&runtime::current(), thief));
+        }
         let (host, recorder) = (self.host, Arc::clone(&self.recorder));
         drop(runtime::spawn_in(&runtime::current(), async move {
             let group = replica.status().group.0;

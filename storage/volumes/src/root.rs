@@ -12,6 +12,8 @@ use crate::tree::encode;
 
 const MAGIC: &[u8; 8] = b"LSPOINT\n";
 const VERSION: u16 = 1;
+/// The number of its keys follows the header. Roots with key 0 keep the first format.
+const NUMBERED: u16 = 2;
 /// Bytes of a root that [`Root::stored_len`] needs: magic, version, fleet and length.
 pub const ROOT_HEADER_BYTES: usize = 8 + 2 + 16 + 4;
 const CUT_OFF: PointError = PointError::Damaged("it is cut off");
@@ -40,6 +42,15 @@ pub struct Root {
     pub payload: Vec<u8>,
 }
 
+/// The number of a stored root's keys, and what follows it.
+fn split_number(stored: &[u8]) -> Option<(u32, &[u8])> {
+    let (header, body) = stored.split_at_checked(ROOT_HEADER_BYTES)?;
+    if !header[MAGIC.len()..].starts_with(&NUMBERED.to_le_bytes()) {
+        return Some((0, body));
+    }
+    body.split_first_chunk().map(|(number, body)| (u32::from_le_bytes(*number), body))
+}
+
 impl Root {
     /// Bytes of all volumes, without holes.
     pub fn bytes(&self) -> u64 {
@@ -49,14 +60,17 @@ impl Root {
     pub(crate) fn seal(&self, sealer: &mut Sealer) -> Result<Pack, PointError> {
         let plain = encode(self);
         let id = sealer.keys.id(&plain);
-        let mut body = [&id[..], &(plain.len() as u32).to_le_bytes()].concat();
+        let number = sealer.keys.number.to_le_bytes();
+        let (version, number) =
+            if sealer.keys.number == 0 { (VERSION, &[][..]) } else { (NUMBERED, &number[..]) };
+        let mut body = [number, &id[..], &(plain.len() as u32).to_le_bytes()].concat();
         sealer.seal(&id, &plain, &mut body);
         let len = ROOT_HEADER_BYTES + body.len();
         if len.max(plain.len()) > PACK_BYTES_MAX {
             return Err(PointError::TooLarge("root"));
         }
         let fleet = &sealer.keys.fleet;
-        Ok(Pack::of([&MAGIC[..], &VERSION.to_le_bytes(), fleet, &(len as u32).to_le_bytes(), &body].concat()))
+        Ok(Pack::of([&MAGIC[..], &version.to_le_bytes(), fleet, &(len as u32).to_le_bytes(), &body].concat()))
     }
 
     /// The length of the stored root that begins with these bytes, at most [`PACK_BYTES_MAX`].
@@ -70,7 +84,7 @@ impl Root {
         }
         let (version, rest) = stored[compared..].split_first_chunk().ok_or(CUT_OFF)?;
         match u16::from_le_bytes(*version) {
-            VERSION => {}
+            VERSION | NUMBERED => {}
             0 => return Err(CHANGED),
             newer => return Err(PointError::Newer(newer)),
         }
@@ -82,6 +96,11 @@ impl Root {
         (ROOT_HEADER_BYTES..=PACK_BYTES_MAX).contains(&len).then_some(len).ok_or(CHANGED)
     }
 
+    /// The [`PointKeys::number`] that opens a stored root.
+    pub fn key_number(stored: &[u8]) -> u32 {
+        split_number(stored).map_or(0, |(number, _)| number)
+    }
+
     /// Reads a stored root.
     ///
     /// # Errors
@@ -91,7 +110,8 @@ impl Root {
             return Err(CUT_OFF);
         }
         let opened = || {
-            let (id, rest) = stored[ROOT_HEADER_BYTES..].split_first_chunk()?;
+            let (_, body) = split_number(stored).filter(|(number, _)| *number == keys.number)?;
+            let (id, rest) = body.split_first_chunk()?;
             let (len, sealed) = rest.split_first_chunk()?;
             let len = Some(u32::from_le_bytes(*len)).filter(|len| *len as usize <= PACK_BYTES_MAX)?;
             let plain = Opener::new(keys).open_as(id, len, sealed)?;

@@ -24,6 +24,8 @@ const ZSTD: u8 = 1;
 #[derive(Clone)]
 pub struct PointKeys {
     pub(crate) fleet: [u8; 16],
+    /// Which of the fleet's secrets they are from. Each rotation adds one.
+    pub number: u32,
     of_ids: Zeroizing<[u8; 32]>,
     of_chunks: Zeroizing<[u8; 32]>,
 }
@@ -38,7 +40,12 @@ impl PointKeys {
     /// `fleet`: its id, which roots show unencrypted.
     pub fn new(fleet: [u8; 16], secret: &[u8]) -> Self {
         let derive = |context| Zeroizing::new(blake3::derive_key(context, secret));
-        Self { fleet, of_ids: derive(ID_CONTEXT), of_chunks: derive(KEY_CONTEXT) }
+        Self { fleet, number: 0, of_ids: derive(ID_CONTEXT), of_chunks: derive(KEY_CONTEXT) }
+    }
+
+    /// From a later secret than the fleet's first.
+    pub fn numbered(self, number: u32) -> Self {
+        Self { number, ..self }
     }
 
     pub(crate) fn id(&self, bytes: &[u8]) -> [u8; 32] {

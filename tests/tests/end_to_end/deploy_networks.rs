@@ -21,7 +21,7 @@ fn service(name: &str, script: &str, more: &str) -> String {
 }
 
 /// Answers on a port that nothing declares: with `VERSION` after a moment, or with the client's address.
-fn server(name: &str, more: &str) -> String {
+pub(super) fn server(name: &str, more: &str) -> String {
     let script = "mkdir -p /w/cgi-bin; echo up > /w/index.html; cd /w/cgi-bin; \
         echo 'echo; busybox sleep 0.3; echo v${VERSION:-1}' > version; echo 'echo; echo $$REMOTE_ADDR' > client; \
         busybox sed -i '1i#!/bin/sh' *; busybox chmod +x *; httpd -f -p 0.0.0.0:8000 -h /w";
@@ -37,7 +37,7 @@ fn client(name: &str, more: &str) -> String {
     service("front", &script, more)
 }
 
-fn project(hosts: &Hosts, name: &str, services: &[String], rest: &str) -> PathBuf {
+pub(super) fn project(hosts: &Hosts, name: &str, services: &[String], rest: &str) -> PathBuf {
     hosts.write(&format!("{name}/compose.yaml"), &format!("services:\n{}{rest}", services.concat()))
 }
 
@@ -46,12 +46,12 @@ fn on_host(hosts: &Hosts, host: usize, program: &str, words: &str) {
     assert!(output.status.success(), "{program} {words}: {output:?}");
 }
 
-fn create_edge(hosts: &Hosts, host: usize) {
+pub(super) fn create_edge(hosts: &Hosts, host: usize) {
     let socket = hosts.engines.socket(host);
     on_host(hosts, host, "docker", &format!("-H unix://{} network create edge", socket.display()));
 }
 
-fn exec(hosts: &Hosts, container: &str, words: &str) -> String {
+pub(super) fn exec(hosts: &Hosts, container: &str, words: &str) -> String {
     hosts.run(0, &format!("op exec {container} busybox {words}")).stdout.trim().to_owned()
 }
 

@@ -22,14 +22,14 @@ const WAIT: Duration = Duration::from_secs(60);
 const AFTER_A_LEASE: Duration = Duration::from_secs(12);
 
 /// A project whose service `db` answers with its version, its secret, and the note in its volume.
-struct Shop {
+pub(super) struct Shop {
     name: String,
     port: u16,
     file: PathBuf,
 }
 
 impl Shop {
-    fn deploy(hosts: &Hosts, number: u16, home: usize) -> Self {
+    pub(super) fn deploy(hosts: &Hosts, number: u16, home: usize) -> Self {
         let (name, port) = (format!("shop{number}"), 8080 + number);
         let says = "busybox ln -sf /data/note /w/note; echo $$VERSION $$(cat /run/secrets/pw)";
         let more = format!(
@@ -46,11 +46,11 @@ impl Shop {
         shop
     }
 
-    fn update(&self, hosts: &Hosts, through: usize, version: &str) -> Cli {
+    pub(super) fn update(&self, hosts: &Hosts, through: usize, version: &str) -> Cli {
         hosts.deploy(through, &self.file).env("VERSION", version).env("PW", "s3cr3t")
     }
 
-    fn write(&self, hosts: &Hosts, home: usize, note: &str) {
+    pub(super) fn write(&self, hosts: &Hosts, home: usize, note: &str) {
         docker(hosts, home, &["exec", &self.container(), "sh", "-c", &format!("echo {note} > /data/note")]);
     }
 
@@ -74,7 +74,7 @@ impl Shop {
     }
 
     #[track_caller]
-    fn await_answer(&self, hosts: &Hosts, through: usize, version: &str, note: &str) {
+    pub(super) fn await_answer(&self, hosts: &Hosts, through: usize, version: &str, note: &str) {
         let answers = || ["/", "/note"].map(|path| hosts.get(through, self.port, path));
         let expected = [Ok(format!("{version} s3cr3t")), Ok(note.to_owned())];
         eventually(&format!("{} to answer {expected:?}", self.name), WAIT, || answers() == expected);

@@ -42,8 +42,10 @@ fn assert_usable(archive: &Path) {
 
     let mut peer = PeerSpec::new(NAME, sandbox.net().host(1), &folder).start(&Start::Run);
     let (has_users, policy) = (folder.join("access-token").exists(), folder.join("policy.toml"));
+    let is_rotated = folder.join("rotated").exists();
     let (has_mutes, is_scaled) = (folder.join("traceparent").exists(), folder.join("scaled").exists());
     assert_complete(&peer.http(), is_scaled);
+    assert_rotation(&peer, is_rotated);
     assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
@@ -56,6 +58,7 @@ fn assert_usable(archive: &Path) {
     peer.kill9();
     peer.restart();
     assert_complete(&peer.http(), is_scaled);
+    assert_rotation(&peer, is_rotated);
     assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
@@ -72,7 +75,25 @@ fn assert_usable(archive: &Path) {
     let mut uses: Vec<u32> =
         peer.http().tokens().expect("the node answers").iter().map(|token| token.uses).collect();
     uses.sort();
-    assert_eq!(uses, [0, 1]);
+    assert_eq!(uses, if is_rotated { vec![0, 0, 1] } else { vec![0, 1] });
+
+    peer.cli(["rotate", "--yes"]).run().ok();
+    assert_cache(&peer.http(), &folder);
+    assert_projects(&peer, &folder.join("compose.yaml"));
+}
+
+/// Releases before 0.17.0 have only their first keys, and no owners of secrets and namespaces.
+fn assert_rotation(peer: &Peer, is_rotated: bool) {
+    let tokens = peer.http().tokens().expect("the node answers");
+    assert_eq!(tokens.len(), 2 + usize::from(is_rotated), "that of `init`, and one for each authority");
+    for (path, text) in [
+        ("/v1/rotation", r#""number":1"#),
+        ("/v1/secrets", r#""projects":["blog"]"#),
+        ("/v1/access/users", "pages*"),
+    ] {
+        let reply: serde_json::Value = peer.http().get(path).expect("the node answers");
+        assert_eq!(reply.to_string().contains(text), is_rotated, "{reply}");
+    }
 }
 
 /// Releases before 0.5.0 have no policy, no audit log, and do not know who submitted an operation.
@@ -221,7 +242,7 @@ fn assert_complete(http: &Http, is_scaled: bool) {
     let labels: Vec<(&str, &str)> = node.labels.iter().map(|(key, value)| (&**key, &**value)).collect();
     assert_eq!(labels, [("disk", "ssd"), ("rack", "7")]);
     assert_eq!((node.zone.as_deref(), node.weight), (Some("b"), 500));
-    assert_eq!(http.tokens().expect("the node answers").len(), 2, "the token of `init` and a second one");
+
     let logins: Vec<RegistryView> = http.get("/v1/registries").expect("the node answers");
     assert!(logins.len() == 1 && logins[0].registry == "registry.example:5000", "{logins:?}");
     assert_eq!(logins[0].username, "ci");

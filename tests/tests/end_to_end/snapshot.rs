@@ -21,7 +21,7 @@ const REGISTRY: &str = "/v1/registries/registry.example:5000";
 const PASSPHRASE: &str = "correct horse battery staple";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn passphrase_file(sandbox: &Sandbox) -> PathBuf {
+pub(super) fn passphrase_file(sandbox: &Sandbox) -> PathBuf {
     let path = sandbox.path("passphrase");
     fs::write(&path, format!("{PASSPHRASE}\n")).expect("the passphrase can be written");
     path
@@ -32,7 +32,7 @@ fn words<const N: usize>(words: [&str; N]) -> Vec<OsString> {
 }
 
 /// Runs `longshore snapshot save` on a peer. Returns the path of the file and the output.
-fn save(fleet: &Fleet, peer: usize, name: &str, flags: &[&str]) -> (PathBuf, CommandOutput) {
+pub(super) fn save(fleet: &Fleet, peer: usize, name: &str, flags: &[&str]) -> (PathBuf, CommandOutput) {
     let file = fleet.sandbox.path(name);
     let mut args = words(["snapshot", "save"]);
     args.extend([file.clone().into(), "--passphrase-file".into(), passphrase_file(&fleet.sandbox).into()]);
@@ -41,7 +41,7 @@ fn save(fleet: &Fleet, peer: usize, name: &str, flags: &[&str]) -> (PathBuf, Com
 }
 
 /// Runs `longshore snapshot restore` with the settings of `spec`.
-fn restore(file: &Path, passphrase: &Path, spec: &PeerSpec) -> CommandOutput {
+pub(super) fn restore(file: &Path, passphrase: &Path, spec: &PeerSpec) -> CommandOutput {
     restore_with(&[], file, passphrase, spec)
 }
 

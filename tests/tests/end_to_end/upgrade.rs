@@ -32,16 +32,21 @@ fn install_hint() -> String {
 }
 
 /// Changes the settings of a peer so that it runs the earlier release.
-fn earlier(mut spec: PeerSpec) -> PeerSpec {
+fn earlier(spec: PeerSpec) -> PeerSpec {
+    of_release(spec, "0.1.0")
+}
+
+/// The same for another release.
+pub(super) fn of_release(mut spec: PeerSpec, version: &str) -> PeerSpec {
     match std::env::var_os(FROM_VARIABLE) {
         Some(program) => spec.program = Some(PathBuf::from(program)),
-        None => spec.env.push(("TEST_LONGSHORE_VERSION".to_owned(), "0.1.0".into())),
+        None => spec.env.push(("TEST_LONGSHORE_VERSION".to_owned(), version.into())),
     }
     spec
 }
 
 /// Restarts the node with the program under test.
-fn upgrade(peer: &mut Peer) {
+pub(super) fn upgrade(peer: &mut Peer) {
     assert_eq!(peer.terminate(TIMEOUT), 0, "{}", peer.stderr());
     peer.spec.program = None;
     peer.spec.env.clear();
@@ -49,7 +54,7 @@ fn upgrade(peer: &mut Peer) {
 }
 
 /// Waits until the fleet and every group use the formats of this release.
-fn wait_formats_raised(fleet: &Fleet) {
+pub(super) fn wait_formats_raised(fleet: &Fleet) {
     let release = newest_formats();
     eventually_value("the formats to be raised", TIMEOUT, || {
         for peer in fleet.running() {

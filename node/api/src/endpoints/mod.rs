@@ -18,6 +18,7 @@ mod points;
 mod policy;
 mod projects;
 mod ring;
+mod rotation;
 mod scaling;
 mod validation;
 
@@ -49,7 +50,8 @@ macro_rules! subjects {
 }
 
 subjects! {
-    access, audit, containers, health, keys, nodes, operations, points, policy, projects, ring, scaling,
+    access, audit, containers, health, keys, nodes, operations, points, policy, projects, ring, rotation, scaling,
+
     validation
 }
 

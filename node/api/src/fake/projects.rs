@@ -53,7 +53,13 @@ impl ProjectService for FakeFleet {
             bytes: new.value.len() as u64 / 4 * 3,
             set_at_ms: 1_700_000_000_000,
             used_by: Vec::new(),
+            projects: Vec::new(),
         })
+    }
+
+    async fn share_secret(&self, name: String, _: SecretSharing) -> Result<SecretView, ApiError> {
+        self.enter("share_secret", &name).await?;
+        Err(missing("secret", &name))
     }
 
     async fn remove_secret(&self, name: String) -> Result<SecretView, ApiError> {

@@ -168,7 +168,7 @@ pub(super) async fn cache(session: &mut Session<'_>, command: CacheCommand) -> R
         CacheCommand::Get { name } => {
             let (namespace, key) = name.into_parts();
             match session.client.get_key(&namespace, &key).await? {
-                Some(found) => session.terminal.print_bytes(&found.value),
+                Some(found) => session.terminal.print_value(&found.value),
                 None => Err(no_such_key(&namespace, &key)),
             }
         }
@@ -259,7 +259,7 @@ async fn scan(session: &mut Session<'_>, args: ScanArgs) -> Result<(), CliError>
             keys.extend(entry.key.bytes().unwrap_or_default());
             keys.push(b'\n');
         }
-        return session.terminal.print_bytes(&keys);
+        return session.terminal.print_value(&keys);
     }
     session.show(args.format, &all, render_page)?;
     if all.next.is_some() && args.format == Format::Table {

@@ -28,6 +28,7 @@ use super::policy::PolicyCommand;
 use super::recover::RecoverCommand;
 use super::registry::{LoginArgs, LogoutArgs};
 use super::ring::RingCommand;
+use super::rotate::RotateArgs;
 use super::scale::ScaleCommand;
 use super::secret::SecretCommand;
 use super::server::{SettingArgs, StartArgs};
@@ -141,6 +142,15 @@ Examples:
     /// Manage join tokens
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Replace the fleet's keys and authorities, while applications run
+    ///
+    /// Afterwards the disk of a removed host opens nothing new. Users need new access tokens and
+    /// certificates.
+    #[command(after_help = "\
+Examples:
+  longshore rotate
+  longshore rotate --status")]
+    Rotate(RotateArgs),
     /// Follow operations: the records of pulls, builds, starts and stops
     #[command(subcommand)]
     Op(OpCommand),

@@ -28,7 +28,7 @@ pub(super) const GROUPS: &[Group] = &[
     explained("Fleet", "init join leave node status health ui"),
     named("Data", "project point session volume snapshot cache"),
     named("Watch", "events top stats metrics doctor validate"),
-    named("Access", "access policy audit gateway token"),
+    named("Access", "access policy audit gateway token rotate"),
     named("More", "op deploy cp serve launch recover config api debug completions man version help"),
     named("Internals", "ring group proxy guard sim"),
 ];

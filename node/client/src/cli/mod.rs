@@ -31,6 +31,7 @@ mod doctor;
 mod drain;
 mod engines;
 mod error;
+mod escapes;
 mod events;
 mod follow;
 mod gateway;
@@ -57,6 +58,7 @@ mod recover;
 mod registry;
 mod ring;
 mod ring_map;
+mod rotate;
 mod scale;
 mod scanner;
 mod secret;
@@ -197,6 +199,7 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Ls(args) => deploy::ls(session, args).await,
         Command::Logs(args) => deploy::logs(session, args).await,
         Command::Deploy(args) => deploy::deploy(session, *args).await,
+        Command::Rotate(args) => rotate::rotate(session, args).await,
         Command::Secret(command) => secret::secret(session, command).await,
         Command::Leave(args) => leave::leave(session, args).await,
         _ => Err(CliError::new(Exit::Usage, "this command needs more than a client")),

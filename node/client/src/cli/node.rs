@@ -223,7 +223,8 @@ pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Res
             let removed = session.client.remove_node(&node, RemoveQuery { force }).await;
             let RemovedView { node, loss } = removed.map_err(|error| with_list_hint(error.into()))?;
             let lost: String = losses(&loss).into_iter().map(|what| format!("  {what}\n")).collect();
-            session.print(&format!("{} ({}) was removed\n{lost}", node.id, node.name))
+            session.print(&format!("{} ({}) was removed\n{lost}", node.id, node.name))?;
+            super::rotate::offer(session, &node.name, !yes).await
         }
     }
 }

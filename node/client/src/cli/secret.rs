@@ -4,6 +4,7 @@ use std::io::Read;
 
 use clap::Subcommand;
 use data_encoding::BASE64;
+use longshore_api::client::ClientError;
 use longshore_core::Runtime;
 use longshore_model::control::SECRET_BYTES_MAX;
 use zeroize::Zeroizing;
@@ -12,7 +13,7 @@ use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
 use super::session::Session;
-use longshore_api::types::NewSecret;
+use longshore_api::types::{ErrorCode, NewSecret, SecretSharing, SecretView};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretCommand {
@@ -22,10 +23,27 @@ pub(super) enum SecretCommand {
     /// with `external: true`.
     #[command(after_help = "\
 Examples:
-  longshore secret set db_password < password.txt")]
+  longshore secret set db_password < password.txt
+  longshore secret set api_key --project 'ci-*' < key.txt")]
     Set {
         /// Name of the secret
         name: String,
+        /// Only projects that match this pattern may use it, whoever deploys them; may be repeated
+        #[arg(long = "project", value_name = "PATTERN")]
+        projects: Vec<String>,
+        #[command(flatten)]
+        format: FormatArgs,
+    },
+    /// Say which projects may use a secret, and keep its value
+    #[command(after_help = "\
+Examples:
+  longshore secret share db_password --project shop --project 'ci-*'")]
+    Share {
+        /// Name of the secret
+        name: String,
+        /// A name or a pattern; may be repeated [default: the projects that an admin deploys]
+        #[arg(long = "project", value_name = "PATTERN")]
+        projects: Vec<String>,
         #[command(flatten)]
         format: FormatArgs,
     },
@@ -54,9 +72,9 @@ Examples:
 
 pub(super) async fn secret(session: &mut Session<'_>, command: SecretCommand) -> Result<(), CliError> {
     match command {
-        SecretCommand::Set { name, format } => {
+        SecretCommand::Set { name, projects, format } => {
             let value = read_value(session, &name)?;
-            let view = session.client.set_secret(&name, &NewSecret { value: BASE64.encode(&value) }).await?;
+            let view = set(session, &name, &value, SecretSharing { projects }).await?;
             session.show(format.format, &view, |view, _| match &view.used_by[..] {
                 [] => format!("{name} is set\n"),
                 users => {
@@ -64,11 +82,40 @@ pub(super) async fn secret(session: &mut Session<'_>, command: SecretCommand) ->
                 }
             })
         }
+        SecretCommand::Share { name, projects, format } => {
+            let view = session.client.share_secret(&name, &SecretSharing { projects }).await?;
+            session.show(format.format, &view, |view, _| format!("{name} is for {}\n", projects_of(view)))
+        }
         SecretCommand::Ls(list) => ls(session, list).await,
         SecretCommand::Rm { name, format } => {
             let view = session.client.remove_secret(&name).await?;
             session.show(format.format, &view, |_, _| format!("{name} is removed\n"))
         }
+    }
+}
+
+fn projects_of(view: &SecretView) -> String {
+    if view.projects.is_empty() { "deploys by admins".to_owned() } else { view.projects.join(", ") }
+}
+
+/// The projects come first if the secret exists, so that no other one gets the new value.
+async fn set(
+    session: &Session<'_>,
+    name: &str,
+    value: &[u8],
+    sharing: SecretSharing,
+) -> Result<SecretView, ClientError> {
+    let (client, new) = (&session.client, NewSecret { value: BASE64.encode(value) });
+    if sharing.projects.is_empty() {
+        return client.set_secret(name, &new).await;
+    }
+    match client.share_secret(name, &sharing).await {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
+            client.set_secret(name, &new).await?;
+            client.share_secret(name, &sharing).await
+        }
+        Err(error) => Err(error),
+        Ok(_) => client.set_secret(name, &new).await,
     }
 }
 
@@ -100,8 +147,14 @@ async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
             let users =
                 if view.used_by.is_empty() { output::NONE.to_owned() } else { view.used_by.join(", ") };
             let set = output::ago(now_ms.saturating_sub(view.set_at_ms));
-            vec![view.name.as_str().into(), output::bytes(view.bytes).into(), set.into(), users.into()]
+            vec![
+                view.name.as_str().into(),
+                output::bytes(view.bytes).into(),
+                set.into(),
+                users.into(),
+                projects_of(view).into(),
+            ]
         });
-        output::table(&["NAME", "SIZE", "SET", "USED BY"], rows.collect(), colour)
+        output::table(&["NAME", "SIZE", "SET", "USED BY", "FOR"], rows.collect(), colour)
     })
 }

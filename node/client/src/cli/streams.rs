@@ -8,6 +8,7 @@ use data_encoding::BASE64;
 
 use super::attach::{self, AttachOptions};
 use super::error::{CliError, Exit};
+use super::escapes::Tamer;
 use super::session::Session;
 use longshore_api::client::Watch;
 use longshore_api::config::units::parse_duration;
@@ -193,6 +194,14 @@ pub(super) async fn show(
     printer: &mut Printer,
 ) -> Result<StreamEnd, CliError> {
     let mut end = StreamEnd::All;
+    let are_terminals = [session.terminal.stdout_is_terminal, session.terminal.stderr_is_terminal];
+    let mut tamers = are_terminals.map(|is_terminal| (is_terminal && !printer.is_raw).then(Tamer::default));
+    let mut pass = |session: &mut Session<'_>, stream, text: &[u8]| match &mut tamers
+        [usize::from(stream == OutputStream::Stderr)]
+    {
+        Some(tamer) => write(session, stream, tamer.pass(text).as_bytes()),
+        None => write(session, stream, text),
+    };
     loop {
         let next = tokio::select! {
             biased;
@@ -208,7 +217,7 @@ pub(super) async fn show(
                     CliError::new(Exit::Failed, format!("the node sent output that cannot be read: {error}"))
                 })?;
                 for (stream, text) in printer.take(&node, &container, stream, &bytes) {
-                    write(session, stream, &text)?;
+                    pass(session, stream, &text)?;
                 }
             }
             Some(OutputView::Exit { code }) => end = StreamEnd::Exit(code),
@@ -219,7 +228,10 @@ pub(super) async fn show(
         }
     }
     for (stream, text) in printer.rest() {
-        write(session, stream, &text)?;
+        pass(session, stream, &text)?;
+    }
+    for (stream, tamer) in [OutputStream::Stdout, OutputStream::Stderr].into_iter().zip(tamers) {
+        write(session, stream, tamer.map(Tamer::finish).unwrap_or_default().as_bytes())?;
     }
     Ok(end)
 }
@@ -248,6 +260,8 @@ enum Prefixes {
 pub(super) struct Printer {
     prefixes: Prefixes,
     only: Option<OutputStream>,
+    /// The user has started the process, which may steer the terminal.
+    is_raw: bool,
     colour: bool,
     known: BTreeMap<(String, String), usize>,
     lines: BTreeMap<(String, String, bool), Vec<u8>>,
@@ -256,11 +270,11 @@ pub(super) struct Printer {
 impl Printer {
     /// Passes output on unchanged. With `only`, drops the other stream.
     pub(super) fn only(only: Option<OutputStream>) -> Self {
-        Self { only, ..Self::new(Prefixes::Never, false) }
+        Self { only, is_raw: true, ..Self::new(Prefixes::Never, false) }
     }
 
     fn new(prefixes: Prefixes, colour: bool) -> Self {
-        Self { prefixes, only: None, colour, known: BTreeMap::new(), lines: BTreeMap::new() }
+        Self { prefixes, only: None, is_raw: false, colour, known: BTreeMap::new(), lines: BTreeMap::new() }
     }
 
     fn prefix(&mut self, node: &str, container: &str) -> String {

@@ -135,6 +135,15 @@ impl Terminal {
         })
     }
 
+    /// Prints what somebody else has stored. A pipe gets it unchanged.
+    pub(super) fn print_value(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        if self.stdout_is_terminal {
+            self.print(&super::escapes::tame(bytes))
+        } else {
+            self.print_bytes(bytes)
+        }
+    }
+
     /// Reads all of standard input, at most `limit` bytes.
     pub(super) fn read_value(&mut self, limit: usize) -> Result<Vec<u8>, CliError> {
         let mut bytes = Vec::new();

@@ -114,6 +114,11 @@ fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
         post_start: hooks(context, node, "post_start")?,
         pre_stop: hooks(context, node, "pre_stop")?,
         unset: environment::unset(node),
+        places: node
+            .entries()
+            .map(|(key, it)| (key.clone(), (it.place.to_string(), item_places(key, it))))
+            .collect(),
+        allow: node.find("x-longshore.allow").map(|_| node.strings("x-longshore.allow")),
         ..with_image(scope, node)?
     };
     if service.image.is_none() && service.build.is_none() {
@@ -127,6 +132,20 @@ fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
     relations::add(scope, name, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
     Ok(service)
+}
+
+/// The volumes, networks, secrets or ports below a key, each with its place.
+fn item_places(key: &str, node: &Node) -> Vec<(String, String)> {
+    if !["configs", "networks", "ports", "secrets", "volumes"].contains(&key) {
+        return Vec::new();
+    }
+    let name = |item: &Node| {
+        let short = || item.text().split(':').next().unwrap_or_default().to_owned();
+        item.string("source").or_else(|| item.string("published")).unwrap_or_else(short)
+    };
+    let items = node.items().iter().map(|item| (name(item), item));
+    let all = items.chain(node.entries().map(|(name, item)| (name.clone(), item)));
+    all.filter(|(name, _)| !name.is_empty()).map(|(name, item)| (name, item.place.to_string())).collect()
 }
 
 fn container_name(node: &Node) -> Result<String> {

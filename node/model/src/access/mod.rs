@@ -5,6 +5,7 @@
 //! Must never: store a secret in plain text, except the authority's key, which every node needs.
 
 pub mod actor;
+mod pattern;
 pub mod permission;
 pub mod rights;
 pub mod role;
@@ -12,6 +13,7 @@ pub mod token;
 pub mod user;
 
 pub use actor::{Actor, CertificateSerial, Credential};
+pub use pattern::{check_patterns, matches_any};
 pub use permission::{Permission, Permissions};
 pub use rights::{Denial, Rights, Target};
 pub use role::{BUILT_IN, Role};

@@ -43,6 +43,8 @@ pub enum Permission {
     Engine = 17,
     /// Everything else, such as join tokens, snapshots and recovery.
     Admin = 18,
+    /// Restore, move, export and remove recovery points, and change their schedule.
+    Restore = 19,
 }
 
 impl Permission {
@@ -55,7 +57,7 @@ impl Permission {
         )
     }
 
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Read,
         Self::Logs,
         Self::Pull,
@@ -75,6 +77,7 @@ impl Permission {
         Self::Host,
         Self::Engine,
         Self::Admin,
+        Self::Restore,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -98,6 +101,7 @@ impl Permission {
             Self::Host => "host",
             Self::Engine => "engine",
             Self::Admin => "admin",
+            Self::Restore => "restore",
         }
     }
 }

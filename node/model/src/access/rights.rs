@@ -58,7 +58,7 @@ impl Rights {
         let mut sets = BTreeSet::from([any.clone()]);
         for grants in lists {
             let allowing = |(role, grant): &&(Role, Grant)| {
-                role.permissions.has(permission) && covers_session(grant, user, session)
+                gives(role, grant, permission) && covers_session(grant, user, session)
             };
             let allowing: Vec<_> = grants.iter().filter(allowing).map(|(_, grant)| &grant.nodes).collect();
             let both = |set: &BTreeMap<_, _>| allowing.iter().filter_map(|more| union(set, more)).collect();
@@ -67,9 +67,41 @@ impl Rights {
         if sets.contains(&any) { vec![any] } else { sets.into_iter().collect() }
     }
 
+    /// Whether actions of this kind are allowed in all sessions.
+    pub fn has_in_all_sessions(&self, permission: Permission) -> bool {
+        self.check(permission, Target { session: Some(""), ..Target::default() }).is_ok()
+    }
+
+    /// Whether all actions of this kind are allowed, whatever their session, node and owner.
+    pub fn has_without_limits(&self, permission: Permission) -> bool {
+        self.check(permission, Target { session: Some(""), node: Some(&BTreeMap::new()), owner: Some("") })
+            .is_ok()
+    }
+
+    /// Whether the keys of this namespace may be read and written.
+    pub fn covers_namespace(&self, namespace: &str) -> bool {
+        let Self::Granted { lists, .. } = self else { return true };
+        let covers = |(role, grant): &(Role, Grant)| {
+            role.permissions.has(Permission::Keys) && grant.covers_namespace(namespace)
+        };
+        lists.iter().all(|grants| grants.iter().any(covers))
+    }
+
     /// Whether some action of this kind is allowed.
     pub fn has(&self, permission: Permission) -> bool {
         self.check(permission, Target::default()).is_ok()
+    }
+}
+
+/// Whether a role with these limits has a permission at all.
+fn gives(role: &Role, grant: &Grant, permission: Permission) -> bool {
+    let has = role.permissions.has(permission);
+    match permission {
+        // A node serves all sessions.
+        Permission::Nodes => has && grant.covers_session(""),
+        // Roles from before release 0.17.0 have only `admin` for it.
+        Permission::Restore => has || role.permissions.has(Permission::Admin),
+        _ => has && (grant.is_unlimited() || !permission.is_fleet_wide()),
     }
 }
 
@@ -92,9 +124,7 @@ fn check(
     target: Target<'_>,
 ) -> Result<(), Denial> {
     let user = user.to_owned();
-    let allows = |(role, grant): &&(Role, Grant)| {
-        role.permissions.has(permission) && (grant.is_unlimited() || !permission.is_fleet_wide())
-    };
+    let allows = |(role, grant): &&(Role, Grant)| gives(role, grant, permission);
     let with_permission: Vec<_> = grants.iter().filter(allows).collect();
     if with_permission.is_empty() {
         return Err(Denial::Permission { user, permission });

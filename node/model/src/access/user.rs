@@ -2,7 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+
+use super::pattern::{check_patterns, is_pattern, matches_any};
 
 /// Longest name of a user or role, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
@@ -12,7 +17,7 @@ pub const GRANTS_MAX: usize = 16;
 pub const UIDS_MAX: usize = 16;
 /// Most session patterns, and most node labels, of one grant.
 pub const LIMITS_MAX: usize = 16;
-/// Longest session pattern, label name and label value, in bytes.
+/// Longest label name and label value, in bytes.
 const TEXT_BYTES_MAX: usize = 64;
 
 /// Checks the name of a user or role.
@@ -29,7 +34,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// A role that a user has, within limits.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     pub role: String,
     /// Operations must be in a session that matches one of these patterns. `*` stands for any text.
@@ -37,22 +42,43 @@ pub struct Grant {
     pub sessions: Vec<String>,
     /// Work may go only to nodes with all of these labels.
     pub nodes: BTreeMap<String, String>,
+    /// Patterns for namespaces of the cache. Empty: those of `sessions`. Since release 0.17.0.
+    pub namespaces: Vec<String>,
 }
+
+/// Namespaces are stored among the sessions, after this noncharacter, which nobody types.
+const NAMESPACE_MARK: char = '\u{ffff}';
+
+impl Encode for Grant {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let namespaces = self.namespaces.iter().map(|pattern| format!("{NAMESPACE_MARK}{pattern}"));
+        let patterns: Vec<String> = self.sessions.iter().cloned().chain(namespaces).collect();
+        (&self.role, patterns, &self.nodes).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Grant {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (role, mut sessions, nodes): (_, Vec<String>, _) = Decode::decode(decoder)?;
+        let marked = sessions.extract_if(.., |pattern| pattern.starts_with(NAMESPACE_MARK));
+        let namespaces = marked.map(|pattern| pattern[NAMESPACE_MARK.len_utf8()..].to_owned()).collect();
+        Ok(Self { role, sessions, nodes, namespaces })
+    }
+}
+
+bincode::impl_borrow_decode!(Grant);
 
 impl Grant {
     /// The role without limits.
     pub fn of(role: impl Into<String>) -> Self {
-        Self { role: role.into(), sessions: Vec::new(), nodes: BTreeMap::new() }
+        Self { role: role.into(), sessions: Vec::new(), nodes: BTreeMap::new(), namespaces: Vec::new() }
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
-        let is_pattern = |c: char| c.is_ascii_alphanumeric() || ".-_:*".contains(c);
-        for pattern in &self.sessions {
-            let len = pattern.len();
-            if len == 0 || len > TEXT_BYTES_MAX || !pattern.chars().all(is_pattern) {
-                return Err(format!("{pattern:?} is not a pattern for sessions such as ci-*"));
-            }
+        if let Some(pattern) = self.sessions.iter().find(|text| !is_pattern(text)) {
+            return Err(format!("{pattern:?} is not a pattern for sessions such as ci-*"));
         }
+        check_patterns(&self.namespaces)?;
         let is_long = |text: &String| text.is_empty() || text.len() > TEXT_BYTES_MAX;
         if self.nodes.iter().any(|(name, value)| is_long(name) || is_long(value)) {
             return Err(format!("labels of a grant have 1 to {TEXT_BYTES_MAX} bytes"));
@@ -63,33 +89,28 @@ impl Grant {
         Ok(())
     }
 
-    /// Whether it has neither sessions nor labels.
+    /// Whether it has no sessions, labels or namespaces.
     pub fn is_unlimited(&self) -> bool {
-        self.sessions.is_empty() && self.nodes.is_empty()
+        self.sessions.is_empty() && self.nodes.is_empty() && self.namespaces.is_empty()
     }
 
     /// Whether operations in this session are within the limits.
     pub fn covers_session(&self, session: &str) -> bool {
-        self.sessions.is_empty() || self.sessions.iter().any(|pattern| matches(pattern, session))
+        self.sessions.is_empty() || matches_any(&self.sessions, session)
+    }
+
+    /// Whether keys in this namespace are within the limits.
+    pub fn covers_namespace(&self, namespace: &str) -> bool {
+        match self.namespaces.is_empty() {
+            true => self.covers_session(namespace),
+            false => matches_any(&self.namespaces, namespace),
+        }
     }
 
     /// Whether a node with these labels is within the limits.
     pub fn covers_node(&self, labels: &BTreeMap<String, String>) -> bool {
         self.nodes.iter().all(|(name, value)| labels.get(name) == Some(value))
     }
-}
-
-/// Whether the whole text matches a pattern in which `*` stands for any text.
-fn matches(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let first = parts.next().unwrap_or_default();
-    let Some(mut rest) = text.strip_prefix(first) else { return false };
-    let Some(last) = parts.next_back() else { return rest.is_empty() };
-    for part in parts {
-        let Some(at) = rest.find(part) else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(last)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -106,6 +127,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::access::pattern::matches;
 
     #[test]
     fn names_are_plain() {
@@ -121,6 +143,7 @@ mod tests {
     fn grants_are_limited_to_sessions_and_nodes() {
         let labels = |text: &str| BTreeMap::from([("env".to_owned(), text.to_owned())]);
         let grant = Grant {
+            namespaces: Vec::new(),
             role: "developer".into(),
             sessions: vec!["ci-*".into(), "a*b*c".into()],
             nodes: labels("test"),

@@ -30,6 +30,11 @@ fn is_safe_path(path: &str) -> bool {
     path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'))
 }
 
+/// Whether one of two paths lies beneath the other.
+pub fn are_nested(a: &str, b: &str) -> bool {
+    Path::new(a).starts_with(b) != Path::new(b).starts_with(a)
+}
+
 /// A [`FolderMount::path`] as a compose file has it, such as `./data` or `../media`.
 pub fn written_path(path: &str) -> String {
     let part = |part| match part {

@@ -5,6 +5,7 @@
 mod compose;
 mod data;
 mod encoding;
+mod owners;
 mod parse;
 #[cfg(test)]
 mod recorded_tests;
@@ -19,6 +20,7 @@ use bincode::{Decode, Encode};
 
 pub use self::compose::*;
 pub use self::data::*;
+pub use self::owners::*;
 pub use self::service::*;
 use crate::image::ImageReference;
 
@@ -30,6 +32,8 @@ pub const LABEL_PREFIX: &str = "dev.longshore.";
 pub const ACTOR_LABEL: &str = "dev.longshore.actor";
 /// Label with the session in which the container was created. Set like [`ACTOR_LABEL`].
 pub const SESSION_LABEL: &str = "dev.longshore.session";
+/// Label of the containers and networks of a project. Their host sets it.
+pub const PROJECT_LABEL: &str = "dev.longshore.project";
 /// See [`ContainerSpec::confine`]. Containers do not get this label.
 const CONFINED_LABEL: &str = "dev.longshore.confined";
 /// See [`ContainerSpec::pin`]. Containers do not get this label.
@@ -235,8 +239,26 @@ impl ContainerSpec {
 
     /// Marks the container of a client without the permission `host`: the node that creates it must
     /// check what it could reach there.
-    pub fn confine(&mut self) {
-        self.labels.insert(CONFINED_LABEL.to_owned(), String::new());
+    pub fn confine(&mut self, limits: OwnerLimits) {
+        self.labels.insert(CONFINED_LABEL.to_owned(), limits.to_mark());
+    }
+
+    /// `None`: it may use every volume and network.
+    pub fn owner_limits(&self) -> Option<OwnerLimits> {
+        OwnerLimits::of_mark(self.labels.get(CONFINED_LABEL)?)
+    }
+
+    /// Confines it as `other` is, or not at all.
+    pub(crate) fn confine_like(&mut self, other: &Self) {
+        self.labels.remove(CONFINED_LABEL);
+        self.labels
+            .extend(other.labels.get(CONFINED_LABEL).map(|mark| (CONFINED_LABEL.to_owned(), mark.clone())));
+    }
+
+    /// Without what depends on the user who has asked for it.
+    pub(crate) fn anonymous(mut self) -> Self {
+        self.labels.retain(|name, _| name != CONFINED_LABEL && name != ACTOR_LABEL);
+        self
     }
 
     pub fn is_confined(&self) -> bool {

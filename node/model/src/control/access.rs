@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
+use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 
-use super::command::AuthorityRecord;
+use super::authority::AuthorityRecord;
 use super::reply::{Refusal, RefusalKind};
 use crate::access::role::built_in;
 use crate::access::token::TTL_MAX_MS;
 use crate::access::user::{GRANTS_MAX, UIDS_MAX, check_name};
-use crate::access::{AccessToken, Actor, CertificateSerial, Credential, Grant, Rights, Role, User};
+use crate::access::{
+    AccessToken, Actor, CertificateSerial, Credential, Grant, Permission, Rights, Role, User,
+};
 use crate::audit::{AccessEdit, EventDetails, EventKind, Subject};
 
 /// Most users, custom roles and tokens of a fleet.
@@ -78,6 +81,20 @@ pub struct AccessCommand {
 }
 
 impl AccessChange {
+    /// The lowest format level that includes it.
+    pub fn level(&self) -> FormatLevel {
+        let has_namespaces = |grant: &Grant| !grant.namespaces.is_empty();
+        let is_of_0_17 = match self {
+            Self::AddUser { grants, .. } | Self::CreateToken { grants: Some(grants), .. } => {
+                grants.iter().any(has_namespaces)
+            }
+            Self::Grant { grant, .. } => has_namespaces(grant),
+            Self::SetRole { role, .. } => role.permissions.has(Permission::Restore),
+            _ => false,
+        };
+        if is_of_0_17 { FormatLevel::V0_17 } else { FormatLevel::V0_4 }
+    }
+
     /// Whether somebody can do more after it. Such a change waits for room in the audit log; taking
     /// rights away does not.
     pub(super) fn adds_rights(&self) -> bool {
@@ -145,6 +162,8 @@ pub enum CredentialError {
     SocketWithoutUser,
     #[error("no user of this fleet has the uid {0}")]
     UnknownUid(u32),
+    #[error("the fleet is rotating its keys, and accepts no certificates of users meanwhile")]
+    Rotating,
 }
 
 fn refuse(kind: RefusalKind, message: impl Into<String>) -> Refusal {
@@ -246,6 +265,10 @@ impl AccessControl {
         if let Some(authority) = &mut self.authority {
             authority.key_pem.clear();
         }
+    }
+
+    pub(super) fn replace_authority(&mut self, authority: Option<AuthorityRecord>) {
+        self.authority = authority;
     }
 
     fn add_user(&mut self, name: String, uids: BTreeSet<u32>, grants: Vec<Grant>) -> Result<(), Refusal> {

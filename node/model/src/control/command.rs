@@ -7,6 +7,7 @@ use longshore_core::membership::{Announcement, NodeChange, NodeProfile};
 use longshore_core::{FleetId, GroupId, NodeId, ReplicaId};
 
 use super::access::AccessCommand;
+use super::authority::AuthorityRecord;
 use super::cache::CacheCommand;
 use super::credentials::CredentialRecord;
 use super::leases::LeaseCommand;
@@ -16,22 +17,9 @@ use super::namespaces::NamespaceCommand;
 use super::policy::PolicyCommand;
 use super::recovery::RecoveryOrder;
 use super::ring::{RingCommand, RingShape};
+use super::rotation::RotationCommand;
 use super::secrets::SecretCommand;
 use crate::audit::AuditCommand;
-
-/// The certificate authority of a fleet. Every member has a copy. The key is secret: `Debug` hides
-/// it.
-#[derive(Clone, PartialEq, Eq, Encode, Decode)]
-pub struct AuthorityRecord {
-    pub certificate_pem: Vec<u8>,
-    pub key_pem: Vec<u8>,
-}
-
-impl std::fmt::Debug for AuthorityRecord {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("AuthorityRecord(..)")
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
@@ -122,5 +110,11 @@ pub enum Command {
     Troubles {
         node: NodeId,
         all: Vec<super::troubles::Trouble>,
+    },
+    Rotation(Box<RotationCommand>),
+    /// Says which projects may use a secret.
+    ShareSecret {
+        name: String,
+        projects: Vec<String>,
     },
 }

@@ -65,6 +65,10 @@ impl Credentials {
         self.0.get(registry)
     }
 
+    pub(super) fn sealed_mut(&mut self, registry: &str) -> Option<&mut Vec<u8>> {
+        self.0.get_mut(registry).map(|record| &mut record.sealed)
+    }
+
     pub fn all(&self) -> impl Iterator<Item = (&String, &CredentialRecord)> {
         self.0.iter()
     }

@@ -9,9 +9,11 @@
 //! Must never: decide which nodes are alive.
 
 pub mod access;
+mod authority;
 mod cache;
 pub mod command;
 pub mod credentials;
+mod data_keys;
 pub mod leases;
 pub mod led;
 pub mod mutes;
@@ -20,6 +22,7 @@ pub mod policy;
 pub mod recovery;
 pub mod reply;
 pub mod ring;
+mod rotation;
 mod secrets;
 pub mod state;
 pub mod token;
@@ -29,11 +32,12 @@ pub mod troubles;
 mod recorded_tests;
 
 pub use access::{AccessChange, AccessCommand, AccessControl, CredentialError, owner_name};
+pub use authority::AuthorityRecord;
 pub use cache::{
     CacheCommand, CacheState, ClusterAddress, DICTIONARY_BYTES_MAX, Dictionary, NamespaceOptions,
     OptionsChange, WRITE_TIMEOUT_MS,
 };
-pub use command::{AuthorityRecord, Command};
+pub use command::Command;
 pub use credentials::{CredentialRecord, Credentials};
 pub use leases::{LeaseCommand, LeaseState, NODE_LEASE_MS, NodeLease, NodeLeases};
 pub use led::{GroupLeader, GroupLeaders, LeadershipReport};
@@ -45,6 +49,7 @@ pub use policy::{PolicyChange, PolicyCommand, PolicyHistory, PolicyRecord};
 pub use recovery::{GroupRestart, GroupSource, Recovery, RecoveryEvent, RecoveryOrder, RestoreTarget};
 pub use reply::{Refusal, RefusalKind, Reply};
 pub use ring::{RingCommand, RingShape, node_spec};
+pub use rotation::{Rotation, RotationCommand, RotationStep, SealedItem, Stage};
 pub use secrets::{SECRET_BYTES_MAX, SecretCommand, SecretRecord, Secrets};
 pub use state::ControlState;
 pub use token::{TokenRecord, TokenState};

@@ -83,6 +83,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::CreateToken { id: id.clone(), secret_hash, ttl_ms: 319, uses_max: 320 }
         ),
         ("command.revoke-token", Command::RevokeToken { id }),
+        ("command.rotation", Command::Rotation(Box::new(rotation_commands().swap_remove(0).1))),
+        ("command.share-secret", Command::ShareSecret { name: "pw".into(), projects: vec!["ci-*".into()] }),
         (
             "command.set-credential",
             Command::SetCredential { registry: registry.clone(), record: credential() }
@@ -179,6 +181,7 @@ fn actors() -> Vec<(&'static str, Actor)> {
 fn access_changes() -> Vec<(&'static str, AccessChange)> {
     let (name, user, id) = ("alice".to_owned(), "alice".to_owned(), "abcd2345".to_owned());
     let grant = Grant {
+        namespaces: Vec::new(),
         role: "watcher".into(),
         sessions: vec!["ci-*".into()],
         nodes: BTreeMap::from([("env".into(), "test".into())]),
@@ -271,6 +274,8 @@ fn state() -> ControlState {
         leases: NodeLeases::default(),
         secrets: Default::default(),
         troubles: Default::default(),
+        rotation: Default::default(),
+        secret_projects: Default::default(),
         cache: CacheState::default(),
     }
 }
@@ -342,6 +347,31 @@ fn state_with_lease() -> ControlState {
     state
 }
 
+fn rotation_commands() -> Vec<(&'static str, RotationCommand)> {
+    let (number, absent) = (1, || BTreeSet::from([NodeId(384)]));
+    let (stage, item) = ((number, RotationStep::Close), SealedItem::Registry("registry.example".into()));
+    each![
+        ("rotation.begin", RotationCommand::Begin { number, absent: absent(), unix_ms: 385 }),
+        ("rotation.excuse", RotationCommand::Excuse { number, absent: absent() }),
+        ("rotation.confirm", RotationCommand::Confirm { stage, node: NodeId(1) }),
+        (
+            "rotation.install",
+            RotationCommand::Install { number, nodes: authority(), users: Some(authority()) }
+        ),
+        ("rotation.advance", RotationCommand::Advance((number, RotationStep::Encrypt))),
+        ("rotation.reseal", RotationCommand::Reseal { item, old: vec![4, 5, 6], new: vec![7, 8, 9] }),
+    ]
+}
+
+/// A state in the middle of a rotation, as release 0.17.0 encodes it.
+fn state_with_rotation() -> ControlState {
+    let mut state = state_with_lease();
+    rotation_commands().into_iter().for_each(|(_, command)| state.rotate(command).unwrap());
+    assert!(state.rotation.is_at(RotationStep::Distribute));
+    state.secret_projects.insert("pw".into(), vec!["ci-*".into()]);
+    state
+}
+
 #[test]
 fn control_formats_match_the_records() {
     let mut records = Records::beside(file!());
@@ -406,5 +436,10 @@ fn control_formats_match_the_records() {
     )]);
     let eleventh = vec![("state-0.11", state_with_lease())];
     records.check(eleventh, |state| state.snapshot(FormatLevel::V0_11), ControlState::restore);
+    records.check_standard(rotation_commands());
+    let rotating = vec![("state-0.17", state_with_rotation())];
+    records.check(rotating, |state| state.snapshot(FormatLevel::V0_17), ControlState::restore);
+    let (sessions, namespaces) = (vec!["ci-*".into()], vec!["carts".into()]);
+    records.check_stored(vec![("grant.namespaces", Grant { sessions, namespaces, ..Grant::of("deployer") })]);
     records.finish();
 }

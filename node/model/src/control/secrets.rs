@@ -94,6 +94,10 @@ impl Secrets {
         self.records.get(name)
     }
 
+    pub(super) fn sealed_mut(&mut self, name: &str) -> Option<&mut Vec<u8>> {
+        self.records.get_mut(name).map(|record| &mut record.sealed)
+    }
+
     /// Sorted by name.
     pub fn all(&self) -> impl Iterator<Item = (&String, &SecretRecord)> {
         self.records.iter()

@@ -1,5 +1,7 @@
 //! The state and `apply`.
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
 use longshore_core::membership::{MemberStatus, Membership};
@@ -7,8 +9,9 @@ use longshore_core::ring::{Ring, RingError};
 use longshore_core::{FleetId, FormatLevel};
 
 use super::access::{AccessCommand, AccessControl};
+use super::authority::AuthorityRecord;
 use super::cache::CacheState;
-use super::command::{AuthorityRecord, Command};
+use super::command::Command;
 use super::credentials::Credentials;
 use super::leases::NodeLeases;
 use super::led::GroupLeaders;
@@ -18,9 +21,11 @@ use super::policy::{PolicyCommand, PolicyHistory};
 use super::recovery::Recovery;
 use super::reply::{Refusal, RefusalKind, Reply};
 use super::ring::{self, RingCommand};
-use super::secrets::Secrets;
+use super::rotation::{Rotation, SealedItem};
+use super::secrets::{SecretCommand, Secrets};
 use super::token::Tokens;
 use super::troubles::Troubles;
+use crate::access::check_patterns;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
 
@@ -61,6 +66,10 @@ pub struct ControlState {
     pub secrets: Secrets,
     /// Encoded since release 0.16.0. Older releases leave it empty.
     pub troubles: Troubles,
+    /// Encoded since release 0.17.0. Older releases leave them empty.
+    pub rotation: Rotation,
+    /// For each secret that has some: patterns of the projects that may use it.
+    pub secret_projects: BTreeMap<String, Vec<String>>,
 }
 
 /// The encoded fields of a state of this level.
@@ -97,6 +106,7 @@ impl ControlState {
         }
         self.credentials = Credentials::default();
         self.secrets.forget();
+        self.rotation.retired.iter_mut().for_each(|authority| authority.key_pem.clear());
         self.access.forget_secrets();
     }
 
@@ -154,6 +164,7 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::CreateToken { id, secret_hash, ttl_ms, uses_max } => {
+                self.rotation.check_open()?;
                 self.tokens.create(id, secret_hash, ttl_ms, uses_max, now)?;
                 Ok(Reply::Done)
             }
@@ -162,14 +173,20 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::SetCredential { registry, record } => {
-                self.credentials.set(registry, record)?;
+                self.credentials.set(registry.clone(), record)?;
+                self.rotation.exposed.remove(&SealedItem::Registry(registry));
                 Ok(Reply::Done)
             }
             Command::RemoveCredential { registry } => {
                 self.credentials.remove(&registry)?;
+                self.rotation.exposed.remove(&SealedItem::Registry(registry));
                 Ok(Reply::Done)
             }
-            Command::Secret(command) => self.secrets.apply(*command).map(|()| Reply::Done),
+            Command::Secret(command) => self.change_secret(*command).map(|()| Reply::Done),
+            Command::ShareSecret { name, projects } => {
+                self.share_secret(name, projects).map(|()| Reply::Done)
+            }
+            Command::Rotation(command) => self.rotate(*command).map(|()| Reply::Done),
             Command::Troubles { node, all } => {
                 self.troubles.set(node, all, &self.membership);
                 Ok(Reply::Done)
@@ -244,6 +261,31 @@ impl ControlState {
         }
     }
 
+    fn change_secret(&mut self, command: SecretCommand) -> Result<(), Refusal> {
+        let (name, revision) = (command.name.clone(), self.secrets.revision());
+        self.secrets.apply(command)?;
+        let is_removed = self.secrets.get(&name).is_none();
+        if is_removed {
+            self.secret_projects.remove(&name);
+        }
+        if is_removed || self.secrets.revision() != revision {
+            self.rotation.exposed.remove(&SealedItem::Secret(name));
+        }
+        Ok(())
+    }
+
+    fn share_secret(&mut self, name: String, projects: Vec<String>) -> Result<(), Refusal> {
+        if self.secrets.get(&name).is_none() {
+            return Err(Refusal::new(RefusalKind::NotFound, format!("there is no secret {name:?}")));
+        }
+        check_patterns(&projects).map_err(|why| Refusal::new(RefusalKind::Invalid, why))?;
+        match projects.is_empty() {
+            true => self.secret_projects.remove(&name),
+            false => self.secret_projects.insert(name, projects),
+        };
+        Ok(())
+    }
+
     fn group_count(&self) -> u64 {
         self.ring.as_ref().map_or(0, |ring| u64::from(ring.groups().get()))
     }
@@ -296,6 +338,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_16 {
             codec::encode_into(&self.troubles, &mut bytes);
         }
+        if level >= FormatLevel::V0_17 {
+            codec::encode_into(&(&self.rotation, &self.secret_projects), &mut bytes);
+        }
         bytes
     }
 
@@ -324,6 +369,8 @@ impl StateMachine for ControlState {
             leases: fields.since(FormatLevel::V0_11)?,
             secrets: fields.since(FormatLevel::V0_14)?,
             troubles: fields.since(FormatLevel::V0_16)?,
+            rotation: fields.since(FormatLevel::V0_17)?,
+            secret_projects: fields.since(FormatLevel::V0_17)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -338,7 +385,7 @@ impl StateMachine for ControlState {
     fn level_of(command: &Command) -> FormatLevel {
         match command {
             Command::Recover(_) | Command::Restarted { .. } => FormatLevel::V0_2,
-            Command::Access(_) => FormatLevel::V0_4,
+            Command::Access(command) => command.change.level(),
             Command::Audit(_) | Command::Policy(_) => FormatLevel::V0_5,
             Command::Mute(_) => FormatLevel::V0_6,
             Command::Namespace(_) => FormatLevel::V0_8,
@@ -346,232 +393,12 @@ impl StateMachine for ControlState {
             Command::Lease(_) => FormatLevel::V0_11,
             Command::Secret(_) => FormatLevel::V0_14,
             Command::Troubles { .. } => FormatLevel::V0_16,
+            Command::Rotation(_) | Command::ShareSecret { .. } => FormatLevel::V0_17,
             _ => FormatLevel::V0_1,
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
-    use longshore_core::NodeId;
-    use longshore_core::membership::{
-        Availability, AvailabilityNote, AvailabilityOrder, NodeChange, NodeProfile, NodeRecord,
-    };
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::access::{Actor, Grant};
-    use crate::control::token::TokenState;
-    use crate::control::{AccessChange, RingShape};
-
-    /// A fleet of one node. The test writes its log: each command gets a new index and is `ms`
-    /// later than the last.
-    struct Log {
-        state: ControlState,
-        at: ApplyContext,
-    }
-
-    impl Log {
-        fn new() -> Self {
-            let level = FormatLevel::V0_1;
-            let at = ApplyContext { index: 0, position: 0, time: LogTime(0), level };
-            let mut log = Self { state: ControlState::default(), at };
-            let authority = AuthorityRecord { certificate_pem: vec![1], key_pem: vec![2] };
-            let init = Command::Init {
-                fleet: FleetId([7; 16]),
-                authority,
-                key_hash: [1; 32],
-                profile: profile("a"),
-                ring: RingShape::default(),
-                unix_ms: 0,
-            };
-            assert!(matches!(log.apply(1, init), Reply::Admitted { node: NodeId(1), .. }));
-            log
-        }
-
-        fn apply(&mut self, ms: u64, command: Command) -> Reply {
-            self.at.index += 1;
-            self.at.time.0 += ms;
-            self.state.apply(self.at, command)
-        }
-
-        fn join(&mut self, token: &str, secret: u8, key: u8, name: &str) -> Reply {
-            let (secret_hash, key_hash) = ([secret; 32], [key; 32]);
-            self.apply(
-                1,
-                Command::Join {
-                    token: token.into(),
-                    secret_hash,
-                    key_hash,
-                    profile: profile(name),
-                    unix_ms: 0,
-                },
-            )
-        }
-    }
-
-    fn profile(name: &str) -> NodeProfile {
-        NodeProfile {
-            name: name.into(),
-            address: ([127, 0, 0, 1], 7400).into(),
-            zone: None,
-            region: None,
-            labels: BTreeMap::new(),
-            version: "0.1.0".into(),
-            weight: 1024,
-        }
-    }
-
-    fn refusal(reply: Reply) -> String {
-        match reply {
-            Reply::Refused(r) => format!("{:?}: {}", r.kind, r.message),
-            other => panic!("expected a refusal, got {other:?}"),
-        }
-    }
-
-    fn create(id: &str, ttl_ms: u64, uses_max: u32) -> Command {
-        Command::CreateToken { id: id.into(), secret_hash: [9; 32], ttl_ms, uses_max }
-    }
-
-    #[test]
-    fn a_fleet_is_initialised_once() {
-        let mut log = Log::new();
-        let again = Command::Init {
-            fleet: FleetId([8; 16]),
-            authority: AuthorityRecord { certificate_pem: vec![], key_pem: vec![] },
-            key_hash: [2; 32],
-            profile: profile("b"),
-            ring: RingShape::default(),
-            unix_ms: 0,
-        };
-        assert!(refusal(log.apply(1, again)).starts_with("Conflict"));
-        assert_eq!(log.state.fleet.as_ref().unwrap().id, FleetId([7; 16]));
-    }
-
-    #[test]
-    fn token_errors_name_the_reason() {
-        let mut log = Log::new();
-        log.apply(1, create("once", 1_000, 1));
-        assert_eq!(refusal(log.join("none", 9, 2, "b")), "Denied: the token is not one of this fleet");
-        assert_eq!(refusal(log.join("once", 8, 2, "b")), "Denied: the token is not one of this fleet");
-        assert!(matches!(log.join("once", 9, 2, "b"), Reply::Admitted { node: NodeId(2), .. }));
-        assert!(
-            matches!(log.join("once", 9, 2, "b"), Reply::Admitted { node: NodeId(2), .. }),
-            "a retried join neither checks nor uses the token again"
-        );
-        assert!(refusal(log.join("once", 9, 3, "c")).contains("as often as it may be"));
-        log.apply(1, create("short", 10, 0));
-        log.apply(20, Command::RevokeToken { id: "none".into() });
-        assert!(refusal(log.join("short", 9, 3, "c")).contains("has expired"));
-        log.apply(1, create("revoked", 1_000, 0));
-        log.apply(1, Command::RevokeToken { id: "revoked".into() });
-        assert!(refusal(log.join("revoked", 9, 3, "c")).contains("has been revoked"));
-        assert!(refusal(log.apply(1, Command::RevokeToken { id: "x".into() })).starts_with("NotFound"));
-        assert!(refusal(log.apply(1, create("long", u64::MAX, 0))).starts_with("Invalid"));
-        assert_eq!(log.state.tokens.get("once").unwrap().state(log.state.time), TokenState::UsedUp);
-    }
-
-    #[test]
-    fn refused_join_does_not_use_up_the_token() {
-        let mut log = Log::new();
-        log.apply(1, create("once", 10_000, 1));
-        assert!(refusal(log.join("once", 9, 2, "a")).contains("is taken"));
-        assert!(matches!(log.join("once", 9, 2, "b"), Reply::Admitted { .. }));
-    }
-
-    #[test]
-    fn node_that_left_cannot_join_with_its_old_key() {
-        let mut log = Log::new();
-        log.apply(1, create("t", 10_000, 0));
-        log.join("t", 9, 2, "b");
-        log.apply(1, Command::StartLeaving { node: NodeId(2) });
-        log.apply(1, Command::Remove { node: NodeId(2), left: true });
-        assert!(refusal(log.join("t", 9, 2, "b")).contains("no longer in the fleet"));
-    }
-
-    fn order(availability: Availability) -> Box<NodeChange> {
-        let note = AvailabilityNote { message: None, by: NodeId(1), unix_ms: 0 };
-        let order = AvailabilityOrder { availability, note };
-        Box::new(NodeChange { availability: Some(order), ..NodeChange::default() })
-    }
-
-    /// Nodes 1 to `count`.
-    fn fleet(count: u8) -> Log {
-        let mut log = Log::new();
-        log.apply(1, create("t", 10_000, 0));
-        for key in 2..=count {
-            log.join("t", 9, key, &format!("host{}-x", key));
-        }
-        log
-    }
-
-    #[test]
-    fn last_available_node_cannot_drain_leave_or_be_removed() {
-        let mut log = fleet(2);
-        let drain = |node| Command::UpdateNode { node: NodeId(node), change: order(Availability::Draining) };
-        assert_eq!(log.apply(1, drain(2)), Reply::Done);
-        let remove = Command::Remove { node: NodeId(1), left: false };
-        for command in [drain(1), Command::StartLeaving { node: NodeId(1) }, remove] {
-            let refused = refusal(log.apply(1, command));
-            assert!(refused.starts_with("Conflict: a is the last node that takes work"), "{refused}");
-            assert!(refused.contains("longshore node update host2-x --availability active"), "{refused}");
-        }
-        // The drained node may leave.
-        assert_eq!(log.apply(1, Command::StartLeaving { node: NodeId(2) }), Reply::Done);
-        assert_eq!(log.apply(1, Command::Remove { node: NodeId(2), left: true }), Reply::Done);
-        assert!(refusal(log.apply(1, Command::StartLeaving { node: NodeId(1) })).contains("the only node"));
-    }
-
-    proptest! {
-        /// After any sequence of node commands, at least one node takes new work.
-        #[test]
-        fn one_node_always_takes_new_work(commands in prop::collection::vec((1u64..=5, 0u8..6), 1..60)) {
-            let mut log = fleet(5);
-            for (node, what) in commands {
-                let node = NodeId(node);
-                let update = |availability| Command::UpdateNode { node, change: order(availability) };
-                let _ = log.apply(1, match what {
-                    0 => update(Availability::Active),
-                    1 => update(Availability::Paused),
-                    2 | 3 => update(Availability::Draining),
-                    4 => Command::StartLeaving { node },
-                    _ => Command::Remove { node, left: false },
-                });
-                prop_assert!(log.state.membership.members().any(NodeRecord::is_available));
-            }
-        }
-    }
-
-    #[test]
-    fn snapshots_of_all_levels_restore_the_state_and_newer_versions_are_refused() {
-        let mut log = Log::new();
-        log.apply(1, create("t", 10_000, 0));
-        log.join("t", 9, 2, "b");
-        let levels = (1..=FormatLevel::LATEST.number()).filter_map(FormatLevel::from_number);
-        for level in levels {
-            assert_eq!(ControlState::restore(&log.state.snapshot(level)).unwrap(), log.state);
-        }
-        let user = AccessChange::AddUser {
-            name: "alice".into(),
-            uids: BTreeSet::from([1001]),
-            grants: vec![Grant::of("developer")],
-        };
-        let command = AccessCommand { by: Actor::Root(NodeId(1)), unix_ms: 5, change: user };
-        assert_eq!(log.apply(1, Command::Access(Box::new(command.clone()))), Reply::Done);
-        assert!(refusal(log.apply(1, Command::Access(Box::new(command)))).starts_with("Conflict"));
-        assert_eq!(ControlState::restore(&log.state.snapshot(FormatLevel::V0_4)).unwrap(), log.state);
-        let mut bytes = log.state.snapshot(FormatLevel::LATEST);
-        bytes[0] += 1;
-        assert!(ControlState::restore(&bytes).unwrap_err().contains("install the version that wrote it"));
-        assert!(ControlState::restore(&[1]).is_err());
-        assert!(ControlState::restore(&log.state.snapshot(FormatLevel::V0_1)[..20]).is_err());
-    }
-
-    #[test]
-    fn debug_output_hides_the_authority_key() {
-        let log = Log::new();
-        assert!(!format!("{:?}", log.state).contains("key_pem"));
-    }
-}
+#[path = "state_tests.rs"]
+mod tests;

@@ -88,6 +88,10 @@ impl Tokens {
         }
     }
 
+    pub(super) fn revoke_all(&mut self) {
+        self.0.values_mut().for_each(|token| token.revoked = true);
+    }
+
     /// Checks the token of a joining node. Compares the secret first, so that only its holder
     /// learns the reason of a refusal.
     pub fn check(&self, id: &str, secret_hash: &[u8; 32], now: LogTime) -> Result<(), Refusal> {

@@ -6,6 +6,7 @@ use std::fmt;
 use super::limits::Limits;
 use super::mounts::MountRule;
 use super::pattern::ImagePattern;
+use super::sessions::SessionRules;
 use crate::access::Permission;
 
 /// Largest document, in bytes.
@@ -22,6 +23,7 @@ pub struct Policy {
     pub limits: Limits,
     /// Host paths that containers may mount if their user lacks the permission `host`.
     pub mounts: Vec<MountRule>,
+    pub sessions: SessionRules,
     pub audit: AuditSettings,
     /// Public keys for signatures of images, in PEM form, by name.
     pub keys: BTreeMap<String, String>,

@@ -18,19 +18,23 @@ use super::limits::{Limits, Rate};
 use super::mounts::MountRule;
 use super::pattern::ImagePattern;
 use super::reader::{Reader, decode};
+use super::sessions::{SessionRule, SessionRules, port_range};
+use crate::access::check_patterns;
 use crate::access::user::check_name;
 
 /// All keys, by table. The first table is the document itself.
-const TABLES: [(&str, &[&str]); 7] = [
+const TABLES: [(&str, &[&str]); 8] = [
     ("", &["format", "mode", "images", "references", "limits", "confine", "audit", "keys"]),
     ("images", &["default", "deny", "rule"]),
     (RULE, &["name", "match", "actions", "pin", "signed_by"]),
     ("references", &["credentials", "secret_words", "literal_hosts"]),
     ("limits", &["operations", "tags", "sessions"]),
-    ("confine", &["mounts"]),
+    ("confine", &["mounts", "session"]),
+    (SESSION, &["match", "ports", "networks", "volumes", "tags", "build"]),
     ("audit", &["keep", "when_full"]),
 ];
 const RULE: &str = "images.rule";
+const SESSION: &str = "confine.session";
 
 /// Most sessions that a user can be allowed to have open.
 const SESSIONS_MAX: u32 = 10_000;
@@ -138,6 +142,7 @@ fn read(reader: &mut Reader<'_>, document: &DeTable<'_>) -> Policy {
         references,
         limits,
         mounts: reader.list(confine, "mounts", str::parse::<MountRule>).unwrap_or_default(),
+        sessions: session_rules(reader, confine),
         audit: AuditSettings {
             keep_ms: reader.text(audit, "keep", keep_ms).unwrap_or(unset.audit.keep_ms),
             when_full: reader.choice(audit, "when_full", &when_full).unwrap_or(unset.audit.when_full),
@@ -164,24 +169,53 @@ fn image_settings(
     ImageSettings { default_allow: default.unwrap_or(false), deny, rules: rules(reader, table, keys) }
 }
 
-fn rules(reader: &mut Reader<'_>, images: &DeTable<'_>, keys: &BTreeMap<String, String>) -> Vec<ImageRule> {
-    let Some(value) = images.get("rule") else { return Vec::new() };
+/// The tables of a list such as `[[images.rule]]` with their offsets, after a check of their keys.
+fn tables<'a, 'd>(
+    reader: &mut Reader<'_>,
+    parent: &'a DeTable<'d>,
+    name: &str,
+) -> Vec<(&'a DeTable<'d>, usize)> {
+    let Some(value) = name.rsplit('.').next().and_then(|key| parent.get(key)) else { return Vec::new() };
     let DeValue::Array(items) = value.get_ref() else {
-        reader.report(value.span().start, "write [[images.rule]] with two brackets");
+        reader.report(value.span().start, format!("write [[{name}]] with two brackets"));
         return Vec::new();
     };
-    let (mut rules, mut offsets) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
     for item in items.iter() {
         let at = item.span().start;
         match item.get_ref() {
             DeValue::Table(table) => {
-                check_keys(reader, RULE, table);
-                rules.extend(rule(reader, table, at, keys));
-                offsets.resize(rules.len(), at);
+                check_keys(reader, name, table);
+                found.push((table, at));
             }
-            _ => reader.report(at, "begin each rule with [[images.rule]]"),
+            _ => reader.report(at, format!("begin each rule with [[{name}]]")),
         }
     }
+    found
+}
+
+fn session_rules(reader: &mut Reader<'_>, confine: &DeTable<'_>) -> SessionRules {
+    let pattern = |text: &str| check_patterns(&[text.to_owned()]).map(|()| text.to_owned());
+    let rules = tables(reader, confine, SESSION).into_iter().map(|(table, at)| {
+        if lacks(table, "match") {
+            reader.report(at, "this rule needs a `match`, such as match = [\"ci-*\"]");
+        }
+        SessionRule {
+            sessions: reader.list(table, "match", pattern).unwrap_or_default(),
+            ports: reader.list(table, "ports", port_range).unwrap_or_default(),
+            networks: reader.list(table, "networks", pattern).unwrap_or_default(),
+            volumes: reader.list(table, "volumes", pattern).unwrap_or_default(),
+            tags: reader.list(table, "tags", str::parse).unwrap_or_default(),
+            builds: reader.flag(table, "build").unwrap_or(false),
+        }
+    });
+    SessionRules(rules.collect())
+}
+
+fn rules(reader: &mut Reader<'_>, images: &DeTable<'_>, keys: &BTreeMap<String, String>) -> Vec<ImageRule> {
+    let found = tables(reader, images, RULE).into_iter();
+    let (rules, offsets): (Vec<_>, Vec<_>) =
+        found.filter_map(|(table, at)| Some((rule(reader, table, at, keys)?, at))).unzip();
     check_names(reader, &rules, &offsets);
     // The patterns of a rule with mistakes are incomplete.
     if !reader.has_mistakes() {
@@ -327,7 +361,7 @@ fn check_keys(reader: &mut Reader<'_>, table: &str, values: &DeTable<'_>) {
 fn place(table: &str) -> String {
     match table {
         "" => "at the top, before the first table".to_owned(),
-        RULE => format!("below [[{RULE}]]"),
+        RULE | SESSION => format!("below [[{table}]]"),
         table => format!("below [{table}]"),
     }
 }

@@ -110,6 +110,17 @@ fn references(has_credential: bool) -> &'static str {
     }
 }
 
+/// A rule to append, which lets the projects that match these patterns build.
+pub fn suggest_sessions(patterns: &BTreeSet<String>) -> String {
+    format!(
+        "\n# The projects of limited users. The rules above do not limit what a Dockerfile can fetch.\n\
+         [[confine.session]]\n\
+         match = {:?}\n\
+         build = true\n",
+        Vec::from_iter(patterns)
+    )
+}
+
 #[cfg(test)]
 #[path = "suggest_tests.rs"]
 mod tests;

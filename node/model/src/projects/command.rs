@@ -6,7 +6,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::record::{Failure, Project, Standby, Trial};
 use super::restoring::Patience;
-use super::service::{Pin, Service};
+use super::service::{Pin, Service, Walls};
 use super::stores::SpotReport;
 use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
@@ -109,6 +109,7 @@ impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Deploy(new) if new.services.iter().any(is_of_0_17) => FormatLevel::V0_17,
             Self::Deploy(deployment) if deployment.patience.is_some() => FormatLevel::V0_16,
             Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
             Self::Spots { .. } => FormatLevel::V0_15,
@@ -116,6 +117,10 @@ impl ProjectChange {
             _ => FormatLevel::V0_14,
         }
     }
+}
+
+fn is_of_0_17(service: &Service) -> bool {
+    *service.walls != Walls::default() || service.container.is_confined()
 }
 
 impl Step {

@@ -125,6 +125,8 @@ pub struct Project {
     /// The versions that have exited with code 0, oldest first. Since release 0.15.0.
     pub completed: Added<Vec<u64>, 4>,
     pub continuity: Added<Continuity, 5>,
+    /// The label of the user who has first deployed it; empty for root. Since release 0.17.0.
+    pub owner: Added<String, 6>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -160,6 +162,7 @@ impl Project {
             stores: Added::default(),
             completed: Added::default(),
             continuity: Added::default(),
+            owner: Added::default(),
             refusal: None,
             home: None,
             standby: None,

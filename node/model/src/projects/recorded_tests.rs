@@ -280,5 +280,8 @@ fn projects_are_encoded_as_recorded() {
     let trials = [(COPY, Trial { kind: TrialKind::Ended, is_hidden: false })].into();
     let with_jobs = Project { services: vec![tied], trials, completed: vec![741].into(), ..project() };
     records.check_stored(vec![("project.jobs", with_jobs)]);
+    let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
+    let (services, owner) = (vec![Service { walls, ..service() }], "ci".to_owned().into());
+    records.check_stored(vec![("project.walls", Project { services, owner, ..project() })]);
     records.finish();
 }

@@ -8,7 +8,7 @@ use longshore_core::NodeId;
 
 use super::neighbours::{Neighbour, Site};
 use super::record::{EXPOSED_MAX, Project};
-use super::service::{Published, Service};
+use super::service::{Published, Service, Walls};
 use crate::added::Added;
 use crate::operations::{CopyId, CopyState, Kept, Operations, SubOperationId};
 
@@ -36,6 +36,7 @@ pub struct ServiceRoutes {
     pub aliases: BTreeSet<String>,
     /// `None` until all nodes know release 0.15.0.
     pub site: Added<Option<Site>, 5>,
+    pub walls: Added<Walls, 6>,
     pub address: Option<Ipv4Addr>,
     pub published: Vec<Published>,
     pub exposed: Vec<u16>,
@@ -99,6 +100,7 @@ impl Project {
             name: name.to_owned(),
             aliases: aliases.cloned().collect(),
             site: Some(site_of(service)).into(),
+            walls: service.walls.clone(),
             address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
             published: service
                 .published
@@ -133,6 +135,7 @@ impl ProjectRoutes {
                 name: name.clone(),
                 aliases: aliases.clone(),
                 site: site.clone(),
+                walls: service.walls.clone(),
                 address: *address,
                 published: published.clone(),
                 exposed: exposed.clone(),

@@ -26,6 +26,8 @@ pub struct Service {
     pub stays_home: Added<Option<bool>, 5>,
     /// Since release 0.15.0. The first byte of `copies` is 0 or 1.
     pub ties: Added<Ties, 4>,
+    /// Since release 0.17.0.
+    pub walls: Added<Walls, 6>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -45,6 +47,26 @@ pub struct Ties {
     pub optional: BTreeSet<String>,
     /// An update of these restarts its containers.
     pub restarts_with: BTreeSet<String>,
+}
+
+/// Who reaches a service through the proxy, besides the containers on its networks.
+///
+/// Before release 0.17.0 all projects did. The default keeps that among the projects of that time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Walls {
+    /// Patterns for the names of projects.
+    pub allow: Vec<String>,
+    /// Otherwise it is open to all older projects.
+    pub is_closed: bool,
+    /// Its project is none of those.
+    pub is_of_new_project: bool,
+}
+
+impl Walls {
+    /// `is_new`: see [`Self::is_of_new_project`].
+    pub fn admit(&self, project: &str, is_new: bool) -> bool {
+        crate::access::matches_any(&self.allow, project) || !self.is_closed && !is_new
+    }
 }
 
 /// How many containers a service has.
@@ -263,7 +285,7 @@ pub fn set_versions(services: &mut [Service]) {
     for at in 0..services.len() {
         let (earlier, rest) = services.split_at_mut(at);
         let (service, mut bytes) = (&mut rest[0], Vec::new());
-        let mut plain = service.container.clone();
+        let mut plain = service.container.clone().anonymous();
         let Some(setup) = plain.service.as_deref_mut() else { continue };
         (setup.version, *setup.data) = (0, setup.data.for_version());
         setup.folders.iter_mut().for_each(|folder| folder.seed = None);

@@ -179,6 +179,9 @@ impl Projects {
         if new.abandons_data {
             project.abandon_data(around)?;
         }
+        if around.level >= FormatLevel::V0_17 {
+            project.note_deployer(&new.services, around.operations);
+        }
         let is_repeated = project.phase == Phase::Deploying && project.services == new.services;
         if is_repeated {
             project.edits += 1;
@@ -372,6 +375,19 @@ impl Project {
         (self.began, self.changed, self.unix_ms) = (now, now, unix_ms);
         (self.failure, self.refusal) = (None, None);
         self.unready.clear();
+    }
+
+    /// A deploy by another user leaves the containers as they are. Its limits hold for the next ones.
+    fn note_deployer(&mut self, services: &[Service], operations: &mut Operations) {
+        if self.revision == 0 {
+            *self.owner = services.iter().find_map(|it| it.container.owner()).unwrap_or_default().to_owned();
+        }
+        for container in operations.containers_of_project(&self.name) {
+            let version = container.service.as_ref().map(|setup| setup.version);
+            if let Some(same) = services.iter().find(|it| Some(it.version()) == version) {
+                container.confine_like(&same.container);
+            }
+        }
     }
 
     fn begin_anew(&mut self, around: &Surroundings<'_>) {

@@ -31,6 +31,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
         container_name: format!("shop-{name}"),
         stays_home: Default::default(),
         ties: Default::default(),
+        walls: Default::default(),
         copies: Copies::Replicas(replicas),
         places: Default::default(),
         needs: Vec::new(),

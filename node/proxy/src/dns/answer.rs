@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, RData, Record, RecordType};
 
 use crate::table::Table;
@@ -24,6 +24,18 @@ pub(super) fn decide(table: &Table, client: IpAddr, query: &[u8]) -> Decision {
     try_decide(table, client, query).unwrap_or(Decision::Ignore)
 }
 
+/// Whether a query is for a service that the client may not reach.
+pub(super) fn is_withheld(table: &Table, client: IpAddr, query: &[u8]) -> bool {
+    let (reach, from) = (&table.reach, table.origin(client));
+    let name = Message::from_vec(query).ok().and_then(|query| query.queries.first().map(name_of));
+    name.is_some_and(|name| !reach.candidates(&name, from).is_empty() && reach.resolve(&name, from).is_none())
+}
+
+fn name_of(question: &Query) -> String {
+    let labels: Vec<_> = question.name.iter().map(String::from_utf8_lossy).collect();
+    labels.join(".").to_ascii_lowercase()
+}
+
 fn try_decide(table: &Table, client: IpAddr, query: &[u8]) -> Option<Decision> {
     let query = table.is_inside(client).then(|| Message::from_vec(query).ok())??;
     if query.metadata.message_type != MessageType::Query {
@@ -37,10 +49,9 @@ fn try_decide(table: &Table, client: IpAddr, query: &[u8]) -> Option<Decision> {
         return reply.to_vec().ok().map(Decision::Reply);
     };
     reply.add_query(question.clone());
-    let labels: Vec<_> = question.name.iter().map(String::from_utf8_lossy).collect();
-    let name = labels.join(".").to_ascii_lowercase();
-    let Some(address) = table.resolve(&name, client) else {
-        if table.is_own_name(&name) {
+    let (name, from) = (name_of(question), table.origin(client));
+    let Some(address) = table.reach.resolve(&name, from) else {
+        if table.reach.is_own_name(&name, from) {
             (reply.metadata.authoritative, reply.metadata.response_code) = (true, ResponseCode::NXDomain);
             return reply.to_vec().ok().map(Decision::Reply);
         }
@@ -58,7 +69,6 @@ fn try_decide(table: &Table, client: IpAddr, query: &[u8]) -> Option<Decision> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use hickory_proto::op::Query;
     use hickory_proto::rr::Name;
     use proptest::prelude::*;
 
@@ -79,6 +89,7 @@ mod tests {
         };
         let bridge = |project: &str, net| Bridge {
             project: project.into(),
+            network: project.into(),
             subnet: format!("172.{net}.0.0/16"),
             gateway: [172, net, 0, 1].into(),
             uses_names: true,

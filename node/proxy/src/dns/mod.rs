@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use self::answer::{Decision, decide};
+use self::answer::{Decision, decide, is_withheld};
 use crate::router::Router;
 use crate::sockets;
 use crate::table::{DNS_ADDRESS, DNS_PORT};
@@ -24,10 +24,7 @@ use crate::table::{DNS_ADDRESS, DNS_PORT};
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 4096;
 /// Most queries that wait for an upstream. Further ones get SERVFAIL.
 const FORWARDS_MAX: usize = 512;
-/// The node names a network only after its first container has started, and may have asked. So
-/// this many queries of unknown clients wait for this long.
-const STRANGERS_MAX: usize = 128;
-const NEW_NETWORK_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// As in the C library.
 const UPSTREAMS_MAX: usize = 3;
 /// Docker's own server gives up after 4 s.
@@ -47,13 +44,11 @@ pub(crate) enum Transport {
 pub(crate) struct Resolver {
     upstreams: Mutex<Vec<SocketAddr>>,
     forwards: Semaphore,
-    strangers: Semaphore,
 }
 
 impl Resolver {
     pub(crate) fn new() -> Self {
-        let (forwards, strangers) = (Semaphore::new(FORWARDS_MAX), Semaphore::new(STRANGERS_MAX));
-        Self { upstreams: Mutex::default(), forwards, strangers }
+        Self { upstreams: Mutex::default(), forwards: Semaphore::new(FORWARDS_MAX) }
     }
 
     /// Uses `configured`, or else the servers in `/etc/resolv.conf`. The error is a sentence for the
@@ -82,8 +77,10 @@ impl Resolver {
     ) -> Option<Vec<u8>> {
         let mut table = router.table();
         if !table.is_inside(client) {
-            let _permit = self.strangers.try_acquire().ok()?;
-            table = Runtime::timeout(NEW_NETWORK_TIMEOUT, router.table_with(client)).await.ok()?;
+            table = router.table_where(|it| it.is_inside(client)).await?;
+        }
+        if table.awaits(client) && is_withheld(&table, client, query) {
+            table = router.table_where(|it| !it.awaits(client)).await.unwrap_or(table);
         }
         let decision = decide(&table, client, query);
         drop(table);

@@ -100,6 +100,8 @@ impl Host {
         let setup = Setup {
             listen: (ip, 17403).into(),
             behind_nat: None,
+            keys: Vec::new(),
+            is_closed: false,
             key_pem: identity.key().to_pem().to_string(),
             certificate_pem: identity.certificate_pem(),
             authority_pem: identity.authority_pem(),

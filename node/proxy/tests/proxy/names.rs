@@ -25,8 +25,13 @@ async fn host() -> Host {
     (host.web().address, host.web().exposed) = (Some(WEB), vec![80]);
     host.web().backends[0].ports = [(80, (host.web().backends[0].ip, TARGET).into())].into();
     let gateway = [172, 20, 0, 1].into();
-    host.routes.bridges =
-        vec![Bridge { project: "shop".into(), subnet: "172.20.0.0/16".into(), gateway, uses_names: false }];
+    host.routes.bridges = vec![Bridge {
+        project: "shop".into(),
+        network: "shop_default".into(),
+        subnet: "172.20.0.0/16".into(),
+        gateway,
+        uses_names: false,
+    }];
     host
 }
 

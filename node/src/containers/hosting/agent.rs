@@ -15,6 +15,7 @@ use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 
 use super::containers::Hosted;
 use super::remarks::{BrokenWay, PortRemark, port_remarks};
+use super::walls::{LocalProjects, bridges, clients};
 use super::{Hosting, PROJECT_LABEL, SERVICE_LABEL, VERSION_LABEL, stable};
 use crate::docker::{Container, EngineError};
 use crate::ports::{InUse, proxy};
@@ -63,23 +64,6 @@ impl ProxyState {
             Err(problem) => Self { problems: vec![problem], is_down: true, ..Self::default() },
         }
     }
-}
-
-fn bridges(hosted: &[Hosted], tests_firewall: bool) -> Vec<proxy::Bridge> {
-    let mut all = BTreeMap::<_, bool>::new();
-    for it in hosted {
-        for (gateway, subnet) in &it.details.bridges {
-            *all.entry((it.label(PROJECT_LABEL), *gateway, subnet)).or_default() |=
-                tests_firewall && it.uses_names();
-        }
-    }
-    let bridge = |((project, gateway, subnet), uses_names): ((&str, _, &String), bool)| proxy::Bridge {
-        project: project.to_owned(),
-        subnet: subnet.clone(),
-        gateway,
-        uses_names,
-    };
-    all.into_iter().map(bridge).collect()
 }
 
 fn proxy_of(node: SocketAddr) -> SocketAddr {
@@ -271,8 +255,9 @@ impl Hosting {
         });
         // Several nodes can share a host, each with a loopback address of its own.
         let default_ip = Some(own.ip()).filter(IpAddr::is_loopback);
+        let local = LocalProjects::new(projects, hosted);
         let services = all().map(|(project, service)| {
-            let mut routes = self.service_routes(&project.name, service, hosted);
+            let mut routes = self.service_routes(&project.name, service, hosted, &local);
             routes.nodes.retain(|node| peers.contains_key(node));
             routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
             routes
@@ -282,12 +267,15 @@ impl Hosting {
         let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.proxy.balancers.clone());
         let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
         let identity = &self.parts.identity;
+        let roster = identity.roster();
         let setup = proxy::Setup {
             listen: proxy_of(own),
             behind_nat: Some(proxy_of(self.parts.listen)),
             key_pem: identity.key().to_pem().to_string(),
             certificate_pem: identity.certificate_pem(),
             authority_pem: identity.authority_pem(),
+            keys: roster.keys.into_iter().map(|(node, key)| (node.0, key)).collect(),
+            is_closed: roster.is_closed,
             removed,
             upstreams: self.parts.proxy.upstreams.clone(),
         };
@@ -298,6 +286,7 @@ impl Hosting {
                 peers,
                 services,
                 bridges,
+                clients: clients(hosted),
                 balancers,
                 udp_ports,
                 forwarding,
@@ -315,6 +304,7 @@ impl Hosting {
         project: &str,
         service: &ServiceRoutes,
         hosted: &[Hosted],
+        local: &LocalProjects<'_>,
     ) -> proxy::ServiceRoutes {
         let (me, withdrawn) = (self.parts.core.me, self.withdrawn.lock());
         let serves = |it: &&Hosted| {
@@ -341,6 +331,7 @@ impl Hosting {
             aliases: service.aliases.iter().cloned().collect(),
             published: published.collect(),
             address: service.address,
+            walls: local.walls_of(service),
             exposed: service.exposed.clone(),
             backends: serving.into_iter().filter_map(Hosted::backend).collect(),
             nodes: service

@@ -1,7 +1,7 @@
 //! Gives a new container what Docker Compose would, so that `docker compose ps`, `exec` and `logs`
 //! find it. None of that is in its specification, so it changes no version.
 
-use longshore_model::container::{ServiceSetup, VolumeSpec};
+use longshore_model::container::{Owner, ServiceSetup, VolumeSpec};
 
 use super::Hosting;
 use crate::core::credentials::open_project_secret;
@@ -43,6 +43,7 @@ impl Hosting {
             volume.labels.extend(labels([("project", project), ("volume", key)]));
             complete.volumes.push(volume);
         }
+        complete.volumes.iter_mut().for_each(|volume| volume.labels.extend(Owner::of(&new.spec).labels()));
         complete.secrets.retain(|secret| !compose.copied.contains(&secret.target));
         complete
     }

@@ -12,6 +12,7 @@
 //! | [`namespaces`] | whether the owner of a shared namespace has restarted |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
+//! | [`walls`] | which containers may reach which services |
 //! | [`remarks`] | what the proxy has found, in words |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
@@ -31,6 +32,7 @@ mod setup;
 mod stable;
 
 mod table;
+mod walls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +43,8 @@ use longshore_raft::transport::pki::Identity;
 use longshore_storage::Disk;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
+
+pub(crate) use longshore_model::container::PROJECT_LABEL;
 
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::{Survey, VolumeOwner};
@@ -56,7 +60,6 @@ use crate::fleet::ring::PartitionRouter;
 use crate::ports::{InUse, ProjectHost};
 
 /// Labels of the containers of projects.
-pub(crate) const PROJECT_LABEL: &str = "dev.longshore.project";
 pub(crate) const SERVICE_LABEL: &str = "dev.longshore.service";
 const VERSION_LABEL: &str = "dev.longshore.version";
 const RESTART_LABEL: &str = "dev.longshore.restart";

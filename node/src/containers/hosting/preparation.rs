@@ -178,8 +178,10 @@ impl Hosting {
             engine = engine.for_platform(platform.to_owned());
         }
         engine.pull(image, Arc::clone(on_progress)).await?;
+        // A confined user must not move a tag to a digest of their choice.
+        let may_tag = spec.is_pinned() && *image == spec.image || !spec.is_confined();
         // `docker image prune` would remove an image without a tag from the standby.
-        match image.without_digest().filter(|_| image.digest().is_some()) {
+        match image.without_digest().filter(|_| may_tag && image.digest().is_some()) {
             Some(tag) => engine.tag(image, &tag).await.map(drop),
             None => Ok(()),
         }

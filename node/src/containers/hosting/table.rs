@@ -75,6 +75,16 @@ impl Hosting {
         projects.filter(|it| !it.services.is_empty()).map(|it| it.name.clone()).collect()
     }
 
+    /// Whether a service is still open to all older projects.
+    pub(crate) fn has_open_services(&self) -> bool {
+        self.table
+            .groups()
+            .iter()
+            .flat_map(|it| &it.projects)
+            .flat_map(|it| &it.services)
+            .any(|it| !it.walls.is_closed)
+    }
+
     /// The second host with all images of a project.
     pub(crate) fn standby_of(&self, project: &str) -> Option<NodeId> {
         let groups = self.table.groups();

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
-use longshore_model::container::{ACTOR_LABEL, ContainerSpec, RestartPolicy, SESSION_LABEL, ServiceSetup};
+use longshore_model::container::{ContainerSpec, Owner, RestartPolicy, ServiceSetup};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{CopyId, OperationCommand, OperationReply, Origin, Verdict};
 
 use super::lease::{HeldLease, RETRY_PAUSE, on_progress};
 use super::pools::Worker;
 use crate::containers::confinement;
+use crate::containers::confinement::CHECKED_LABEL;
 use crate::containers::engines::{ExpectedContainers, Lifecycle, hooks_label};
 use crate::containers::hosting::Hosting;
 use crate::containers::leases::Leases;
@@ -66,9 +67,7 @@ impl RunAttempt<'_> {
         mut spec: ContainerSpec,
         kept: Option<CopyId>,
     ) -> Result<String, EngineError> {
-        let (is_confined, owner) = (spec.is_confined(), spec.owner().unwrap_or_default().to_owned());
-        let session = spec.labels.get(SESSION_LABEL).cloned().unwrap_or_default();
-        spec = spec.without_marks();
+        let (is_confined, owner) = (spec.is_confined(), Owner::of(&spec));
         if spec.service.is_some()
             && let Some(id) = self.adopt().await?
         {
@@ -88,19 +87,24 @@ impl RunAttempt<'_> {
         let origin = Origin { sub: self.lease.key, token: self.lease.token, kept };
         let mut labels = origin.labels(&self.core.fleet.to_string(), self.core.me, &name);
         // Also if it is nobody: otherwise the container would have the label of its image.
-        labels.insert(ACTOR_LABEL.to_owned(), owner);
-        labels.insert(SESSION_LABEL.to_owned(), session);
+        labels.extend(owner.labels());
+        labels.extend(
+            (is_confined && spec.service.is_some()).then(|| (CHECKED_LABEL.to_owned(), String::new())),
+        );
         if kept.is_some() {
             self.hosting.check_volumes(&spec.named_volumes()).await?;
         }
-        let mut new = NewContainer { name, spec, labels };
+        let mut new = NewContainer { name, spec: spec.without_marks(), labels };
         let id = match new.spec.service.clone() {
             Some(setup) => {
                 let complete = Hosting::as_compose(&setup, kept.map_or(1, |it| it.copy + 1), &mut new);
                 let id = self.create_service(&mut new, &complete).await?;
                 self.hosting.copy_configs(&id, &setup).await.map(|()| id)?
             }
-            None => self.create(&new).await?,
+            None => {
+                self.own_volumes(&new.spec).await;
+                self.create(&new).await?
+            }
         };
         self.lease.set_made(id.clone());
         longshore_core::mutant!("start-without-asking" => {
@@ -234,7 +238,12 @@ impl RunAttempt<'_> {
         new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
         new.labels.extend(Hosting::labels(setup));
         new.labels.extend([hooks_label(&setup.hooks)]);
+        let is_confined = new.labels.contains_key(CHECKED_LABEL);
+        if is_confined {
+            self.hosting.confine_folders(setup).await?;
+        }
         self.hosting.set_up(&mut new.spec, setup).await?;
+        self.own_volumes(&new.spec).await;
         let handed = self.hosting.hand_volumes(new, setup).await?;
         let id = match self.create(new).await {
             // A container may have been created or renamed since.
@@ -273,12 +282,21 @@ impl RunAttempt<'_> {
         let Some(host) = &self.core.engine_host else { return Ok(()) };
         let confined = |reason: String| EngineError::Confined { reason };
         let policy = self.core.policy().map_err(|error| confined(error.to_string()))?;
-        confinement::check_new(spec, &policy, host).await.map_err(|refusal| match refusal {
+        Box::pin(confinement::check_new(spec, &policy, host)).await.map_err(|refusal| match refusal {
             Refusal::Unavailable { message, .. } => {
                 EngineError::Interrupted { endpoint: "the gateway".to_owned(), detail: message }
             }
             refusal => confined(refusal.to_string()),
         })
+    }
+
+    /// After a failure the engine creates them, or says why it cannot.
+    async fn own_volumes(&self, spec: &ContainerSpec) {
+        if let Some(host) = self.core.engine_host.as_ref().filter(|_| !spec.named_volumes().is_empty())
+            && let Err(error) = Box::pin(confinement::own_volumes(spec, host)).await
+        {
+            tracing::debug!(%error, "cannot create the volumes of a container");
+        }
     }
 
     /// Removes the container with this name if it is left over from an earlier attempt or from a

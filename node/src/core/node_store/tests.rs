@@ -23,3 +23,17 @@ fn older_program_refuses_a_newer_folder_and_leaves_it_unchanged() {
     assert_eq!(store.must_read(IDENTITY).expect("it is there"), before);
     assert_eq!(store.count_start().expect("a program that knows it"), 2);
 }
+
+#[test]
+fn crash_between_the_files_of_a_new_authority_loses_nothing() {
+    let store = NodeStore::new(Arc::new(MemDisk::new()));
+    let old = Authority::create(FleetId([7; 16])).unwrap();
+    let (new, identity) = (old.successor().unwrap(), old.issue(NodeId(1)).unwrap());
+    store.save(&identity, ReplicaId(1), "birch", &[]).unwrap();
+    let roster = Roster { keys: [(NodeId(2), [2; 32])].into(), is_closed: true };
+    identity.update(&identity.signed_by(&new).unwrap(), roster.clone());
+    store.save_trust(&identity).unwrap();
+    store.write(AUTHORITY, old.certificate_pem().as_bytes()).unwrap();
+    let loaded = store.load().unwrap().unwrap().identity;
+    assert_eq!((loaded.authority_fingerprint(), loaded.roster()), (new.fingerprint(), roster));
+}

@@ -4,7 +4,8 @@
 //!
 //! | Bytes | Content |
 //! |---|---|
-//! | 1 | flags: compressed (1), with the namespace's dictionary (2), encrypted (4) |
+//! | 1 | flags: compressed (1), with the namespace's dictionary (2), encrypted (4), numbered (8) |
+//! | 4 | if numbered: the data key; otherwise it is key 0 |
 //! | 16 + 8 | if encrypted: the salt of the writer's subkey, and its counter as the nonce |
 //! | 4 | if compressed: the original length, which limits decompression |
 //! | rest | the value or its zstd frame. Encryption covers it and the length, and adds 16 bytes |
@@ -25,7 +26,7 @@ use parking_lot::Mutex;
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::CParameter;
 
-use self::cipher::Cipher;
+use self::cipher::{Cipher, NUMBERED};
 
 const COMPRESSED: u8 = 1;
 const WITH_DICTIONARY: u8 = 2;
@@ -64,12 +65,16 @@ impl Packers {
     pub(crate) fn of(&self, state: &ControlState, namespace: &str) -> Arc<Packer> {
         let dictionary = state.cache.dictionary(namespace);
         let mut all = self.0.lock();
-        if let Some(known) = all.get(namespace).filter(|known| known.knows_dictionary == dictionary.is_some())
-        {
+        let (count, number) = (state.data_keys().count(), state.data_key().map_or(0, |(number, _)| number));
+        let is_current = |it: &&Arc<Packer>| {
+            it.knows_dictionary == dictionary.is_some() && it.cipher.has_keys(count, number)
+        };
+        if let Some(known) = all.get(namespace).filter(is_current) {
             return Arc::clone(known);
         }
-        let secret = state.fleet.as_ref().map_or(&[][..], |fleet| &fleet.authority.key_pem);
-        let packer = Arc::new(Packer::new(secret, namespace, dictionary));
+        let mut secrets: Vec<&[u8]> = state.data_keys().map(|key| &*key.key_pem).collect();
+        secrets.resize(count.max(1), &[]);
+        let packer = Arc::new(Packer::new(Cipher::new(&secrets, number, namespace), dictionary));
         // Before the fleet's record has arrived, there is no secret to keep.
         if state.fleet.is_some() {
             if all.len() >= PACKERS_MAX {
@@ -103,11 +108,9 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    /// `secret`: of the fleet.
-    pub(crate) fn new(secret: &[u8], namespace: &str, dictionary: Option<&Dictionary>) -> Self {
-        let cipher = Cipher::new(secret, namespace);
+    fn new(cipher: Cipher, dictionary: Option<&Dictionary>) -> Self {
         let open = |dictionary: &Dictionary| match dictionary.is_encrypted {
-            true => cipher.open(ENCRYPTED, DICTIONARY_NAME, dictionary.bytes.get(1..)?),
+            true => cipher.open(*dictionary.bytes.first()?, DICTIONARY_NAME, dictionary.bytes.get(1..)?),
             false => Some(dictionary.bytes.0.clone()),
         };
         let (knows_dictionary, dictionary) = (dictionary.is_some(), dictionary.and_then(open));
@@ -153,10 +156,11 @@ impl Packer {
     pub(crate) fn unpack(&self, key: &[u8], packed: &Bytes) -> Result<Bytes, UnpackError> {
         let flags = *packed.first().ok_or(UnpackError::Damaged)?;
         let body = match flags & ENCRYPTED {
+            0 if flags & NUMBERED != 0 => return Err(UnpackError::Damaged),
             0 => packed.slice(1..),
             _ => self.cipher.open(flags, key, &packed[1..]).ok_or(UnpackError::WrongKey)?,
         };
-        match flags & !ENCRYPTED {
+        match flags & !(ENCRYPTED | NUMBERED) {
             0 => Ok(body),
             COMPRESSED => self.decompress(&body, None),
             flags if flags == COMPRESSED | WITH_DICTIONARY => match &self.dictionary {

@@ -14,7 +14,7 @@ use bollard::query_parameters::{
 };
 use longshore_core::Runtime;
 use longshore_model::codec;
-use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
+use longshore_model::container::{Attachment, NetworkSpec, PROJECT_LABEL, VolumeSpec};
 use longshore_model::projects::Health;
 
 use super::super::classify::Subject;
@@ -24,10 +24,10 @@ use super::routing::{NO_ADDRESS_OPTION, Routing};
 use super::time::unix_time;
 use super::{BollardEngine, convert};
 
-/// Labels of a project's network: the data folder of the node that has created it, the project, and
+/// Labels of a project's network: the data folder of the node that has created it, and
 /// a hash of its settings.
 const OWNER_LABEL: &str = "dev.longshore.owner";
-const PROJECT_LABEL: &str = "dev.longshore.project";
+
 const SETTINGS_LABEL: &str = "dev.longshore.settings";
 /// Docker's defaults for the interval and the timeout of a health check, and for its retries.
 const HEALTH_DEFAULT: Duration = Duration::from_secs(30);

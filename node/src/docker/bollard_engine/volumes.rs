@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerInspectResponse, HealthStatusEnum, Volume, VolumeCreateRequest};
 use bollard::query_parameters::RemoveVolumeOptions;
+use longshore_model::container::SESSION_LABEL;
 
 use super::super::classify::Subject;
 use super::super::{EngineError, VolumeUser};
@@ -58,11 +59,12 @@ impl BollardEngine {
     }
 
     /// Returns an existing volume as it is.
-    pub(crate) async fn create_volume(&self, name: &str) -> Result<VolumeFolder, EngineError> {
+    pub(crate) async fn create_volume(&self, name: &str, session: &str) -> Result<VolumeFolder, EngineError> {
         let connection = self.connect().await?;
         let request = VolumeCreateRequest {
             name: Some(name.to_owned()),
             driver: Some("local".to_owned()),
+            labels: Some([(SESSION_LABEL.to_owned(), session.to_owned())].into()),
             ..Default::default()
         };
         let create = connection.docker.create_volume(request);

@@ -13,11 +13,14 @@ use bollard::models::{
     MountType, MountVolumeOptions, NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
     VolumeCreateRequest,
 };
+use longshore_model::container::ContainerSpec;
 use longshore_model::container::LABEL_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use super::super::NewContainer;
+use super::super::bollard_engine::create_request;
 use super::error::{Refusal, quoted};
 use super::json;
 
@@ -166,6 +169,14 @@ impl Body {
         Ok(decoded)
     }
 
+    /// The request that creates the container of a run.
+    pub(crate) fn of_run(spec: &ContainerSpec) -> Result<Self, Refusal> {
+        let container = NewContainer { name: String::new(), spec: spec.clone(), labels: Default::default() };
+        let request = create_request(&container)
+            .map_err(|reason| Refusal::Value { key: "the options".to_owned(), reason })?;
+        Ok(Self { content: Content::Container(Box::new(request)), missing: Vec::new() })
+    }
+
     /// The body for the engine.
     pub fn encode(&self) -> Vec<u8> {
         let mut tree = self.content.to_tree();
@@ -199,22 +210,22 @@ impl Body {
         }
     }
 
-    /// Named volumes that the container mounts. The engine creates those that are missing, without
-    /// labels. Omits volumes with options of their own.
-    pub(crate) fn mounted_volumes(&self) -> Vec<&str> {
+    /// The named volumes that the container mounts, as the engine would create missing ones.
+    pub(super) fn mounted_volumes(&self) -> Vec<VolumeCreateRequest> {
         let Content::Container(body) = &self.content else { return Vec::new() };
-        let host = body.host_config.as_ref();
-        let binds = host.and_then(|host| host.binds.as_ref()).into_iter().flatten();
-        let bound = binds.filter_map(|bind| bind.split_once(':')).map(|(source, _)| source);
-        let mounts = host.and_then(|host| host.mounts.as_ref()).into_iter().flatten();
-        let plain = mounts.filter(|mount| {
-            let has_options = |options: &MountVolumeOptions| {
-                options.labels.is_some() || options.driver_config.is_some() || options.subpath.is_some()
-            };
-            mount.typ == Some(MountType::VOLUME) && !mount.volume_options.as_ref().is_some_and(has_options)
+        let Some(host) = &body.host_config else { return Vec::new() };
+        let plain = |name: &str| VolumeCreateRequest { name: Some(name.to_owned()), ..Default::default() };
+        let bound = host.binds.iter().flatten().filter_map(|bind| bind.split_once(':'));
+        let bound =
+            bound.map(|(name, _)| VolumeCreateRequest { driver: host.volume_driver.clone(), ..plain(name) });
+        let mounts = host.mounts.iter().flatten().filter(|mount| mount.typ == Some(MountType::VOLUME));
+        let mounted = mounts.filter_map(|mount| {
+            let MountVolumeOptions { labels, driver_config, .. } =
+                mount.volume_options.clone().unwrap_or_default();
+            let (driver, driver_opts) = driver_config.map(|it| (it.name, it.options)).unwrap_or_default();
+            Some(VolumeCreateRequest { labels, driver, driver_opts, ..plain(mount.source.as_ref()?) })
         });
-        let mounted = plain.filter_map(|mount| mount.source.as_deref());
-        bound.chain(mounted).filter(|source| !source.is_empty() && !source.starts_with('/')).collect()
+        bound.chain(mounted).collect()
     }
 
     fn check_labels(&self) -> Result<(), Refusal> {

@@ -11,10 +11,8 @@ use bollard::models::{
     ContainerCreateBody, EndpointSettings, ExecConfig, HostConfig, HostConfigCgroupnsModeEnum as CgroupMode,
     HostConfigIsolationEnum as Isolation, HostConfigLogConfig, NetworkConnectRequest,
 };
-use longshore_model::container::ContainerSpec;
+use longshore_model::container::{ContainerSpec, Resource};
 
-use super::super::NewContainer;
-use super::super::bollard_engine::create_request;
 use super::body::{Body, Content};
 use super::error::{Refusal, quoted};
 use super::request::is_name;
@@ -33,6 +31,8 @@ pub struct References {
     pub containers: BTreeSet<String>,
     /// Volumes. If one exists, [`check_volume`](super::check_volume) must accept it.
     pub volumes: BTreeSet<String>,
+    /// Names or ids of networks, as the client has sent them. Not those that every engine has.
+    pub networks: BTreeSet<String>,
     /// Images that are mounted, not run.
     pub images: BTreeSet<String>,
     /// Paths of the host that must not contain links. Empty for callers with the permission `host`.
@@ -43,9 +43,22 @@ pub struct References {
 }
 
 impl References {
+    pub(crate) fn add_network(&mut self, name: &str) {
+        let is_mode =
+            ["", "bridge", "default", "host", "none"].contains(&name) || name.starts_with("container:");
+        self.networks.extend((!is_mode).then(|| name.to_owned()));
+    }
+
+    /// What can have an owner.
+    pub(crate) fn resources(&self) -> impl Iterator<Item = (Resource, &String)> {
+        let volumes = self.volumes.iter().map(|name| (Resource::Volume, name));
+        volumes.chain(self.networks.iter().map(|name| (Resource::Network, name)))
+    }
+
     /// Adds others.
     pub(crate) fn extend(&mut self, more: Self) {
-        let Self { containers, volumes, images, host_paths, subnets } = more;
+        let Self { containers, volumes, networks, images, host_paths, subnets } = more;
+        self.networks.extend(networks);
         self.containers.extend(containers);
         self.volumes.extend(volumes);
         self.images.extend(images);
@@ -144,18 +157,19 @@ pub fn check(body: &Body, host_paths: Option<HostPaths<'_>>) -> Result<Reference
 /// As [`check`]. Also if the container would share something with another one, which may have
 /// folders or the network of its host.
 pub fn check_run(spec: &ContainerSpec, host_paths: HostPaths<'_>) -> Result<References, Refusal> {
-    let container = NewContainer { name: String::new(), spec: spec.clone(), labels: Default::default() };
-    let request = create_request(&container)
-        .map_err(|reason| Refusal::Value { key: "the options".to_owned(), reason })?;
-    let mut checker = Checker { host_paths: Some(host_paths), found: References::default() };
-    checker.create(&request)?;
-    match checker.found.containers.first() {
-        None => Ok(checker.found),
+    let found = check_options(spec, host_paths)?;
+    match found.containers.first() {
+        None => Ok(found),
         Some(container) => Err(Refusal::confined(
             format!("the container would share resources of the container {container}"),
             "omit --volumes-from, --link, and modes such as container:NAME",
         )),
     }
+}
+
+/// As [`check_run`], but the caller must check the containers in the result.
+pub(crate) fn check_options(spec: &ContainerSpec, host_paths: HostPaths<'_>) -> Result<References, Refusal> {
+    check(&Body::of_run(spec)?, Some(host_paths))
 }
 
 pub(super) struct Checker<'a> {
@@ -211,6 +225,8 @@ impl Checker<'_> {
 
     fn endpoint(&mut self, endpoint: &EndpointSettings) -> Result<(), Refusal> {
         self.links(endpoint.links.as_deref())?;
+        // The engine prefers it to the name.
+        self.found.add_network(endpoint.network_id.as_deref().unwrap_or_default());
         let names = endpoint.driver_opts.iter().flatten().map(|(name, _)| name);
         self.only("--network with driver-opt", names, |name| name.starts_with("com.docker.network.endpoint."))
     }
@@ -228,6 +244,7 @@ impl Checker<'_> {
         let endpoints = networking_config.iter().filter_map(|config| config.endpoints_config.as_ref());
         for (network, endpoint) in endpoints.flatten() {
             self.only("--network", [network], |network| network != "host")?;
+            self.found.add_network(network);
             self.endpoint(endpoint)?;
         }
         Ok(())
@@ -323,6 +340,7 @@ impl Checker<'_> {
 
         // Any other text is the name of a network.
         self.namespace("--network", network_mode.as_deref(), |_| true)?;
+        self.found.add_network(network_mode.as_deref().unwrap_or_default());
         self.namespace("--pid", pid_mode.as_deref(), |_| false)?;
         let is_own = |mode: &str| ["none", "private", "shareable"].contains(&mode);
         self.namespace("--ipc", ipc_mode.as_deref(), is_own)?;

@@ -5,6 +5,8 @@
 
 use longshore_model::access::{Denial, Permission};
 use longshore_model::audit::EventKind;
+use longshore_model::container::{Owner, Resource};
+use longshore_model::control::owner_name;
 use longshore_model::policy::LimitReached;
 use serde_json::{Value, json};
 
@@ -52,6 +54,9 @@ pub enum Refusal {
     /// The caller may only change own volumes or networks. `kind`: `volumes`.
     #[error("{user} may {permission} only own {kind}, and this one belongs to {owner}")]
     NotOwner { user: String, permission: Permission, kind: &'static str, owner: String },
+    /// A volume, a network or a tag of somebody else.
+    #[error("{reason}")]
+    Foreign { reason: String, hint: String },
     /// The caller is no user of the fleet.
     #[error("{message}")]
     Unknown { message: String, hint: String },
@@ -77,6 +82,7 @@ impl Refusal {
             | Self::Unchecked { .. }
             | Self::Confined { .. }
             | Self::NotOwner { .. }
+            | Self::Foreign { .. }
             | Self::Unknown { .. }
             | Self::Policy { .. } => 403,
             // It can succeed later, or never.
@@ -116,9 +122,10 @@ impl Refusal {
                 Some("longshore build .".to_owned())
             }
             Self::Unchecked { user, .. } => Some(can(user, Permission::Engine)),
-            Self::Confined { hint, .. } | Self::Unknown { hint, .. } | Self::Policy { hint, .. } => {
-                Some(hint.clone())
-            }
+            Self::Confined { hint, .. }
+            | Self::Foreign { hint, .. }
+            | Self::Unknown { hint, .. }
+            | Self::Policy { hint, .. } => Some(hint.clone()),
             Self::Unavailable { hint, .. } => hint.clone(),
             Self::Limit(_) => Some("longshore policy show".to_owned()),
             _ => None,
@@ -130,9 +137,11 @@ impl Refusal {
     pub fn event(&self) -> Option<EventKind> {
         match self {
             Self::Policy { event, .. } => Some(*event),
-            Self::Denied(_) | Self::Unchecked { .. } | Self::Confined { .. } | Self::NotOwner { .. } => {
-                Some(EventKind::PermissionDenied)
-            }
+            Self::Denied(_)
+            | Self::Unchecked { .. }
+            | Self::Confined { .. }
+            | Self::Foreign { .. }
+            | Self::NotOwner { .. } => Some(EventKind::PermissionDenied),
             _ => None,
         }
     }
@@ -151,7 +160,31 @@ impl Refusal {
         Self::Engine { status, message: json["message"].as_str().map_or_else(text, str::to_owned) }
     }
 
-    pub(super) fn confined(reason: impl Into<String>, hint: impl Into<String>) -> Self {
+    /// `owner`: `None` if nobody claims it.
+    pub(crate) fn foreign(resource: Resource, name: &str, owner: Option<&Owner>) -> Self {
+        let whose = match owner {
+            Some(Owner { session, user: Some(user) }) if !user.is_empty() => {
+                format!("{} in {session}", owner_name(user))
+            }
+            Some(Owner { session, .. }) => session.clone(),
+            None => "no project or session, and your role is limited to some".to_owned(),
+        };
+        Self::Foreign {
+            reason: format!("the {resource} {} belongs to {whose}", quoted(name)),
+            hint: format!(
+                "use another name, or let an admin add it to `{resource}s` of a [[confine.session]] in the policy"
+            ),
+        }
+    }
+
+    pub(crate) fn foreign_tag(name: &str) -> Self {
+        Self::Foreign {
+            reason: format!("all sessions share the image name {name}, and your role is limited to some"),
+            hint: "let an admin add it to `tags` of a [[confine.session]] in the policy".to_owned(),
+        }
+    }
+
+    pub(crate) fn confined(reason: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::Confined { reason: reason.into(), hint: hint.into() }
     }
 }

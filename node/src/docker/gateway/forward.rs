@@ -15,7 +15,7 @@ use hyper::{HeaderMap, Method, Request as HttpRequest, Response, StatusCode};
 use serde_json::Value;
 
 use super::error::Refusal;
-use super::hidden::{has_hidden_label, without_label};
+
 use super::link::{BoxError, Pieces, ask_for_upgrade, nothing};
 use super::request::{ApiVersion, Request};
 use super::routes::{Payload, Reply};
@@ -116,10 +116,7 @@ pub(crate) async fn client_reply(
     }
     let version = HeaderValue::from_str(&announced.to_string()).expect("a version is a valid header");
     head.headers.insert(API_VERSION, version);
-    if head.status.is_success() && has_hidden_label(request.route) {
-        head.headers.remove(CONTENT_LENGTH);
-        return Ok(Response::from_parts(head, without_label(body)));
-    }
+
     if request.route.path != "/version" || head.status != StatusCode::OK {
         return Ok(Response::from_parts(head, body.map_err(BoxError::from).boxed_unsync()));
     }

@@ -9,9 +9,11 @@
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::Response;
+use hyper::body::Frame;
+use hyper::header::CONTENT_LENGTH;
 
-use super::link::{BoxError, Pieces};
+use super::link::Pieces;
 use super::lookup::OWNER_LABEL;
 use super::routes::Route;
 
@@ -41,14 +43,22 @@ pub(super) struct LabelFilter {
 }
 
 /// Whether replies to such requests have the labels of networks or volumes.
-pub(super) fn has_hidden_label(route: &Route) -> bool {
+fn has_hidden_label(route: &Route) -> bool {
     let paths = ["/networks", "/networks/{network}", "/volumes", "/volumes/{volume}", "/system/df"];
     route.method == "GET" && paths.contains(&route.path)
         || (route.method, route.path) == ("POST", "/volumes/create")
 }
 
-/// The body of a reply without the label.
-pub(super) fn without_label(body: Incoming) -> Pieces {
+/// The reply without the label.
+pub(crate) fn hide_label(route: &Route, mut reply: Response<Pieces>) -> Response<Pieces> {
+    if !reply.status().is_success() || !has_hidden_label(route) {
+        return reply;
+    }
+    reply.headers_mut().remove(CONTENT_LENGTH);
+    reply.map(without_label)
+}
+
+fn without_label(body: Pieces) -> Pieces {
     let mut filter = LabelFilter::new();
     // The last piece can end in what could have become the label.
     let pieces = BodyStream::new(body).map(Some).chain(futures_util::stream::once(async { None }));
@@ -59,7 +69,7 @@ pub(super) fn without_label(body: Incoming) -> Pieces {
         },
         None => Ok(Frame::data(filter.finish())),
     });
-    StreamBody::new(pieces.map(|piece: Result<_, hyper::Error>| piece.map_err(BoxError::from))).boxed_unsync()
+    StreamBody::new(pieces).boxed_unsync()
 }
 
 impl LabelFilter {

@@ -21,6 +21,11 @@ pub(crate) enum ImageUse {
 }
 
 impl ImageUse {
+    /// The name that an image gets.
+    pub(crate) fn new_name(self) -> Option<ImageReference> {
+        if let Self::Named(ImageAction::Tag, name) = self { Some(name) } else { None }
+    }
+
     /// The images of a request that has been decoded.
     ///
     /// # Errors

@@ -1,15 +1,21 @@
 //! Asks the engine about what a request names: whose it is, and whether it can reach the host.
 
-use bollard::models::{ContainerInspectResponse, ExecInspectResponse, ImageInspect, Network, Volume};
+use std::collections::BTreeMap;
+
+use bollard::models::{ContainerInspectResponse, ExecInspectResponse, ImageInspect, Ipam, Volume};
 use longshore_model::container::SESSION_LABEL;
+use longshore_model::container::{Owner, Resource};
 use longshore_model::image::ImageReference;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::body::Body;
 use super::confine::{HostPaths, References};
 use super::error::Refusal;
+use super::error::quoted;
 use super::existing::{check_container, check_volume};
 use super::link::EngineLink;
+use super::request::is_name;
 
 /// The label with the user who created a container, volume or network.
 pub(crate) const OWNER_LABEL: &str = longshore_model::container::ACTOR_LABEL;
@@ -27,6 +33,19 @@ pub(crate) struct FoundContainer {
 }
 
 impl FoundContainer {
+    pub(crate) fn has_label(&self, name: &str) -> bool {
+        self.details.config.iter().flat_map(|config| &config.labels).any(|labels| labels.contains_key(name))
+    }
+
+    /// Lets [`Self::check`] pass the paths of the host for which this holds.
+    pub(crate) fn accept_paths(&mut self, is_accepted: impl Fn(&str) -> bool) {
+        if let Some(mounts) = &mut self.details.mounts {
+            mounts.retain(|it| {
+                it.typ.as_deref() != Some("bind") || !it.source.as_deref().is_some_and(&is_accepted)
+            });
+        }
+    }
+
     /// See [`check_container`].
     pub(crate) fn check(&self, host_paths: HostPaths<'_>) -> Result<References, Refusal> {
         check_container(&self.details, host_paths)
@@ -43,7 +62,6 @@ pub(crate) struct FoundCommand {
 
 /// A volume that exists.
 pub(crate) struct FoundVolume {
-    pub(crate) owner: String,
     details: Volume,
 }
 
@@ -52,6 +70,24 @@ impl FoundVolume {
     pub(crate) fn check(&self, host_paths: HostPaths<'_>) -> Result<Option<String>, Refusal> {
         check_volume(&self.details, host_paths)
     }
+}
+
+/// What the engine says about a volume or a network.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Described {
+    name: String,
+    labels: Option<BTreeMap<String, String>>,
+    #[serde(rename = "IPAM")]
+    ipam: Option<Ipam>,
+}
+
+/// A volume or a network that exists.
+pub(crate) struct FoundResource {
+    /// A client may have called a network by its id.
+    pub(crate) name: String,
+    pub(crate) owner: Option<Owner>,
+    pub(crate) subnets: Vec<String>,
 }
 
 /// The gateway puts these names into paths, so they must be those of [`Request`](super::Request) or
@@ -106,25 +142,42 @@ impl EngineLink {
     /// `None`: it does not exist, and the engine will create it.
     pub(crate) async fn volume(&mut self, name: &str) -> Result<Option<FoundVolume>, Refusal> {
         let details: Option<Volume> = self.look_up(&format!("/volumes/{name}")).await?;
-        Ok(details.map(|details| FoundVolume {
-            owner: details.labels.get(OWNER_LABEL).cloned().unwrap_or_default(),
-            details,
-        }))
+        Ok(details.map(|details| FoundVolume { details }))
     }
 
-    /// Creates a volume with this owner, unless it exists.
-    pub(crate) async fn create_volume(&mut self, name: &str, owner: &str) -> Result<(), Refusal> {
-        if self.volume(name).await?.is_some() {
-            return Ok(());
+    /// Creates the missing volumes of a new container, with these further labels. Otherwise the engine
+    /// would, and they would belong to nobody.
+    pub(crate) async fn create_volumes(
+        &mut self,
+        body: &Body,
+        labels: &[(String, String)],
+    ) -> Result<(), Refusal> {
+        for mut volume in body.mounted_volumes() {
+            let Some(name) = volume.name.as_deref().filter(|name| is_name(name)) else { continue };
+            if self.volume(name).await?.is_none() {
+                volume.labels.get_or_insert_default().extend(labels.iter().cloned());
+                self.create::<IgnoredAny>("/volumes/create", json!(volume).to_string()).await?;
+            }
         }
-        let body = json!({ "Name": name, "Labels": { OWNER_LABEL: owner } }).to_string();
-        self.create::<IgnoredAny>("/volumes/create", body).await.map(drop)
+        Ok(())
     }
 
-    /// The user who created a network. Empty: nobody that the fleet knows.
-    pub(crate) async fn network_owner(&mut self, name: &str) -> Result<String, Refusal> {
-        let details: Network = self.describe(&format!("/networks/{name}")).await?;
-        Ok(details.labels.and_then(|mut labels| labels.remove(OWNER_LABEL)).unwrap_or_default())
+    /// `None`: it does not exist.
+    pub(crate) async fn resource(
+        &mut self,
+        resource: Resource,
+        name: &str,
+    ) -> Result<Option<FoundResource>, Refusal> {
+        if !is_name(name) {
+            let reason = format!("{} is not a name or an id", quoted(name));
+            return Err(Refusal::Value { key: format!("a {resource}"), reason });
+        }
+        let found: Option<Described> = self.look_up(&format!("/{resource}s/{name}")).await?;
+        Ok(found.map(|Described { name, labels, ipam }| FoundResource {
+            name,
+            owner: Owner::of_labels(|name| labels.as_ref()?.get(name)),
+            subnets: ipam.and_then(|it| it.config).into_iter().flatten().filter_map(|it| it.subnet).collect(),
+        }))
     }
 
     /// The names of the local image that a client calls `text`. That can be an id, and the image

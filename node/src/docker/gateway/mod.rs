@@ -27,16 +27,21 @@ mod networks;
 mod query;
 #[cfg(test)]
 mod recorded;
+mod redact;
 mod request;
 mod routes;
+mod services;
 
 pub use body::{BODY_BYTES_MAX, Body, BodyType};
 pub use confine::{HostPaths, References, check, check_run};
 pub use error::Refusal;
 pub use existing::{check_container, check_volume};
 pub(crate) use forward::{Outgoing, client_reply, engine_request, raw_reply};
+pub(crate) use hidden::hide_label;
 pub(crate) use images::ImageUse;
 pub(crate) use link::{EngineLink, Pieces, RawLink};
 pub(crate) use lookup::{FoundContainer, OWNER_LABEL};
+pub(crate) use redact::Redactor;
 pub use request::{ApiVersion, Request};
 pub use routes::{ObjectKind, Payload, ROUTES, Reply, Route};
+pub(crate) use services::{KeyRefusal, check_service};

@@ -171,7 +171,7 @@ pub static ROUTES: &[Route] = &[
     post("/images/prune", Nodes, "filters"),
     get("/images/{image}/json", Read, "manifests platform"),
     get("/images/{image}/history", Read, "platform"),
-    get("/images/{image}/attestations", Read, "platform* statement type*"),
+    get("/images/{image}/attestations", Pull, "platform* statement type*"),
     get("/images/{image}/get", Pull, "platform*").streams(),
     post("/images/{image}/push", Push, "platform tag").streams(),
     post("/images/{image}/tag", Tag, "repo tag"),

@@ -15,7 +15,8 @@ mod positions;
 mod reconcile;
 #[cfg(test)]
 mod recorded_tests;
-mod renewal;
+mod rotation;
+mod trust;
 
 pub(crate) use announce::ProfilePublisher;
 pub(crate) use clock::watch_clock;
@@ -24,4 +25,5 @@ pub(crate) use load_broadcaster::LoadBroadcaster;
 pub(crate) use peers::follow_members;
 pub(crate) use positions::report_positions;
 pub(crate) use reconcile::MembershipReconciler;
-pub(crate) use renewal::renew_certificate;
+pub(crate) use rotation::{lead_rotations, new_user_authority};
+pub(crate) use trust::TrustKeeper;

@@ -186,7 +186,7 @@ impl PartitionRouter {
         value: &mut Blob,
     ) -> Result<(), PartitionRouterError> {
         let mut unpacked = self.packer(namespace).unpack(key, value);
-        if unpacked == Err(UnpackError::NoDictionary) {
+        if matches!(unpacked, Err(UnpackError::NoDictionary | UnpackError::WrongKey)) {
             // The writer's node knew of it sooner.
             self.core.group.read_barrier().await?;
             unpacked = self.packer(namespace).unpack(key, value);

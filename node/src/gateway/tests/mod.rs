@@ -18,6 +18,7 @@ use longshore_api::listener::{BindError, ByteStream};
 use longshore_core::{GroupId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventDetails, EventId};
+use longshore_model::container::{Owner, Resource};
 use longshore_model::policy::{Limit, LimitReached};
 use longshore_raft::transport::BoxFuture;
 use parking_lot::Mutex;
@@ -63,6 +64,10 @@ struct FakeGuard {
 impl Guard for FakeGuard {
     async fn identify(&self, who: Identity, _: Option<&str>, _: Permission) -> Result<Caller, Refusal> {
         Ok(Caller { user_agent: who.user_agent, ..self.caller.clone() })
+    }
+
+    async fn claimants(&self, _: Resource, name: &str) -> Result<Vec<Owner>, Refusal> {
+        Ok(Vec::from_iter((name == "root-pinned").then(|| Owner { session: "billing".into(), user: None })))
     }
 
     async fn report(&self, event: EventDetails) -> Option<EventId> {
@@ -128,6 +133,10 @@ impl GatewayHost for FakeHost {
 
     fn link_in(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         Ok(path.starts_with("/srv/link").then(|| "/srv/link".into()))
+    }
+
+    fn within_project<'a>(&self, _: &'a Path, _: &str) -> Option<&'a Path> {
+        None
     }
 
     fn routes(&self) -> io::Result<Vec<Subnet>> {

@@ -248,6 +248,7 @@ impl<'a> Connection<'a, '_> {
         }
         monitor.set_peers(storage.peers.iter().map(|(id, _)| *id).collect());
         if let Some(observer) = &self.observer {
+            observer.on_identity(&self.node.identity);
             observer.on_peers(me, Arc::new(ObservedPeers(Arc::clone(&monitor))));
         }
         monitor

@@ -22,7 +22,7 @@ use super::run::Running;
 use super::start::Started;
 use crate::core::Core;
 use crate::core::node_store::NodeStore;
-use crate::fleet::membership::renew_certificate;
+use crate::fleet::membership::{TrustKeeper, lead_rotations};
 use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::host::inventory::Inventory;
 use crate::ports::{HostProbe, NodeOptions, Ports, Seed, StartedCommitter};
@@ -77,8 +77,10 @@ pub(super) async fn assemble(
     let base = Box::pin(connection.open(storage, founding)).await?;
 
     base.keep_up_membership(ports.network, seeds, &store);
-    let renewal = renew_certificate(Arc::clone(&base.core), node.identity.clone(), store.clone());
-    run_until_stopped("certificate renewal", &base.tasks, renewal);
+    let (core, transport) = (Arc::clone(&base.core), Arc::clone(&base.transport));
+    let keeper = TrustKeeper { core, identity: node.identity.clone(), store: store.clone(), transport };
+    run_until_stopped("certificates", &base.tasks, keeper.run());
+    run_until_stopped("rotation", &base.tasks, lead_rotations(Arc::clone(&base.core)));
     let last_hour = base.sample_load();
     base.keep_up_ring();
     let cache = base.open_cache(!ports.cache.is_empty()).await?;

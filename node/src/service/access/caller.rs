@@ -59,6 +59,10 @@ impl Service {
     pub(super) fn look_up(&self, proof: &Proof) -> Result<(Actor, Rights), CredentialError> {
         let now = self.core.group.log_time();
         self.core.group.with_state(|state| {
+            // Whoever has stolen the authority could sign one, and ask for the new keys.
+            if matches!(proof, Proof::Certificate { .. }) && state.rotation.stage().is_some() {
+                return Err(CredentialError::Rotating);
+            }
             let actor = proof.actor(&state.access, now)?;
             let rights = state.access.rights(&actor);
             Ok((actor, rights))
@@ -204,7 +208,7 @@ fn way_out(denial: &Denial) -> String {
              `longshore access role ls` lists what each allows"
         ),
         Denial::Session { .. } => {
-            "choose a session with --session; `longshore access whoami` shows which you may use".to_owned()
+            "choose another name with --session or --project; `longshore access whoami` shows which you may use".to_owned()
         }
         Denial::Node { .. } => {
             "choose a node with --on; `longshore access whoami` shows the labels that it must have".to_owned()

@@ -32,10 +32,15 @@ impl Logins for NodeGate {
 }
 
 impl Login for KeyAccess {
-    fn check(&self) -> Result<(), ApiError> {
+    fn check(&self, namespace: &str) -> Result<(), ApiError> {
         let Some(proof) = &self.proof else { return Ok(()) };
         match self.service.look_up(proof) {
-            Ok((_, rights)) if rights.has(Permission::Keys) => Ok(()),
+            Ok((_, rights)) if rights.covers_namespace(namespace) => Ok(()),
+            Ok((user, rights)) if rights.has(Permission::Keys) => {
+                let message =
+                    format!("{user} may not use the namespace {namespace}; the username selects another");
+                Err(ApiError::new(ErrorCode::Denied, message))
+            }
             Ok(_) => Err(ApiError::new(ErrorCode::Denied, "you may no longer use keys")),
             Err(error) => Err(credential_error(error)),
         }

@@ -6,6 +6,7 @@ pub(super) mod caller;
 pub(super) mod control_contact;
 pub(super) mod gate;
 mod key_access;
+mod owners;
 mod proof;
 mod refused_logins;
 pub(super) mod request_rights;
@@ -17,8 +18,8 @@ use std::collections::BTreeSet;
 
 use longshore_api::service::AccessService;
 use longshore_api::types::*;
+use longshore_core::Runtime;
 use longshore_core::access_token::AccessToken;
-use longshore_core::{FormatLevel, Runtime};
 use longshore_macros::service;
 use longshore_model::access::{BUILT_IN, CertificateSerial, Grant, Permission, Permissions, Role, Target};
 use longshore_model::audit::{AccessEdit, EventKind, Subject};
@@ -84,8 +85,8 @@ impl AccessService for Service {
         role: String,
         limits: GrantLimits,
     ) -> Result<UserView, ApiError> {
-        let GrantLimits { sessions, node_labels } = limits;
-        let grant = Grant { role, sessions, nodes: node_labels };
+        let GrantLimits { sessions, node_labels, namespaces } = limits;
+        let grant = Grant { role, sessions, nodes: node_labels, namespaces };
         self.change_access(AccessChange::Grant { user: user.clone(), grant }).await?;
         self.changed_user(&user).await
     }
@@ -222,7 +223,7 @@ impl Service {
 
     /// Proposes a change, and returns the time in its record.
     async fn change_access(&self, change: AccessChange) -> Result<u64, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_4).await.map_err(group_error)?;
+        until_agreed(&self.core, change.level()).await.map_err(group_error)?;
         let unix_ms = Runtime::unix_time_ms();
         let command = AccessCommand { by: self.caller.actor.clone(), unix_ms, change };
         self.propose(Command::Access(Box::new(command))).await?;
@@ -253,9 +254,14 @@ impl Service {
 
 /// One grant for each role, all with these limits.
 fn grants_of(roles: Vec<String>, limits: &GrantLimits) -> Vec<Grant> {
-    let GrantLimits { sessions, node_labels } = limits;
+    let GrantLimits { sessions, node_labels, namespaces } = limits;
     let roles: BTreeSet<String> = roles.into_iter().collect();
-    let grant = |role| Grant { role, sessions: sessions.clone(), nodes: node_labels.clone() };
+    let grant = |role| Grant {
+        role,
+        sessions: sessions.clone(),
+        nodes: node_labels.clone(),
+        namespaces: namespaces.clone(),
+    };
     roles.into_iter().map(grant).collect()
 }
 

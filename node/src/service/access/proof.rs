@@ -67,7 +67,9 @@ pub(super) fn may_be_new(error: CredentialError) -> bool {
         | CredentialError::RemovedUser
         | CredentialError::SocketWithoutUser
         | CredentialError::UnknownUid(_) => true,
-        CredentialError::ExpiredToken | CredentialError::RevokedCertificate => false,
+        CredentialError::ExpiredToken | CredentialError::RevokedCertificate | CredentialError::Rotating => {
+            false
+        }
     }
 }
 
@@ -77,7 +79,7 @@ pub(super) fn credential_error(error: CredentialError) -> ApiError {
         CredentialError::UnknownToken | CredentialError::ExpiredToken => {
             (ErrorCode::Unauthenticated, "`longshore access token create USER` makes a new token".to_owned())
         }
-        CredentialError::RevokedCertificate | CredentialError::RemovedUser => (
+        CredentialError::RevokedCertificate | CredentialError::RemovedUser | CredentialError::Rotating => (
             ErrorCode::Unauthenticated,
             "`longshore access cert create USER` makes a new certificate".to_owned(),
         ),

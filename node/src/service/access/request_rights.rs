@@ -11,6 +11,7 @@ use longshore_model::audit::EventKind;
 use longshore_model::container::ContainerSpec;
 use longshore_model::control::ControlState;
 use longshore_model::operations::{self as model, Kept, OperationKind, SessionId};
+use longshore_model::projects::Project;
 
 use crate::containers::engines::{EngineCall, EngineReply};
 use crate::docker::Container;
@@ -18,7 +19,7 @@ use crate::docker::gateway::{Refusal, check_run};
 use crate::service::Service;
 use crate::service::containers::engines::call_error;
 use crate::service::operations::placing::PlacementRequest;
-use crate::service::policy::checks::{shown_session, unusable_policy};
+use crate::service::policy::checks::unusable_policy;
 use crate::service::views::name_of;
 
 /// The permission that an action needs.
@@ -83,6 +84,16 @@ impl<'a> Existing<'a> {
         }
     }
 
+    pub(super) fn project(of: &'a Project, state: &ControlState) -> Self {
+        Self {
+            kind: "project",
+            name: of.name.to_string(),
+            session: Some(of.name.as_str()),
+            owner: state.access.owner(&of.owner).to_owned(),
+            nodes: of.data.values().copied().chain(of.home).collect(),
+        }
+    }
+
     /// The first reason why these rights do not suffice, with the node that it concerns. `labels`:
     /// those of a node.
     fn check<'l>(
@@ -91,8 +102,14 @@ impl<'a> Existing<'a> {
         permission: Permission,
         labels: impl Fn(NodeId) -> &'l BTreeMap<String, String>,
     ) -> Option<(Denial, NodeId)> {
+        let (session, owner) = (self.session, Some(self.owner.as_str()));
+        if self.nodes.is_empty() {
+            return rights
+                .check(permission, Target { session, node: None, owner })
+                .err()
+                .map(|it| (it, NodeId(0)));
+        }
         self.nodes.iter().find_map(|node| {
-            let (session, owner) = (self.session, Some(self.owner.as_str()));
             let target = Target { session, node: Some(labels(*node)), owner };
             rights.check(permission, target).err().map(|denial| (denial, *node))
         })
@@ -257,25 +274,23 @@ impl Service {
             return Ok(());
         }
         let policy = self.core.policy().map_err(unusable_policy)?;
+        let limits = self.owner_limits(session);
         let checked = check_run(spec, &|path, read_only| policy.may_mount(path, read_only));
-        let Err(refusal) = checked else {
-            spec.confine();
-            return Ok(());
-        };
-        let hint = refusal.hint();
-        let error = match &refusal {
-            Refusal::Confined { .. } if !hosts.is_empty() => return Ok(()),
-            Refusal::Confined { .. } => {
-                let mut details = self.event(EventKind::PermissionDenied);
-                details.session = shown_session(session.as_str());
-                self.refuse(refusal.to_string(), details).await
+        let refusal = match checked {
+            Ok(used) => {
+                if limits.by_user && used.resources().next().is_some() {
+                    self.permit_in(Permission::Run, session).await?;
+                }
+                Box::pin(self.first_foreign(&used, session, &policy)).await?.map(|(.., refusal)| refusal)
             }
-            _ => ApiError::new(ErrorCode::Invalid, refusal.to_string()),
+            Err(refusal) => Some(refusal),
         };
-        Err(match hint {
-            Some(hint) => error.hint(hint),
-            None => error,
-        })
+        match refusal {
+            None => spec.confine(limits),
+            Some(Refusal::Confined { .. } | Refusal::Foreign { .. }) if !hosts.is_empty() => {}
+            Some(refusal) => return Err(self.refuse_in(session, &refusal).await),
+        }
+        Ok(())
     }
 }
 

@@ -9,17 +9,15 @@ use longshore_core::FleetId;
 use longshore_model::control::AuthorityRecord;
 use longshore_raft::transport::user_pki::{PkiError, ServerCertificate, UserAuthority, UserCertificate};
 
+use crate::fleet::membership::new_user_authority;
+
 fn internal(error: PkiError) -> ApiError {
     ApiError::new(ErrorCode::Internal, error.to_string())
 }
 
 /// Creates the authority of a fleet.
 pub(in crate::service) fn create(fleet: FleetId) -> Result<AuthorityRecord, ApiError> {
-    let authority = UserAuthority::create(fleet).map_err(internal)?;
-    Ok(AuthorityRecord {
-        certificate_pem: authority.certificate_pem().into_bytes(),
-        key_pem: authority.key_pem().as_bytes().to_vec(),
-    })
+    new_user_authority(fleet).map_err(internal)
 }
 
 fn restore(record: &AuthorityRecord) -> Result<UserAuthority, ApiError> {

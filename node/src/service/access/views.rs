@@ -10,6 +10,7 @@ pub(super) fn grant_views(grants: &[Grant]) -> Vec<GrantView> {
         role: grant.role.clone(),
         sessions: grant.sessions.clone(),
         node_labels: grant.nodes.clone(),
+        namespaces: grant.namespaces.clone(),
     };
     grants.iter().map(view).collect()
 }

@@ -51,8 +51,7 @@ impl RegistryService for Service {
             return invalid(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes"));
         }
         self.linearize().await?;
-        let authority =
-            self.core.group.with_state(|state| state.fleet.as_ref().map(|fleet| fleet.authority.clone()));
+        let authority = self.core.group.with_state(|state| state.data_key().map(|(_, key)| key.clone()));
         let authority =
             authority.ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
         let sealed = seal(&authority, &registry, &login.username, &login.password);

@@ -21,6 +21,7 @@ const PAGE_DEFAULT: u32 = 100;
 impl KeyService for Service {
     async fn get_key(&self, namespace: String, key: Vec<u8>) -> Result<Option<KeyValue>, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
+        self.permit_namespace(&namespace).await?;
         let verb = counted(&namespace, KeyVerb::Get);
         let found =
             self.measured(verb, async { self.router.get(namespace, key).await.map_err(router_error) });
@@ -37,6 +38,7 @@ impl KeyService for Service {
         condition: KeyCondition,
     ) -> Result<KeySetView, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
+        self.permit_namespace(&namespace).await?;
         check_value(&value).map_err(key_error)?;
         let lifetime = match lifetime {
             KeyLifetime::Forever => Lifetime::Forever,
@@ -61,6 +63,7 @@ impl KeyService for Service {
         condition: KeyCondition,
     ) -> Result<KeyDeletedView, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
+        self.permit_namespace(&namespace).await?;
         let command = KeyCommand::Delete { namespace, key, condition: condition_of(condition) };
         match self.change_key(command).await? {
             KeyReply::Deleted { version } => Ok(KeyDeletedView { deleted: version.is_some(), version }),
@@ -70,6 +73,7 @@ impl KeyService for Service {
 
     async fn scan_keys(&self, namespace: String, query: KeyScanQuery) -> Result<KeyPageView, ApiError> {
         check_namespace(&namespace).map_err(key_error)?;
+        self.permit_namespace(&namespace).await?;
         let KeyScanQuery { prefix, after, limit, values } = query;
         let limit = limit.unwrap_or(PAGE_DEFAULT);
         let scan = Scan { namespace, partition: None, prefix, after, limit, with_values: values };

@@ -28,7 +28,12 @@ impl NamespaceService for Service {
     async fn list_namespaces(&self) -> Result<Vec<NamespaceView>, ApiError> {
         self.linearize().await?;
         let all: Vec<(String, NamespaceSettings)> = self.core.group.with_state(|state| {
-            state.namespaces.iter().map(|(name, settings)| (name.to_owned(), settings.clone())).collect()
+            state
+                .namespaces
+                .iter()
+                .filter(|(name, _)| self.caller.rights.covers_namespace(name))
+                .map(|(name, settings)| (name.to_owned(), settings.clone()))
+                .collect()
         });
         let mut views = Vec::with_capacity(all.len());
         for (name, settings) in all {
@@ -38,6 +43,7 @@ impl NamespaceService for Service {
     }
 
     async fn inspect_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {
+        self.permit_namespace(&name).await?;
         self.linearize().await?;
         self.shown_namespace(name).await
     }
@@ -100,7 +106,8 @@ impl NamespaceService for Service {
             state.namespaces.iter().for_each(|(name, _)| _ = all.entry(name.to_owned()).or_default());
             silent.into_iter().map(|node| name_of(state, node)).collect()
         });
-        let mut all: Vec<_> = all.into_iter().collect();
+        let mut all: Vec<_> =
+            all.into_iter().filter(|(name, _)| self.caller.rights.covers_namespace(name)).collect();
         all.sort_by_key(|(_, one)| {
             std::cmp::Reverse(one.recent.hits + one.recent.misses + one.recent.writes)
         });

@@ -13,6 +13,7 @@ use longshore_core::membership::{
 use longshore_core::{NodeId, Runtime};
 use longshore_macros::service;
 use longshore_model::access::Permission;
+use longshore_model::audit::EventKind;
 use longshore_model::control::Command;
 
 use super::Service;
@@ -42,6 +43,7 @@ impl NodeService for Service {
         self.linearize().await?;
         let id = self.resolve(&node)?;
         self.permit_nodes(Permission::Nodes, None, [id]).await?;
+        self.permit_labels(&update).await?;
         let change = self.change_of(update)?;
         if change.availability.as_ref().is_some_and(|order| order.availability != Availability::Active) {
             self.check_others_reachable(id)?;
@@ -133,5 +135,32 @@ fn availability_of(wanted: NodeAvailability) -> Availability {
         NodeAvailability::Active => Availability::Active,
         NodeAvailability::Paused => Availability::Paused,
         NodeAvailability::Draining => Availability::Draining,
+    }
+}
+
+impl Service {
+    /// Labels that limit roles decide where other users may work.
+    async fn permit_labels(&self, update: &NodeUpdate) -> Result<(), ApiError> {
+        let limits_roles = |label: &&String| {
+            self.core.group.with_state(|state| {
+                let of_tokens = state.access.tokens().flat_map(|(_, token)| token.grants.iter().flatten());
+                state
+                    .access
+                    .users()
+                    .flat_map(|(_, user)| &user.grants)
+                    .chain(of_tokens)
+                    .any(|it| it.nodes.contains_key(*label))
+            })
+        };
+        if self.caller.rights.has_without_limits(Permission::Nodes) {
+            return Ok(());
+        }
+        let Some(label) = update.label_add.keys().chain(&update.label_rm).find(limits_roles) else {
+            return Ok(());
+        };
+        let why = format!(
+            "the label {label} limits the roles of users, so only a role without limits may change it"
+        );
+        Err(self.refuse(why, self.event(EventKind::PermissionDenied)).await)
     }
 }

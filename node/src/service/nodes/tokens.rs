@@ -28,6 +28,10 @@ impl TokenService for Service {
             );
         }
         let uses_max = request.uses.unwrap_or(1);
+        // The token names the authority, which a rotation may just have replaced.
+        if self.core.group.with_state(|state| state.rotation.number > 0) {
+            self.linearize().await?;
+        }
         let record = self.core.group.with_state(|s| s.fleet.as_ref().map(|f| f.authority.clone()));
         let record = record.ok_or_else(|| {
             ApiError::new(ErrorCode::Busy, "this node has not caught up with the fleet yet")

@@ -1,19 +1,31 @@
 //! Build contexts of this node: receives them from clients, lists them, and finds them.
 
+use std::collections::VecDeque;
+
 use data_encoding::BASE64;
 use futures_util::StreamExt;
 use longshore_api::service::{ApiStream, BuildContextService};
 use longshore_api::types::*;
 use longshore_macros::service;
+use longshore_model::access::Permission;
 use longshore_model::build::ExtraBuildOptions;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{BuildArg, BuildContext, BuildSpec, Builder};
 use longshore_storage::{BlobDigest, BlobError, BlobInfo};
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use crate::containers::builds::ContextError;
 use crate::core::credentials::seal_secret;
 use crate::service::Service;
+
+/// Most uploads that a node remembers. A client sends the others again.
+const UPLOADS_MAX: usize = 4_096;
+
+/// What limited users have sent to this node, each with the user's label. A digest alone would give
+/// them the files of another project.
+#[derive(Debug, Default)]
+pub(in crate::service) struct Uploads(Mutex<VecDeque<(String, BlobDigest)>>);
 
 fn view(info: BlobInfo) -> ContextView {
     ContextView { digest: info.digest.to_string(), bytes: info.bytes }
@@ -84,7 +96,7 @@ impl BuildContextService for Service {
     }
 
     async fn find_context(&self, digest: String) -> Result<ContextView, ApiError> {
-        let found = self.work.contexts.claim(parse_digest(&digest)?).await.map_err(context_error)?;
+        let found = self.claim_context(&digest).await?;
         found.map(view).ok_or_else(|| no_context(&digest))
     }
 
@@ -109,11 +121,30 @@ impl BuildContextService for Service {
             upload.push(&piece?).await.map_err(context_error)?;
         }
         let saved = upload.finish(None).await.map_err(context_error)?;
+        if let Some(saved) = saved.as_ref().filter(|saved| !self.may_use_context(saved.digest)) {
+            let (upload, mut all) = ((self.owner_label(), saved.digest), self.uploads.0.lock());
+            all.truncate(UPLOADS_MAX - 1);
+            all.push_front(upload);
+        }
         saved.map(view).ok_or_else(|| ApiError::new(ErrorCode::Internal, "the build context was not stored"))
     }
 }
 
 impl Service {
+    fn may_use_context(&self, digest: BlobDigest) -> bool {
+        let upload = (self.owner_label(), digest);
+        self.caller.rights.has_without_limits(Permission::Build) || self.uploads.0.lock().contains(&upload)
+    }
+
+    async fn claim_context(&self, digest: &str) -> Result<Option<BlobInfo>, ApiError> {
+        match parse_digest(digest)? {
+            digest if self.may_use_context(digest) => {
+                self.work.contexts.claim(digest).await.map_err(context_error)
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// Reads a build request. Its context must be on this node.
     pub(super) async fn build_spec(&self, request: BuildRequest) -> Result<BuildSpec, ApiError> {
         let digest = request.context.clone();
@@ -123,7 +154,7 @@ impl Service {
 
     /// A context that this node has. It is kept until a record can name it.
     pub(in crate::service) async fn context_named(&self, digest: &str) -> Result<BuildContext, ApiError> {
-        let found = self.work.contexts.claim(parse_digest(digest)?).await.map_err(context_error)?;
+        let found = self.claim_context(digest).await?;
         Ok(BuildContext {
             bytes: found.ok_or_else(|| no_context(digest))?.bytes,
             ..unsent(digest, self.core.me)?
@@ -160,8 +191,7 @@ impl Service {
     /// The options that release 0.3.0 added, with sealed secrets.
     fn extra_options(&self, request: &BuildRequest) -> Result<ExtraBuildOptions, ApiError> {
         let invalid = |error: String| ApiError::new(ErrorCode::Invalid, error);
-        let authority =
-            self.core.group.with_state(|state| state.fleet.as_ref().map(|fleet| fleet.authority.clone()));
+        let authority = self.core.group.with_state(|state| state.data_key().map(|(_, key)| key.clone()));
         let secret = |given: &SecretValue| {
             let value = BASE64.decode(given.value.as_bytes()).map(Zeroizing::new);
             let value = value.map_err(|_| invalid(format!("the secret {:?} is not base64", given.id)))?;

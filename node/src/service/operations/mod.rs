@@ -85,6 +85,7 @@ impl OperationService for Service {
             self.linearize().await?;
         }
         let policy = self.authorize(&requested.kind(), &session).await?;
+        self.permit_tags(&requested.kind(), &session).await?;
         // Other options than those of a confined container can reach the host.
         let need = match &requested {
             RequestedWork::Run(run) if !run.container.is_confined() => Permission::Host,
@@ -384,6 +385,7 @@ impl Service {
 
     /// Checks what an operation works on, as if the client had just requested it.
     async fn permit_again(&self, of: &mut model::Operation) -> Result<(), ApiError> {
+        self.permit_tags(&of.kind, &of.session).await?;
         let need = needed_again(&of.kind);
         let containers = match &mut of.kind {
             OperationKind::Run(run) => return self.confine(&mut run.container, &of.session).await,

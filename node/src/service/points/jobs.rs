@@ -2,9 +2,9 @@
 
 use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
-use longshore_model::access::Permission;
+use longshore_model::access::{Permission, Target};
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{RunPlan, SESSION_BYTES_MAX, SessionId};
+use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
 
 use super::sessions::session_error;
@@ -77,13 +77,13 @@ impl Service {
     ) -> Result<JobPlan, ApiError> {
         // The containers that it stops may belong to other users.
         let is_harmless = asked.kind == JobKind::Point && asked.consistency != Some(PointConsistency::Stop);
-        let need = if is_harmless { Permission::Run } else { Permission::Admin };
+        let need = if is_harmless { Permission::Run } else { Permission::Restore };
         self.permit_in(need, &name).await?;
         self.linearize().await?;
         if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {
             self.tend_project(&name).await;
         }
-        let draft = match asked.kind {
+        let mut draft = match asked.kind {
             JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked)?,
             JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,
             JobKind::Move => self.draft_move(self.known_session(&name, false).await?, &asked)?,
@@ -92,6 +92,7 @@ impl Service {
             JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
         };
         self.check_project(&draft).await?;
+        self.permit_draft(need, &mut draft).await?;
         if let Some(job) = self.hasten(&draft.info, &asked).await? {
             let name = (!asked.dry_run).then(|| job_name(job.id));
             return Ok(JobPlan { job: name, ..self.plan_of(&draft, job.target)? });
@@ -110,9 +111,11 @@ impl Service {
             let why = format!("{} does not respond", self.node_name(job.node()));
             self.change_session(draft.name(), "cancel", SessionChange::Cancel { job: job.id, why }).await?;
         }
+        let is_free = asked.to.is_none()
+            && self.caller.rights.node_labels(need, draft.name().as_str()) == [Default::default()];
         let request = JobRequest {
             is_bounded: false.into(),
-            may_retarget: asked.to.is_none() && matches!(asked.kind, JobKind::Move | JobKind::Failover),
+            may_retarget: is_free && matches!(asked.kind, JobKind::Move | JobKind::Failover),
             checked: Some((draft.home()?, draft.info.session.version)),
             task: draft.task,
             source: draft.source.map(|(point, _)| point),
@@ -120,6 +123,36 @@ impl Service {
         };
         plan.job = Some(self.begin(&draft.info.session.name, request).await?);
         Ok(plan)
+    }
+
+    /// Leaves the targets that the client may use. A copy is checked as a new run is; other jobs
+    /// bring back what the fleet has run already.
+    async fn permit_draft(&self, need: Permission, draft: &mut Draft) -> Result<(), ApiError> {
+        let is_copy = matches!(draft.task, Task::Copy | Task::Test);
+        let reaches_host = is_copy && draft.runs.iter().any(|run| !run.spec.container.is_confined());
+        let need = if reaches_host { Permission::Host } else { need };
+        // The name of a test's session is not the client's choice.
+        let name =
+            draft.source.as_ref().filter(|_| draft.task == Task::Test).map(|(_, view)| view.session.clone());
+        let name = name.unwrap_or_else(|| draft.name().to_string());
+        let mut allowed = draft.targets.clone();
+        self.core.group.with_state(|state| {
+            allowed.retain(|node| {
+                let node = state.membership.get(*node).map(|it| &it.profile.labels);
+                self.caller.rights.check(need, Target { session: Some(&name), node, owner: None }).is_ok()
+            })
+        });
+        if allowed.is_empty() {
+            self.permit_nodes(need, Some(&name), draft.targets.clone()).await?;
+        }
+        draft.targets = allowed;
+        if is_copy {
+            for run in &draft.runs {
+                let spec = RunSpec { container: run.spec.container.unpinned(), ..run.spec.clone() };
+                self.authorize(&OperationKind::Run(Box::new(spec)), draft.name()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Containers of a project only run while the project is deployed.
@@ -284,7 +317,7 @@ impl Service {
                 (info, newest.ok_or_else(|| none().hint(hint))?)
             }
         };
-        self.permit_in(Permission::Admin, &info.session.name).await?;
+        self.permit_in(Permission::Restore, &info.session.name).await?;
         Ok((info, point))
     }
 

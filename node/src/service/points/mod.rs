@@ -63,7 +63,7 @@ impl PointService for Service {
             return confirmed.export_point(id, as_tar).await;
         }
         let (info, point) = self.known_point(&id).await?;
-        self.permit_in(Permission::Admin, &info.session.name).await?;
+        self.permit_in(Permission::Restore, &info.session.name).await?;
         let pieces = self.work.points.export(&point, as_tar).await.map_err(failed)?;
         self.record_in(&info.session.name, &format!("export {}", point.id)).await;
         let warn =
@@ -81,7 +81,7 @@ impl PointService for Service {
             let code = if failure.may_pass { ErrorCode::Conflict } else { ErrorCode::Invalid };
             ApiError::new(code, failure.text).hint("nothing was changed")
         })?;
-        self.permit_in(Permission::Admin, &imported.session).await?;
+        self.permit_in(Permission::Restore, &imported.session).await?;
         let (source, target) = (Some(imported.point.clone()), Some(self.core.me));
         let request = JobRequest {
             task: Task::Import,
@@ -132,7 +132,7 @@ impl Service {
         let confirmed = self.confirmed().await?;
         let this = confirmed.as_ref().unwrap_or(self);
         let (info, point) = this.known_point(id).await?;
-        this.permit_in(Permission::Admin, &info.session.name).await?;
+        this.permit_in(Permission::Restore, &info.session.name).await?;
         let change = SessionChange::Points { points: vec![point.id], change };
         this.change_session(&info.session.name, &format!("{verb} {}", point.id), change).await?;
         Ok((info, point))

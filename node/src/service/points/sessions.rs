@@ -4,7 +4,7 @@ use longshore_api::service::SessionService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_macros::service;
-use longshore_model::access::{Permission, Target};
+use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::{RunSpec, SessionId, Upkeep};
 use longshore_model::sessions::*;
@@ -48,7 +48,7 @@ impl SessionService for Service {
         let failover = failover_change(&edit, before.as_ref().map(|info| &info.session))?;
         let loses = (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some();
         if stops || loses || failover.is_some() {
-            self.permit_in(Permission::Admin, &name).await?;
+            self.permit_in(Permission::Restore, &name).await?;
         }
         if let Some(Some(_)) = failover {
             self.check_guard(before.as_ref()).await?;
@@ -77,7 +77,7 @@ impl SessionService for Service {
             return confirmed.remove_session(name, force).await;
         }
         let name = parse_session(&name)?;
-        self.permit_in(Permission::Admin, &name).await?;
+        self.permit_in(Permission::Restore, &name).await?;
         let info = self.known_session(&name, false).await?;
         self.change_session(&name, "remove", SessionChange::Remove { force }).await?;
         self.tell_guard(Some(&info).filter(|info| info.session.failover.is_some())).await;
@@ -105,7 +105,7 @@ impl SessionService for Service {
             return confirmed.cancel_job(name).await;
         }
         let name = parse_session(&name)?;
-        self.permit_in(Permission::Admin, &name).await?;
+        self.permit_in(Permission::Restore, &name).await?;
         let job = self.known_session(&name, false).await?.session.job;
         let job = job.ok_or_else(|| ApiError::new(ErrorCode::Conflict, format!("{name} has no job")))?;
         let why = format!("cancelled by {}", self.caller.actor);
@@ -167,10 +167,6 @@ pub(super) fn session_error(name: &SessionId, error: SessionError) -> ApiError {
 impl Service {
     pub(super) async fn until_sessions_are_known(&self) -> Result<(), ApiError> {
         until_agreed(&self.core, FormatLevel::V0_10).await.map_err(group_error)
-    }
-
-    pub(super) async fn permit_in(&self, permission: Permission, name: &SessionId) -> Result<(), ApiError> {
-        self.permit(permission, Target { session: Some(name.as_str()), ..Target::default() }).await
     }
 
     pub(in crate::service) async fn session(

@@ -3,6 +3,7 @@
 pub(super) mod checks;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use longshore_api::service::{EngineService, PolicyService};
@@ -14,7 +15,9 @@ use longshore_model::authorization::authorize;
 use longshore_model::control::{Command, PolicyChange, PolicyCommand, PolicyRecord, Reply};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{Operation, OperationFilter, OperationKind, Upkeep};
-use longshore_model::policy::{CompiledPolicy, FORMAT, ImageAction, Policy, PolicyError, decide, suggest};
+use longshore_model::policy::{
+    CompiledPolicy, FORMAT, ImageAction, Policy, PolicyError, decide, suggest, suggest_sessions,
+};
 
 use super::{Service, group_error};
 use crate::core::credentials::allowed;
@@ -71,7 +74,10 @@ impl PolicyService for Service {
 
     async fn set_policy(&self, update: PolicyUpdate) -> Result<PolicyView, ApiError> {
         let PolicyUpdate { document, if_revision, note } = update;
-        self.parse_policy(&document).await?;
+        // An older node could not read it, and would refuse all changes.
+        if !self.parse_policy(&document).await?.sessions.0.is_empty() {
+            until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
+        }
         let change = PolicyChange::Set { format: FORMAT as u32, toml: document };
         self.change_policy(change, if_revision, note).await
     }
@@ -132,7 +138,18 @@ impl PolicyService for Service {
             .iter()
             .filter_map(|container| container.image.parse::<ImageReference>().ok());
         let images = running.chain(kept.iter().map(|kept| kept.spec.container.image.clone()));
-        Ok(PolicySuggestion { document: suggest(images), missing: containers.missing })
+        let limited: BTreeSet<String> = self.core.group.with_state(|state| {
+            let grants = state.access.users().flat_map(|(_, user)| &user.grants);
+            let grants = grants.filter(|it| {
+                state.access.role(&it.role).is_some_and(|it| it.permissions.has(Permission::Run))
+            });
+            grants.flat_map(|grant| grant.sessions.clone()).collect()
+        });
+        let mut document = suggest(images);
+        if !limited.is_empty() && self.core.formats.agreed() >= FormatLevel::V0_17 {
+            document += &suggest_sessions(&limited);
+        }
+        Ok(PolicySuggestion { document, missing: containers.missing })
     }
 }
 

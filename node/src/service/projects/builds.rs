@@ -9,6 +9,7 @@ use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::container::{BaseImages, ComposeSetup};
 use longshore_model::image::ImageReference;
+use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, HostState, Project};
 
 use super::images::LOOKUPS_AT_ONCE;
@@ -39,9 +40,27 @@ pub(super) fn built_name<'a>(
     builds: impl IntoIterator<Item = &'a ServiceBuild>,
     bases: &BaseImages,
 ) -> String {
-    let words: Vec<&str> =
-        owner.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
-    format!("{}:{}", words.join("-").to_lowercase(), tag_of(builds, bases))
+    format!("{}:{}", repository(owner), tag_of(builds, bases))
+}
+
+fn repository(owner: &str) -> String {
+    let words = owner.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+    Vec::from_iter(words).join("-").to_lowercase()
+}
+
+/// Whether an image is named after the project and one of its services.
+pub(super) fn is_built_name(
+    image: &ImageReference,
+    project: &SessionId,
+    services: &[model::Service],
+) -> bool {
+    let name = image.name();
+    let Some(name) = name.strip_prefix("docker.io/library/").map(repository) else { return false };
+    services
+        .iter()
+        .map(|it| &*it.name)
+        .chain(["base"])
+        .any(|it| name == repository(&format!("{project}-{it}")))
 }
 
 pub(super) fn builds_of(request: &ServiceRequest) -> impl Iterator<Item = &ServiceBuild> + Clone {

@@ -60,7 +60,7 @@ fn depends_on(service: &Service, other: &Service) -> bool {
     service.needs.iter().any(|(name, _)| *name == other.name)
 }
 
-fn words(service: &Service) -> impl Iterator<Item = &str> {
+pub(super) fn words(service: &Service) -> impl Iterator<Item = &str> {
     texts(service).flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)))
 }
 
@@ -177,6 +177,7 @@ fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
             (before.copies != new.copies).then(|| format!("replicas {} -> {}", copies(before), copies(new))),
         );
         details.extend((before.published != new.published).then(|| "ports".to_owned()));
+        details.extend((before.walls != new.walls).then(|| "allowed projects".to_owned()));
         details.extend((before.places != new.places).then(|| "placement".to_owned()));
     }
     let change = match (before, outdated) {

@@ -10,9 +10,12 @@ use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionI
 use longshore_model::projects::Patience;
 use longshore_model::projects::{self as model, *};
 
-use super::builds::builds_of;
+use super::builds::{builds_of, is_built_name};
+use super::confining::Deployer;
 use super::data::{DataPlan, share_sources};
+use super::walls;
 use super::{changes, compose, conflict, invalid, neighbours, networks, project_error};
+use crate::core::credentials::keep_sealed;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
@@ -50,26 +53,30 @@ impl Service {
     pub(super) async fn begin_deploy(
         &self,
         name: &str,
-        request: DeployRequest,
+        mut request: DeployRequest,
     ) -> Result<DeployView, ApiError> {
         let name: SessionId = name.parse().map_err(invalid)?;
-        let builds = request
-            .services
-            .iter()
-            .any(|service| builds_of(service).next().is_some())
-            .then_some(Permission::Build);
-        let permissions: Vec<Permission> =
-            [Permission::Run, Permission::Host].into_iter().chain(builds).collect();
-        self.permit_project(&permissions, name.as_str()).await?;
+        self.permit_in(Permission::Run, &name).await?;
+        let deployer = self.deployer(&name)?;
+        if deployer.limits.is_some() {
+            // It could name any folder of the host.
+            request.checkout = None;
+        } else if request.services.iter().any(|service| builds_of(service).next().is_some()) {
+            self.permit_in(Permission::Build, &name).await?;
+        }
         if request.services.len() > SERVICES_MAX {
             return Err(invalid("a project has 1 to 100 services"));
         }
         // A node of an earlier release would delete the anonymous volumes of a replaced container.
         until_agreed(&self.core, FormatLevel::V0_15).await.map_err(group_error)?;
+        let has_walls = until_agreed(&self.core, FormatLevel::V0_17).await;
+        if deployer.limits.is_some() || request.services.iter().any(|it| it.allow.is_some()) {
+            has_walls.map_err(group_error)?;
+        }
         self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {
-            let (deployment, policy, view) = self.prepare_deploy(&name, &request).await?;
+            let (deployment, policy, view) = self.prepare_deploy(&name, &request, &deployer).await?;
             if request.dry_run {
                 return Ok(view);
             }
@@ -88,6 +95,7 @@ impl Service {
         &self,
         name: &SessionId,
         request: &DeployRequest,
+        deployer: &Deployer,
     ) -> Result<(Deployment, PolicyResult, DeployView), ApiError> {
         self.linearize().await?;
         // Read before the values, so that a secret which changes meanwhile counts as new.
@@ -107,7 +115,8 @@ impl Service {
                 "give this one another name with --project, or replace that one with --take-over",
             ));
         }
-        let mut services = self.read_services(name, request, known).await?;
+        let mut services =
+            Box::pin(self.permitted_services((name, request), deployer, (known, &all))).await?;
         let (policy, must_pin) = self.authorize_services(name, &services).await?;
         let (after, origin) = (known.map_or(0, |it| it.revision), request.origin.clone());
         let is_of_0_15 = true.into();
@@ -119,12 +128,13 @@ impl Service {
         let others = neighbours::others(name, &all);
         let chosen = (&mut deployment, request.on.is_some());
         let mut node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
-        let is_free = deployment.home.is_none() && deployment.found.is_empty();
+        let is_free = deployment.home.is_none() && deployment.found.is_empty() && deployer.labels.is_empty();
         let is_ready = self.work.projects.hosts().state(self.core.me) == HostState::Ready;
         if is_free && is_ready && data.prefers_this_host() {
             node = *deployment.home.insert(self.core.me);
         }
         self.check_host(&mut data, &mut deployment, &mut services).await?;
+        self.permit_host_of(name, deployer, &deployment, &services).await?;
         let mut notes = self.pin_images(&mut services, known, node).await;
         notes.extend(self.compose_notes(request, &services, node).await);
         if let Some(it) =
@@ -156,6 +166,9 @@ impl Service {
         set_versions(&mut deployment.services);
         deployment.check(name).map_err(|error| project_error(name, error))?;
         check_unique(name, &deployment.services, &all)?;
+        let open = walls::still_open(name, &deployment.services, &all).into_iter();
+        let open = open.filter(|_| self.core.formats.agreed() >= FormatLevel::V0_17);
+        let notes = notes.chain(open.map(|(what, remedy)| format!("{what}; {remedy}")));
         let new = deployment.services.iter().filter(|it| !it.setup().compose.is_left_alone);
         let changes = changes::changes_of(new, info).into_iter().chain(left).collect();
         Ok((
@@ -169,6 +182,31 @@ impl Service {
                 folders: data.folders,
             },
         ))
+    }
+
+    /// The services of a request, with their walls and the limits of the client.
+    async fn permitted_services(
+        &self,
+        (name, request): (&SessionId, &DeployRequest),
+        deployer: &Deployer,
+        (known, all): (Option<&Project>, &[ProjectInfo]),
+    ) -> Result<Vec<model::Service>, ApiError> {
+        let mut services = self.read_services(name, request, known).await?;
+        self.mark_services(deployer, &mut services, known);
+        if self.core.formats.agreed() >= FormatLevel::V0_17 {
+            walls::set(&mut services, request, known)?;
+        }
+        walls::check_names(name, &services, all)?;
+        if let Some(project) = known {
+            self.core.group.with_state(|state| keep_sealed(state, &mut services, project));
+            if deployer.limits.is_some() {
+                self.permit_takeover(project).await?;
+            }
+        }
+        if deployer.limits.is_some() {
+            self.confine_services(name, &services, all).await?;
+        }
+        Ok(services)
     }
 
     /// `None`: the fleet has nodes that do not know the setting, and the request needs none.
@@ -189,9 +227,11 @@ impl Service {
         name: &SessionId,
         services: &[model::Service],
     ) -> Result<(PolicyResult, BTreeSet<String>), ApiError> {
+        let may_build = self.core.policy().is_ok_and(|policy| policy.sessions().may_build(name.as_str()));
         let (mut result, mut must_pin) = (PolicyResult::default(), BTreeSet::new());
         for service in services {
-            for build in service.setup().builds().cloned().collect::<Vec<_>>() {
+            for mut build in service.setup().builds().cloned().collect::<Vec<_>>() {
+                build.tags.retain(|tag| !(may_build && is_built_name(tag, name, services)));
                 self.authorize(&OperationKind::Build(Box::new(build)), name).await?;
             }
             let run =

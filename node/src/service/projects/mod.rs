@@ -5,6 +5,7 @@
 mod builds;
 mod changes;
 mod compose;
+mod confining;
 mod data;
 mod deploying;
 mod images;
@@ -17,11 +18,12 @@ mod secrets;
 mod services;
 mod stores;
 mod views;
+mod walls;
 
 use longshore_api::service::ProjectService;
 use longshore_api::types::*;
 use longshore_macros::service;
-use longshore_model::access::{Permission, Target};
+use longshore_model::access::Permission;
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{ProjectChange, ProjectError, ProjectInfo, ProjectReply};
 
@@ -76,9 +78,9 @@ impl ProjectService for Service {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.remove_project(name, removal).await;
         }
-        self.permit_project(&[Permission::Stop, Permission::Host], &name).await?;
-        let before = self.inspect_project(name.clone()).await?;
-        let name: SessionId = name.parse().map_err(invalid)?;
+        let name: SessionId = name.parse().map_err(|_| no_project(&name))?;
+        self.permit_in(Permission::Stop, &name).await?;
+        let before = self.inspect_project(name.to_string()).await?;
         let policy = PolicyResult { may_lack_event: true, ..PolicyResult::default() };
         let change = ProjectChange::Remove { forgets_data: removal.forget_data };
         self.change_project(&name, change, policy).await?.map_err(|error| project_error(&name, error))?;
@@ -94,23 +96,16 @@ impl ProjectService for Service {
         self.store_secret(name, &new.value).await
     }
 
+    async fn share_secret(&self, name: String, sharing: SecretSharing) -> Result<SecretView, ApiError> {
+        self.store_sharing(name, sharing.projects).await
+    }
+
     async fn remove_secret(&self, name: String) -> Result<SecretView, ApiError> {
         self.delete_secret(name).await
     }
 }
 
 impl Service {
-    /// A project can run on every node, and opens ports on all of them.
-    async fn permit_project(&self, permissions: &[Permission], name: &str) -> Result<(), ApiError> {
-        let nodes: Vec<_> =
-            self.core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
-        for permission in permissions {
-            self.permit(*permission, Target { session: Some(name), ..Target::default() }).await?;
-            self.permit_nodes(*permission, Some(name), nodes.clone()).await?;
-        }
-        Ok(())
-    }
-
     async fn project_named(&self, name: &str) -> Result<ProjectInfo, ApiError> {
         let session: SessionId = name.parse().map_err(|_| no_project(name))?;
         self.router.project(&session).await.map_err(router_error)?.ok_or_else(|| no_project(name))

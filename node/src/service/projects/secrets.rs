@@ -3,6 +3,7 @@
 use data_encoding::BASE64;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
+use longshore_model::access::{check_patterns, matches_any};
 use longshore_model::container::SecretMount;
 use longshore_model::control::{Command, ControlState, SECRET_BYTES_MAX, SecretCommand};
 use longshore_model::projects::ProjectInfo;
@@ -10,6 +11,7 @@ use zeroize::Zeroizing;
 
 use super::invalid;
 use crate::core::credentials::seal_project_secret;
+use crate::docker::gateway::Refusal;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
@@ -21,20 +23,42 @@ fn no_secret(name: &str) -> ApiError {
 fn seal(state: &ControlState, name: &str, base64: &str) -> Result<Vec<u8>, ApiError> {
     let value = BASE64.decode(base64.as_bytes()).map(Zeroizing::new);
     let value = value.map_err(|_| invalid(format!("the secret {name:?} is not base64")))?;
-    let fleet =
-        state.fleet.as_ref().ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
+    let (_, key) =
+        state.data_key().ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
     match value.len() {
-        ..=SECRET_BYTES_MAX => Ok(seal_project_secret(&fleet.authority, name, &value)),
+        ..=SECRET_BYTES_MAX => Ok(seal_project_secret(key, name, &value)),
         _ => Err(invalid(format!("the secret {name:?} has more than 64 KiB"))),
     }
 }
 
-pub(super) fn secret_mount(state: &ControlState, secret: &ServiceSecret) -> Result<SecretMount, ApiError> {
+/// `patterns`: those of the projects that may use it.
+pub(super) fn foreign(secret: &str, project: &str, patterns: &[String]) -> Refusal {
+    let all = patterns.iter().map(String::as_str).chain([project]);
+    let options: String = all.map(|it| format!(" --project '{it}'")).collect();
+    Refusal::Foreign {
+        reason: format!("the fleet's secret {secret} is not for the project {project}"),
+        hint: format!("an admin can run `longshore secret share {secret}{options}`"),
+    }
+}
+
+pub(super) fn secret_mount(
+    state: &ControlState,
+    project: &str,
+    secret: &ServiceSecret,
+) -> Result<SecretMount, ApiError> {
     let ServiceSecret { name, value, target, uid, gid, mode, variable, .. } = secret.clone();
     if let Some(variable) = variable.as_ref().filter(|it| it.is_empty() || it.contains(['=', '\0'])) {
         return Err(invalid(format!("{variable:?} is not the name of a variable")));
     }
     let missing = || no_secret(&name).hint(format!("longshore secret set {name} < FILE"));
+    let patterns =
+        state.secret_projects.get(&name).filter(|all| value.is_none() && !matches_any(all, project));
+    if let Some(refusal) = patterns.map(|all| foreign(&name, project, all)) {
+        return Err(ApiError {
+            hint: refusal.hint(),
+            ..ApiError::new(ErrorCode::Denied, format!("secrets: {refusal}"))
+        });
+    }
     let sealed = match &value {
         Some(value) => seal(state, &name, value)?,
         None => state.secrets.get(&name).ok_or_else(missing)?.sealed.clone(),
@@ -66,6 +90,7 @@ impl Service {
                 bytes: record.bytes() as u64,
                 set_at_ms: record.unix_ms,
                 used_by: users_of(name, &all),
+                projects: state.secret_projects.get(name).cloned().unwrap_or_default(),
             });
             views.collect()
         }))
@@ -83,13 +108,39 @@ impl Service {
             unix_ms,
         })))
         .await?;
-        Ok(SecretView { name, bytes, set_at_ms: unix_ms, used_by })
+        let projects =
+            self.core.group.with_state(|state| state.secret_projects.get(&name).cloned().unwrap_or_default());
+        Ok(SecretView { name, bytes, set_at_ms: unix_ms, used_by, projects })
+    }
+
+    async fn secret_named(&self, name: &str) -> Result<SecretView, ApiError> {
+        self.linearize().await?;
+        let view = self.secret_views().await?.into_iter().find(|view| view.name == name);
+        view.ok_or_else(|| no_secret(name).hint("longshore secret ls"))
+    }
+
+    /// A project that uses the secret would still get its new values, so it cannot be left out.
+    pub(super) async fn store_sharing(
+        &self,
+        name: String,
+        projects: Vec<String>,
+    ) -> Result<SecretView, ApiError> {
+        check_patterns(&projects).map_err(invalid)?;
+        until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
+        let view = self.secret_named(&name).await?;
+        let mut users = view.used_by.iter().filter_map(|user| user.split('/').next());
+        if let Some(user) = users.find(|user| !projects.is_empty() && !matches_any(&projects, user)) {
+            let error = ApiError::new(ErrorCode::Conflict, format!("the secret {name} is used by {user}"));
+            return Err(
+                error.hint(format!("add `--project {user}`, or deploy that project without it first"))
+            );
+        }
+        self.propose(Command::ShareSecret { name, projects: projects.clone() }).await?;
+        Ok(SecretView { projects, ..view })
     }
 
     pub(super) async fn delete_secret(&self, name: String) -> Result<SecretView, ApiError> {
-        self.linearize().await?;
-        let view = self.secret_views().await?.into_iter().find(|view| view.name == name);
-        let view = view.ok_or_else(|| no_secret(&name).hint("longshore secret ls"))?;
+        let view = self.secret_named(&name).await?;
         if !view.used_by.is_empty() {
             let error = ApiError::new(
                 ErrorCode::Conflict,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_api::types::*;
+use longshore_model::access::Permission;
 use longshore_model::container::*;
 use longshore_model::control::ControlState;
 use longshore_model::image::ImageReference;
@@ -133,15 +134,30 @@ fn share(
 }
 
 /// The name under which hosts build the image of a service, if they do.
-fn own_image(project: &SessionId, request: &ServiceRequest, inputs: &ComposeSetup) -> Option<String> {
-    let name = || built_name(&container_name(project, request), builds_of(request), &inputs.bases);
+/// `is_limited`: the name must be one of the project's, whatever its container is called.
+fn own_image(
+    project: &SessionId,
+    request: &ServiceRequest,
+    inputs: &ComposeSetup,
+    is_limited: bool,
+) -> Option<String> {
+    let owner =
+        if is_limited { format!("{project}-{}", request.name) } else { container_name(project, request) };
+    let name = || built_name(&owner, builds_of(request), &inputs.bases);
     request.build.is_some().then(name)
 }
 
 /// Gives each build its first tag. One that is also a service's own gets the same, so it runs once.
-fn name_builds(project: &SessionId, requests: &mut [ServiceRequest], inputs: &[ComposeSetup]) {
-    let own =
-        requests.iter().zip(inputs).map(|(it, inputs)| it.build.clone().zip(own_image(project, it, inputs)));
+fn name_builds(
+    project: &SessionId,
+    requests: &mut [ServiceRequest],
+    inputs: &[ComposeSetup],
+    is_limited: bool,
+) {
+    let own = requests
+        .iter()
+        .zip(inputs)
+        .map(|(it, inputs)| it.build.clone().zip(own_image(project, it, inputs, is_limited)));
     let own: Vec<Option<(ServiceBuild, String)>> = own.collect();
     for ((request, inputs), built) in requests.iter_mut().zip(inputs).zip(&own) {
         let unnamed = request.earlier_builds.clone();
@@ -170,7 +186,7 @@ impl Service {
     ) -> Result<Vec<model::Service>, ApiError> {
         let (mut requests, is_dry) = (deploy.services.clone(), deploy.dry_run);
         let inputs = self.choose_builds(&mut requests, deploy.on.as_deref(), known).await;
-        name_builds(project, &mut requests, &inputs);
+        name_builds(project, &mut requests, &inputs, !self.caller.rights.has(Permission::Host));
         let single = requests.iter().filter(|it| !it.global && it.replicas.unwrap_or(1) == 1);
         let names: BTreeMap<String, String> =
             single.map(|it| (it.name.clone(), container_name(project, it))).collect();
@@ -230,6 +246,7 @@ impl Service {
         Ok(model::Service {
             container: container(state, project, request, &container_name)?,
             stays_home: Default::default(),
+            walls: Default::default(),
             ties: ties(request)?.into(),
             copies: if request.global {
                 Copies::Global
@@ -333,7 +350,7 @@ fn container(
         secrets: request
             .secrets
             .iter()
-            .map(|secret| secret_mount(state, secret))
+            .map(|secret| secret_mount(state, project.as_str(), secret))
             .collect::<Result<_, _>>()?,
         hooks: Hooks { post_start: hooks(&request.post_start)?, pre_stop: hooks(&request.pre_stop)? }.into(),
         ..ServiceSetup::default()

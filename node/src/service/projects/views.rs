@@ -84,10 +84,11 @@ impl Service {
         let answers = |node: &NodeId| !matches!(hosts.state(*node), HostState::Lost | HostState::Silent);
         let mut seen = projects.look_at(info, nodes.into_iter().filter(answers).collect()).await;
         let mut plan = projects.plan((info, hosts), &mut seen, |_| false).await;
-        let may_read_logs = self
-            .caller
-            .rights
-            .check(Permission::Logs, Target { session: Some(project.name.as_str()), ..Target::default() });
+        let may_read_logs = self.core.group.with_state(|state| {
+            let node = project.home.and_then(|home| state.membership.get(home)).map(|it| &it.profile.labels);
+            let (session, owner) = (Some(project.name.as_str()), Some(state.access.owner(&project.owner)));
+            self.caller.rights.check(Permission::Logs, Target { session, node, owner })
+        });
         let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
         let remark = |name: &&str| format!("{name} runs the version of an older deploy; deploy again");
         let services = project.services.iter().map(|service| {

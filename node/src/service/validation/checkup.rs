@@ -23,10 +23,12 @@ const ASKED_AT_ONCE: usize = 64;
 const ASKING_MAX: Duration = Duration::from_secs(5);
 const DAY_S: u64 = 24 * 3_600;
 const CERTIFICATE_WARNING_S: u64 = 90 * DAY_S;
-/// Replacing a fleet takes planning.
+/// A rotation takes planning: all users need new tokens.
 const AUTHORITY_WARNING_S: u64 = 2 * 365 * DAY_S;
 /// A frozen engine must not hide the node's other findings.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Each such service needs its own line in its file.
+const SERVICE_OPEN: &str = "service-open";
 const FILES_USED_PERCENT_MAX: u64 = 80;
 
 /// How this node can be reached.
@@ -63,7 +65,8 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
             .iter()
             .any(|code| code.name() == finding.code);
         // The same program has another process id on each host.
-        let cause = is_of_proxy.then(|| finding.what.split(" (process ").next().map(str::to_owned));
+        let cause = (is_of_proxy || finding.code == SERVICE_OPEN)
+            .then(|| finding.what.split(" (process ").next().map(str::to_owned));
         let key = (finding.muted, std::cmp::Reverse(finding.severity), finding.code.clone(), cause);
         by_code.entry(key).or_insert(finding).nodes.extend(nodes);
     }
@@ -92,7 +95,7 @@ impl Exposure {
         let left_s = self.identity.authority_valid_until_s().unwrap_or(0).saturating_sub(now_s);
         let authority = (left_s < AUTHORITY_WARNING_S).then(|| {
             let what = format!("the fleet's certificate authority is valid for {} more days", left_s / DAY_S);
-            let remedy = "check the host's clock; an authority cannot be renewed, so plan a new fleet";
+            let remedy = "check the host's clock; `longshore rotate` makes a new authority";
             warning("authority-expires", what, remedy)
         });
         api.into_iter().chain(certificate).chain(authority).map(insecure)
@@ -115,9 +118,19 @@ impl Service {
             Err(MissingNode { node: self.name(node), why: why.to_owned() })
         });
         let asked = asked.buffer_unordered(ASKED_AT_ONCE).collect::<Vec<Result<Vec<Finding>, _>>>();
-        let (problems, replies) = futures_util::future::join(self.problems(), asked).await;
+        let (problems, replies, open) =
+            futures_util::future::join3(self.problems(), asked, self.open_services()).await;
         let (mut findings, mut unknown) = (self.findings_of(problems), Vec::new());
         findings.extend(self.examine_settings());
+        findings.extend(open.into_iter().map(|(what, remedy)| insecure(warning(SERVICE_OPEN, what, remedy))));
+        findings.extend(self.rotation_view().silent.first().map(|node| {
+            let what = format!("the rotation of keys waits for {node}, and no host can join meanwhile");
+            warning(
+                "rotation-waits",
+                what,
+                "bring it back, remove it, or run `longshore rotate --without-absent`",
+            )
+        }));
         for reply in replies {
             match reply {
                 Ok(more) => findings.extend(more),

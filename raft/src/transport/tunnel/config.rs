@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::QuicServerConfig;
 use rustls::crypto::CryptoProvider;
-use rustls::server::WebPkiClientVerifier;
 
 use super::socket::{ConnectionIds, ResetKey, SharedSocket};
 use crate::transport::pki::Identity;
 use crate::transport::quic::StartError;
 use crate::transport::tls::{self, RuntimeProvider, TlsError};
+use crate::transport::verifier::PeerVerifier;
 
 const ALPN: &[u8] = b"longshore-tunnel/1";
 /// The purpose of the key for stateless resets, with which a restarted proxy tells its peers.
@@ -51,13 +51,13 @@ pub(super) fn endpoint(
 }
 
 fn server(identity: &Identity, crypto: Arc<CryptoProvider>) -> Result<quinn::ServerConfig, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(tls::roots(identity)?, crypto.clone());
+    let verifier = Arc::new(PeerVerifier::new(identity, &crypto));
+    let presented = tls::Presented::new(identity, &crypto)?;
     let mut tls = rustls::ServerConfig::builder_with_details(crypto, Arc::new(RuntimeProvider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::new)?
-        .with_client_cert_verifier(verifier.build().map_err(TlsError::new)?)
-        .with_single_cert(identity.chain(), identity.key().to_rustls())
-        .map_err(TlsError::new)?;
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(presented);
     tls.alpn_protocols = vec![ALPN.to_vec()];
     // Sessions must not be resumed, so that a removed node has to show its certificate again.
     tls.send_tls13_tickets = 0;

@@ -14,6 +14,9 @@ pub struct GrantLimits {
     pub sessions: Vec<String>,
     /// Work may go only to nodes with all of these labels.
     pub node_labels: BTreeMap<String, String>,
+    /// Keys must be in a namespace that matches one of these patterns. Default: those of `sessions`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
 }
 
 /// A role that a user or token has, with its limits.
@@ -22,6 +25,8 @@ pub struct GrantView {
     pub role: String,
     pub sessions: Vec<String>,
     pub node_labels: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
 }
 
 /// A user to add.

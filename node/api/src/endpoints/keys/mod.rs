@@ -110,15 +110,15 @@ endpoints! {
         fn inspect_namespace(name: Path) -> Json<NamespaceView>;
 
         /// Gives a namespace settings. Keys that it has already stay.
-        PUT "/v1/namespaces/{namespace}", KEYS;
+        PUT "/v1/namespaces/{namespace}", ADMIN;
         fn create_namespace(name: Path, request: Json<NamespaceCreate>) -> Json<NamespaceView>;
 
         /// Changes the settings of a namespace.
-        PATCH "/v1/namespaces/{namespace}", KEYS;
+        PATCH "/v1/namespaces/{namespace}", ADMIN;
         fn update_namespace(name: Path, update: Json<NamespaceUpdate>) -> Json<NamespaceView>;
 
         /// Removes the settings of a namespace. Its keys stay.
-        DELETE "/v1/namespaces/{namespace}", KEYS;
+        DELETE "/v1/namespaces/{namespace}", ADMIN;
         fn remove_namespace(name: Path) -> Json<NamespaceView>;
 
         /// Returns what the Redis clients do on all nodes: rates, sizes and hot keys of each

@@ -85,7 +85,7 @@ endpoints! {
         ///
         /// The request counts as a use: the node keeps the context for another hour, and as long as
         /// an unfinished build needs it.
-        GET "/v1/contexts/{digest}", BUILD;
+        GET "/v1/contexts/{digest}", RUN_OR_BUILD;
         fn find_context(digest: Path) -> Json<ContextView>, own_client(call_find_context);
     }
     handlers {
@@ -95,7 +95,7 @@ endpoints! {
         /// The maximum size is `limits.build_context`. There is no time limit as long as data
         /// arrives. The node keeps the context for an hour after its last use, and as long as an
         /// unfinished build needs it. The error is `busy` if there is no space.
-        POST "/v1/contexts", BUILD, body = BodyKind::Stream => take_context {
+        POST "/v1/contexts", RUN_OR_BUILD, body = BodyKind::Stream => take_context {
             request_body(content = Vec<u8>, content_type = "application/x-tar"),
             responses((status = 201, body = ContextView))
         }

@@ -21,7 +21,7 @@ endpoints! {
 
         /// Creates or changes a session.
         ///
-        /// A schedule or quota that the session has is changed only with the permission `admin`.
+        /// A schedule or quota that the session has is changed only with the permission `restore`.
         PATCH "/v1/sessions/{session}", RUN;
         fn edit_session(name: Path, edit: Json<SessionEdit>) -> Json<SessionView>;
 
@@ -31,18 +31,18 @@ endpoints! {
 
         /// Begins a job: a point, a restore, a test, a move, a failover or an undo.
         ///
-        /// All but a point with a pause need the permission `admin`. The error is `busy` while the
+        /// All but a point with a pause need the permission `restore`. The error is `busy` while the
         /// session has another job. The session shows how the job goes on.
         POST "/v1/sessions/{session}/job", RUN;
         fn begin_job(name: Path, submission: Json<JobSubmission>) -> Json<JobPlan>;
 
         /// Ends the job of a session where it is.
-        DELETE "/v1/sessions/{session}/job", ADMIN;
+        DELETE "/v1/sessions/{session}/job", RESTORE;
         fn cancel_job(name: Path) -> Json<SessionView>;
     }
     handlers {
         /// Removes the record of a session. Its runs and volumes stay.
-        DELETE "/v1/sessions/{session}", ADMIN => remove_session {
+        DELETE "/v1/sessions/{session}", RESTORE => remove_session {
             params(SessionRemoval),
             responses((status = 200, body = SessionView))
         }
@@ -63,17 +63,17 @@ endpoints! {
         fn inspect_point(id: Path) -> Json<PointView>;
 
         /// Removes a recovery point. Its holders free the space an hour later.
-        DELETE "/v1/points/{id}", ADMIN;
+        DELETE "/v1/points/{id}", RESTORE;
         fn remove_point(id: Path) -> Json<PointView>;
 
         /// Lets the holders of a point read all of it, and repair it. They are `verifying`
         /// meanwhile.
-        POST "/v1/points/{id}/verify", ADMIN;
+        POST "/v1/points/{id}/verify", RESTORE;
         fn verify_point(id: Path) -> Json<PointView>;
     }
     handlers {
         /// Pins or unpins a recovery point.
-        PATCH "/v1/points/{id}", ADMIN => edit_point {
+        PATCH "/v1/points/{id}", RESTORE => edit_point {
             request_body = PointEdit,
             responses((status = 200, body = PointView))
         }
@@ -81,14 +81,14 @@ endpoints! {
         /// Returns a point as a file. If it cannot be finished, the connection is broken off.
         ///
         /// The method is POST, because read-only listeners must not serve it.
-        POST "/v1/points/{id}/export", ADMIN => export_point {
+        POST "/v1/points/{id}/export", RESTORE => export_point {
             params(PointExport),
             responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"))
         }
 
         /// Takes an export of this fleet, and begins the job that lists it with its session,
         /// pinned.
-        POST "/v1/points", ADMIN, body = BodyKind::Stream => import_point {
+        POST "/v1/points", RESTORE, body = BodyKind::Stream => import_point {
             request_body(content = Vec<u8>, content_type = "application/octet-stream"),
             responses((status = 200, body = JobPlan))
         }

@@ -34,6 +34,10 @@ endpoints! {
         PUT "/v1/secrets/{secret}", ADMIN;
         fn set_secret(secret: Path, new: Json<NewSecret>) -> Json<SecretView>;
 
+        /// Says which projects may use a secret.
+        PUT "/v1/secrets/{secret}/projects", ADMIN;
+        fn share_secret(secret: Path, sharing: Json<SecretSharing>) -> Json<SecretView>;
+
         /// Removes a secret that no service uses.
         DELETE "/v1/secrets/{secret}", ADMIN;
         fn remove_secret(secret: Path) -> Json<SecretView>;

@@ -47,6 +47,8 @@ pub(crate) const OPERATE: Need = AnyOf(Permissions::of(&[
     Permission::Stop,
     Permission::Build,
 ]));
+/// A deploy sends its files as build contexts.
+pub(crate) const RUN_OR_BUILD: Need = AnyOf(Permissions::of(&[Permission::Run, Permission::Build]));
 pub(crate) const START_OR_STOP: Need = AnyOf(Permissions::of(&[Permission::Run, Permission::Stop]));
 
 pub(crate) const READ: Need = One(Permission::Read);
@@ -54,7 +56,7 @@ pub(crate) const LOGS: Need = One(Permission::Logs);
 pub(crate) const EXEC: Need = One(Permission::Exec);
 pub(crate) const RUN: Need = One(Permission::Run);
 pub(crate) const STOP: Need = One(Permission::Stop);
-pub(crate) const BUILD: Need = One(Permission::Build);
+pub(crate) const RESTORE: Need = One(Permission::Restore);
 pub(crate) const KEYS: Need = One(Permission::Keys);
 pub(crate) const NODES: Need = One(Permission::Nodes);
 pub(crate) const RING: Need = One(Permission::Ring);

@@ -78,11 +78,18 @@ pub(crate) struct LimitArgs {
     /// Only on nodes with this label; may be repeated
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = names::parse_label)]
     node_labels: Vec<(String, String)>,
+    /// Only keys in namespaces that match this pattern; may be repeated [default: those of --session]
+    #[arg(long = "namespace", value_name = "PATTERN")]
+    namespaces: Vec<String>,
 }
 
 impl LimitArgs {
     fn into_limits(self) -> GrantLimits {
-        GrantLimits { sessions: self.sessions, node_labels: self.node_labels.into_iter().collect() }
+        GrantLimits {
+            sessions: self.sessions,
+            namespaces: self.namespaces,
+            node_labels: self.node_labels.into_iter().collect(),
+        }
     }
 }
 
@@ -174,7 +181,11 @@ fn grants_text(grants: &[GrantView]) -> String {
     let text = |grant: &GrantView| {
         let labels: Vec<String> =
             grant.node_labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let limits = [("sessions", grant.sessions.join(" ")), ("nodes", labels.join(" "))];
+        let limits = [
+            ("sessions", grant.sessions.join(" ")),
+            ("nodes", labels.join(" ")),
+            ("namespaces", grant.namespaces.join(" ")),
+        ];
         let limits = limits.iter().filter(|(_, limit)| !limit.is_empty());
         let limits: Vec<String> = limits.map(|(what, limit)| format!("{what} {limit}")).collect();
         match limits.is_empty() {

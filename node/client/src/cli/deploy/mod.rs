@@ -191,8 +191,14 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
         move_without_data,
         ..DeployRequest::default()
     };
-    let of_folders = folders::add(session, (&project, known.as_ref()), &mut request).await?;
-    let mut begun = session.client.deploy(&project.name, &request).await?;
+    let of_folders = folders::add(session, (&project, known.as_ref()), &mut request)
+        .await
+        .map_err(|error| request::located(error, &project))?;
+    let mut begun = session
+        .client
+        .deploy(&project.name, &request)
+        .await
+        .map_err(|error| request::located(error, &project))?;
     begun.notes.splice(..0, project.notes.into_iter().chain(notes).chain(of_folders));
     if format == Format::Table || !(dry_run || detach) {
         begun

@@ -44,6 +44,20 @@ pub(super) async fn services(
     Ok((all, packer.into_notes()))
 }
 
+/// Adds file and line to an error of the node that begins with `service NAME: KEY: `.
+pub(super) fn located(error: impl Into<CliError>, project: &Project) -> CliError {
+    let mut error = error.into();
+    let place = error.message.strip_prefix("service ").and_then(|rest| {
+        let (name, rest) = rest.split_once(": ")?;
+        let (key, why) = rest.split_once(": ").unwrap_or_default();
+        Some(project.services.get(name)?.place_of(key, why))
+    });
+    if let Some(place) = place {
+        error.message = format!("{place}: {}", error.message);
+    }
+    error
+}
+
 /// After `--no-deps`. A dependency that runs stays, since it orders the starts after a failover.
 pub(super) fn drop_absent_needs(
     service: &mut ServiceRequest,
@@ -101,6 +115,7 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
         pre_stop: service.pre_stop.iter().map(hook).collect(),
         shares: service.shares.iter().map(share).collect(),
         exposed: service.exposed.clone(),
+        allow: service.allow.clone(),
         update: ServiceUpdate { parallelism, delay_ms, monitor_ms, stops_first },
         node: service.placement.node.clone(),
         node_labels: service.placement.labels.clone(),

@@ -272,8 +272,11 @@ async fn get(session: &mut Session<'_>, name: NameArgs, key: Option<String>) -> 
         return session.show(name.format.format, &state, |all, _| all.state.iter().map(line).collect());
     };
     let missing = || CliError::new(Exit::Failed, format!("{} has no key {key:?}", name.session));
-    session
-        .show(name.format.format, state.state.get(&key).ok_or_else(missing)?, |value, _| format!("{value}\n"))
+    let value = state.state.get(&key).ok_or_else(missing)?;
+    match output::is_json(name.format.format) {
+        true => session.print(&output::json(value)),
+        false => session.terminal.print_value(format!("{value}\n").as_bytes()),
+    }
 }
 
 async fn remove(session: &mut Session<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use longshore_core::Runtime;
 use longshore_model::container::{
-    ContainerSpec, FolderMount, FolderSource, ServiceSetup, Spot, folder_volume, volume_folder, written_path,
+    ContainerSpec, FolderMount, FolderSource, PROJECT_LABEL, ServiceSetup, Spot, are_nested, folder_volume,
+    volume_folder, written_path,
 };
 use longshore_volumes::VolumeFiles;
 
@@ -23,6 +24,16 @@ const NAMED_MAX: usize = 5;
 pub(super) fn volume_of(setup: &ServiceSetup, path: &str) -> String {
     let stored = setup.data.volume_at(&Spot::Folder(path.to_owned()));
     stored.map_or_else(|| folder_volume(&setup.project, path), str::to_owned)
+}
+
+/// The path of the source or the store that contains a folder, or else its own.
+fn top_of<'a>(setup: &'a ServiceSetup, folder: &'a FolderMount) -> &'a str {
+    let stored = setup.data.stores.iter().filter_map(|store| match &store.spot {
+        Spot::Folder(path) => Some(path),
+        Spot::Volume(_) => None,
+    });
+    let mut tops = setup.data.sources.iter().map(|source| &source.path).chain(stored);
+    tops.find(|top| folder.is_within(top)).unwrap_or(&folder.path)
 }
 
 fn place_of(volume: &str) -> Result<Place, EngineError> {
@@ -77,13 +88,34 @@ impl Hosting {
         Ok(())
     }
 
+    /// Makes sure that no folder of a confined service is a link, or can become one. The engine
+    /// follows links at each start, and a container can create them in all that it mounts.
+    pub(crate) async fn confine_folders(&self, setup: &ServiceSetup) -> Result<(), EngineError> {
+        if setup.folders.is_empty() {
+            return Ok(());
+        }
+        let (host, _turn) = (self.data_host(), self.turn(&setup.project).await);
+        let others = host.mount_users_with(PROJECT_LABEL, &setup.project).await?;
+        for folder in &setup.folders {
+            let volume = volume_of(setup, &folder.path);
+            if host.locate(&volume).await?.state != FolderState::Own {
+                host.link(&volume, None).await?;
+            }
+            let path = host.locate(&volume).await?.path;
+            let nests = others.iter().flat_map(|it| &it.mounts).any(|it| are_nested(&it.source, &path));
+            if nests || top_of(setup, folder) != folder.path {
+                let reason = format!(
+                    "{} and another folder of the project contain each other; this needs the permission host",
+                    written_path(&folder.path)
+                );
+                return Err(EngineError::Confined { reason });
+            }
+        }
+        Ok(())
+    }
+
     async fn locate_mount(&self, setup: &ServiceSetup, folder: &FolderMount) -> Result<Located, EngineError> {
-        let stored = setup.data.stores.iter().filter_map(|store| match &store.spot {
-            Spot::Folder(path) => Some(path),
-            Spot::Volume(_) => None,
-        });
-        let mut tops = setup.data.sources.iter().map(|source| &source.path).chain(stored);
-        let top = tops.find(|top| folder.is_within(top)).unwrap_or(&folder.path);
+        let top = top_of(setup, folder);
         let volume = volume_of(setup, top);
         if self.data_host().locate(&volume).await?.state == FolderState::Missing {
             self.place(&place_of(&volume)?, folder.seed.as_ref().filter(|_| *top == folder.path)).await?;

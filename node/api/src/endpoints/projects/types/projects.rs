@@ -133,6 +133,9 @@ pub struct ServiceRequest {
     pub published: Vec<ServicePort>,
     /// TCP ports that other services use, besides those of the image.
     pub exposed: Vec<u16>,
+    /// Names or patterns of the projects that may reach it without a shared network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow: Option<Vec<String>>,
     pub update: ServiceUpdate,
     /// Its containers only run on this node; on nodes with these labels; on this architecture.
     pub node: Option<String>,
@@ -455,6 +458,17 @@ pub struct SecretView {
     pub set_at_ms: u64,
     /// The services that follow it, as `PROJECT/SERVICE`.
     pub used_by: Vec<String>,
+    /// See `SecretSharing`.
+    #[serde(default)]
+    pub projects: Vec<String>,
+}
+
+/// The projects that may use a secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SecretSharing {
+    /// Names, or patterns such as `ci-*`. Empty: those that a user with the permission `host` deploys.
+    pub projects: Vec<String>,
 }
 
 /// The new value of a secret.

@@ -1,0 +1,106 @@
+//! Who may reach the services of a deploy, and which older services are still open to all.
+
+use longshore_api::types::{ApiError, DeployRequest};
+use longshore_core::Runtime;
+use longshore_model::access::check_patterns;
+use longshore_model::container::Resource;
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{self as model, Project, ProjectInfo, Walls};
+
+use super::changes::words;
+use super::{conflict, invalid};
+use crate::fleet::ring::claims::project_claims;
+use crate::service::{LISTING_TIMEOUT, Service};
+
+/// A service from before release 0.17.0 stays open until its file says whom it allows.
+pub(super) fn set(
+    services: &mut [model::Service],
+    request: &DeployRequest,
+    known: Option<&Project>,
+) -> Result<(), ApiError> {
+    let is_of_new_project = known.iter().flat_map(|it| &it.services).all(|it| it.walls.is_of_new_project);
+    for (service, asked) in services.iter_mut().zip(&request.services) {
+        let allow = asked.allow.clone().unwrap_or_default();
+        check_patterns(&allow)
+            .map_err(|why| invalid(format!("service {}: x-longshore: in `allow`, {why}", service.name)))?;
+        let was_open = known.and_then(|it| it.service(&service.name)).is_some_and(|it| !it.walls.is_closed);
+        *service.walls = Walls { allow, is_closed: asked.allow.is_some() || !was_open, is_of_new_project };
+    }
+    Ok(())
+}
+
+/// Refuses names that a confined project has taken first, unless the file means to share them.
+pub(super) fn check_names(
+    name: &SessionId,
+    services: &[model::Service],
+    all: &[ProjectInfo],
+) -> Result<(), ApiError> {
+    let (own, others): (Vec<_>, Vec<_>) =
+        all.iter().map(|info| &info.project).partition(|it| it.name == *name);
+    let confined = Vec::from_iter(
+        others.into_iter().filter(|it| it.services.iter().any(|it| it.container.is_confined())),
+    );
+    for service in services.iter().filter(|it| !it.container.is_confined()) {
+        let compose = &service.setup().compose;
+        let networks = compose.network_keys.keys().map(|it| (Resource::Network, it));
+        for (resource, used) in networks.chain(compose.volume_keys.keys().map(|it| (Resource::Volume, it))) {
+            let claims = |project: &&Project| project_claims(project, resource, used);
+            if let Some(other) = confined.iter().copied().find(claims).filter(|_| !own.iter().any(claims)) {
+                let message = format!(
+                    "service {}: {resource}s: the {resource} {used} belongs to {}",
+                    service.name, other.name
+                );
+                return Err(conflict(message, "give it another `name`, or share it with `external: true`"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// For each service that is open to more than its networks: that fact, and the line to add.
+pub(super) fn still_open(
+    name: &SessionId,
+    services: &[model::Service],
+    all: &[ProjectInfo],
+) -> Vec<(String, String)> {
+    let others = all.iter().filter(|info| info.project.name != *name).flat_map(|info| &info.project.services);
+    let older: Vec<_> = others
+        .chain(services)
+        .filter(|it| !it.walls.is_of_new_project && it.networks().next().is_some())
+        .collect();
+    let finding = |service: &model::Service| {
+        let is_apart =
+            |it: &&&model::Service| !it.networks().any(|own| service.networks().any(|it| it == own));
+        older.iter().find(is_apart)?;
+        let aliases = service.setup().networks.iter().flat_map(|it| &it.aliases);
+        let names: Vec<String> = aliases.map(|alias| format!("{alias}.{name}")).collect();
+        let names_it = |it: &&&model::Service| {
+            words(it).any(|word| names.iter().any(|it| it == word.trim_end_matches(".internal")))
+        };
+        let mut users: Vec<&str> =
+            older.iter().filter(is_apart).filter(names_it).map(|it| &*it.setup().project).collect();
+        users.dedup();
+        let service = &service.name;
+        Some((
+            format!("{name}/{service} is open to all projects from before release 0.17"),
+            format!(
+                "give {service} `x-longshore: {{allow: [{}]}}` with the projects that use {service}.{name}.internal",
+                users.join(", ")
+            ),
+        ))
+    };
+    services.iter().filter(|it| !it.walls.is_closed).filter_map(finding).collect()
+}
+
+impl Service {
+    /// [`still_open`] for all projects. Empty if a group does not answer, which is a finding itself.
+    pub(in crate::service) async fn open_services(&self) -> Vec<(String, String)> {
+        if !self.work.projects.hosting().has_open_services() {
+            return Vec::new();
+        }
+        let Ok(Ok(all)) = Runtime::timeout(LISTING_TIMEOUT, self.router.projects()).await else {
+            return Vec::new();
+        };
+        all.iter().flat_map(|info| still_open(&info.project.name, &info.project.services, &all)).collect()
+    }
+}

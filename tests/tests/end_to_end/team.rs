@@ -1,0 +1,153 @@
+//! The CI user of `docs/security.md` deploys its own projects over TLS, and gains nothing else.
+
+use std::time::Duration;
+
+use hyper::Method;
+use longshore_tests::cli::CommandOutput;
+use longshore_tests::hosts::Hosts;
+use longshore_tests::tools::{Tool, have};
+use longshore_tests::users::{PORT_TIMEOUT, is_tls_port_open, tls_cli};
+use longshore_tests::{eventually, machine};
+
+use crate::deploy::server;
+
+const TIMEOUT: Duration = Duration::from_secs(240);
+const DENIED: i32 = 3;
+
+/// A key of a service, the rest of the file, and what the refusal says.
+const REFUSED: &[[&str; 3]] = &[
+    ["privileged: true", "", "privileged"],
+    ["cap_add: [SYS_ADMIN]", "", "SYS_ADMIN"],
+    ["pid: host", "", "pid"],
+    ["network_mode: host", "", "network"],
+    ["network_mode: 'container:billing-db'", "", "billing-db"],
+    ["devices: [/dev/null]", "", "device"],
+    ["post_start: [{command: id, privileged: true}]", "", "post_start"],
+    ["ports: ['22:80']", "", "port 22"],
+    ["volumes: ['/etc:/loot']", "", "/etc"],
+    ["volumes: ['v:/loot']", "volumes: {v: {driver_opts: {type: none, o: bind, device: /etc}}}", "volume"],
+    ["volumes: ['v:/loot']", "volumes: {v: {name: billing_data}}", "belongs to billing"],
+    ["volumes: ['billing_data:/loot']", "volumes: {billing_data: {external: true}}", "belongs to billing"],
+    ["networks: [n]", "networks: {n: {name: billing_default}}", "belongs to billing"],
+    ["networks: [billing_default]", "networks: {billing_default: {external: true}}", "belongs to billing"],
+    ["secrets: [pw]", "secrets: {pw: {external: true}}", "secret pw"],
+];
+
+struct User<'a> {
+    hosts: &'a Hosts,
+    token: String,
+}
+
+impl<'a> User<'a> {
+    fn add(hosts: &'a Hosts, name: &str, grant: &str) -> Self {
+        hosts.run(0, &format!("access user add {name} {grant}")).ok();
+        eventually("the port for users to open", PORT_TIMEOUT, || is_tls_port_open(&hosts.fleet.peers[0]));
+        Self { hosts, token: hosts.fleet.create_access_token(name, &[]).token }
+    }
+
+    fn run(&self, words: &str) -> CommandOutput {
+        let image = self.hosts.engines.small_image().to_string();
+        let cli = tls_cli(&self.hosts.fleet.peers[0], &self.token, &words.replace("IMAGE", &image));
+        cli.env("IMAGE", image).timeout(TIMEOUT).run()
+    }
+
+    fn deploy(&self, project: &str, text: &str) -> CommandOutput {
+        self.run(&format!("up -f {}", self.hosts.write(&format!("{project}/compose.yaml"), text).display()))
+    }
+}
+
+fn is_kept_from_others(ci: &User<'_>) {
+    let wrong = REFUSED.iter().filter_map(|[key, rest, why]| {
+        let said =
+            ci.deploy("ci-thief", &format!("services:\n  web:\n    image: ${{IMAGE}}\n    {key}\n{rest}\n"));
+        let has_all = ["compose.yaml:4", why, "hint:"].iter().all(|text| said.stderr.contains(text));
+        (said.code != DENIED || !has_all).then(|| format!("{key}: {said}\n"))
+    });
+    assert_eq!(String::from_iter(wrong), "");
+    for (words, why) in [
+        ("run --session ci-1 -v billing_data:/loot IMAGE true", "belongs to billing"),
+        ("run --session ci-1 --mount source=billing_data,target=/loot IMAGE true", "belongs to billing"),
+        ("run --session ci-1 --network billing_default IMAGE true", "belongs to billing"),
+        ("op tag --session ci-1 IMAGE IMAGE-moved", "share the image name"),
+        ("down billing --yes", "billing"),
+        ("cache get billing key", "namespace"),
+        ("cache ns rm ci-1 --yes", "admin"),
+    ] {
+        ci.run(words).fails(DENIED, &[why], &[]);
+    }
+    ci.run("cache set ci-1 key value").ok();
+}
+
+fn builds_and_updates_its_project(ci: &User<'_>, hosts: &Hosts) {
+    let more = "    ports: ['8080:80']\n    volumes: ['data:/data', './note:/note:ro']\n    secrets: [pw]\n";
+    let web = server("web", "echo $$(cat /version /note /run/secrets/pw)", more);
+    let web = web.replace("image: ${IMAGE}", "build: {context: ., args: [IMAGE]}");
+    let text = format!("services:\n{web}volumes: {{data: {{}}}}\nsecrets: {{pw: {{external: true}}}}\n");
+    hosts.write("ci-shop/note", "note\n");
+    hosts.run(0, "secret share pw --project ci-*").ok();
+    for version in 1..=2 {
+        hosts
+            .write("ci-shop/Dockerfile", &format!("ARG IMAGE\nFROM $IMAGE\nRUN echo {version} > /version\n"));
+        ci.deploy("ci-shop", &text).ok();
+        assert_eq!(hosts.get(0, 8080, "/"), Ok(format!("{version} note secret")));
+    }
+    assert_eq!(ci.run("exec ci-shop-web cat /run/secrets/pw").ok(), "secret");
+    let before = hosts.processes();
+    hosts.deploy(0, &hosts.fleet.sandbox.path("ci-shop/compose.yaml")).run().ok();
+    ci.deploy("ci-shop", &text).ok();
+    assert_eq!(hosts.processes(), before, "another user's deploy of the same file restarts nothing");
+}
+
+fn restores_keep_to_roles_and_the_policy(ci: &User<'_>, hosts: &Hosts) {
+    ci.run("point create ci-shop").ok();
+    hosts.run(0, "point create billing").ok();
+    ci.run("point restore ci-shop").fails(DENIED, &["restore"], &[]);
+    let lead = User::add(hosts, "lead", "--role admin --session ci-*");
+    lead.run("point restore billing --as ci-loot").fails(DENIED, &["billing"], &[]);
+    lead.run("point restore ci-shop").ok();
+    let strict = hosts.write("strict.toml", "format = 1\n[images]\ndefault = 'deny'\n");
+    hosts.run(0, &format!("policy set {}", strict.display())).ok();
+    hosts.run(0, "point restore billing --as copy").fails(DENIED, &["policy"], &[]);
+}
+
+#[test]
+fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::of(2, "team"));
+    let secret = Some(r#"{"value": "c2VjcmV0"}"#.into());
+    assert!(
+        hosts.fleet.peers[0]
+            .http()
+            .send(Method::PUT, "/v1/secrets/pw", &[], secret)
+            .unwrap()
+            .status
+            .is_success()
+    );
+    let db = server("db", "echo rows", "    volumes: ['data:/data']\n");
+    hosts
+        .deploy(0, &hosts.write("billing/compose.yaml", &format!("services:\n{db}volumes: {{data: {{}}}}\n")))
+        .run()
+        .ok();
+    let ci = User::add(&hosts, "ci", "--role deployer --session ci-*");
+    let policy = hosts.write("policy.toml", hosts.run(0, "policy suggest").ok());
+    hosts.run(0, &format!("policy set {}", policy.display())).ok();
+
+    is_kept_from_others(&ci);
+    builds_and_updates_its_project(&ci, &hosts);
+
+    hosts.run(0, "node update p2 --label-add env=test").ok();
+    let tester = User::add(&hosts, "tester", "--role developer --node-label env=test");
+    let spread = format!("services:\n{}", server("web", "echo", "    deploy: {replicas: 2}\n"));
+    tester.deploy("trial", &spread).ok();
+    assert!(hosts.project(0, "trial").services[0].containers.iter().all(|it| it.node == "p2"));
+    tester.deploy("ci-shop", &spread).fails(DENIED, &[], &[]);
+    tester.run("down trial --yes").ok();
+
+    restores_keep_to_roles_and_the_policy(&ci, &hosts);
+    ci.run("down ci-shop --yes").ok();
+    hosts.run(0, &format!("policy set {}", policy.display())).ok();
+    hosts.run(0, "down billing --yes").ok();
+    ci.run("run --session ci-1 -v billing_data:/loot IMAGE true").fails(DENIED, &["belongs to billing"], &[]);
+}
