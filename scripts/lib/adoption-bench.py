@@ -7,7 +7,7 @@ import sys
 from functools import partial
 
 from fleet import until
-from hosts import NUMBERS, SCRIPTS, CheckError, Hosts, require, running_hosts
+from hosts import SCRIPTS, CheckError, Hosts, require, running_hosts
 
 # Redis has its data in the volume of its image.
 PROJECT = """\
@@ -27,12 +27,6 @@ services:
 """
 
 
-def processes(hosts: Hosts) -> list[str]:
-    """The id and the start of each container."""
-    listed = [(number, hosts.docker(number, "ps", "--all", "--quiet").split()) for number in NUMBERS]
-    return [hosts.docker(number, "inspect", "--format", "{{.Id}} {{.State.StartedAt}}", *ids) for number, ids in listed if ids]
-
-
 def inside(hosts: Hosts, script: str) -> list[str]:
     return hosts.command("op", "exec", "shop-redis", "sh", "-c", script).stdout.split()
 
@@ -46,12 +40,12 @@ def check(hosts: Hosts, longshore: str) -> None:
     hosts.run(SCRIPTS / "app-images", "push", hosts.registry, "redis")
     deploy("--on", "p1")
     inside(hosts, "redis-cli set row kept; echo file > /uploads/file")
-    before = processes(hosts)
+    before = hosts.containers()
 
     hosts.upgrade(longshore)
     until("the volume and the folder to be adopted", lambda: sum(it["is_data"] for it in hosts.project("shop")["stores"]) == 2)
     hosts.command("point", "create", "shop")
-    require(processes(hosts) == before, "the upgrade has restarted a container")
+    require(hosts.containers() == before, "the upgrade has restarted a container")
     print("  the upgrade has restarted no container, and has adopted the volume and the folder", flush=True)
 
     hosts.variables["VERSION"] = "2"

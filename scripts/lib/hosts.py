@@ -98,6 +98,11 @@ class Hosts(Fleet):
     def docker(self, number: int, *words: str) -> str:
         return self.run("docker", "--host", self.engines[number - 1], *words).stdout
 
+    def containers(self) -> list[str]:
+        """The id and the start of each container."""
+        listed = [(number, self.docker(number, "ps", "--all", "--quiet").split()) for number in self.numbers]
+        return [self.docker(number, "inspect", "--format", "{{.Id}} {{.State.StartedAt}}", *ids) for number, ids in listed if ids]
+
     def power_off(self, number: int) -> None:
         self.run(SCRIPTS / "docker-hosts", "kill", f"host-{number}", "--dir", self.folder / "h")
 
