@@ -32,6 +32,8 @@ def until(what, condition):
 
 
 class Fleet:
+    closed: tuple[str, ...] = ("--api", "none", "--api-tls", "none")
+
     def __init__(self, longshore, folder, engines, subnet, variables):
         self.addresses, self.variables = addresses(subnet), {**os.environ, **(variables or {})}
         self.engines = [f"unix://{socket}" for socket in engines] or ["none"] * 3
@@ -52,7 +54,7 @@ class Fleet:
 
     def start_node(self, number: int, *words: str) -> None:
         options = ["--data-dir", self.folder / str(number), "--name", f"p{number}", "--listen", f"{self.addresses[number - 1]}:7400"]
-        self.start(number, self.longshore, *words, *options, "--api", "none", "--api-tls", "none", "--docker", self.engines[number - 1])
+        self.start(number, self.longshore, *words, *options, *self.closed, "--docker", self.engines[number - 1])
 
     def form(self) -> None:
         self.start_node(1, "init")

@@ -33,6 +33,8 @@ def require(condition: object, complaint: str) -> None:
 class Hosts(Fleet):
     """Host N has the node pN. All commands and their output go to `commands.log` in the folder."""
 
+    closed = ("--api", "none")
+
     def __init__(self, longshore: str, folder: Path, state: dict[str, Any]) -> None:
         self.registry: str = state["registry"]["address"]
         self.networks: list[str] = [host["network"] for host in state["hosts"]]

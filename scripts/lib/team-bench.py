@@ -98,7 +98,7 @@ def check(hosts: Hosts) -> None:
         site.rows = saved[name]
         when_it_answers(site.verify)
         for project in APPLICATIONS[name].projects:
-            ci.run(project, "down", "--yes")
+            ci.run(project, "down")
         print(f"  {name}: restored from a point with the old key, and removed by the deployer", flush=True)
 
 

@@ -64,12 +64,12 @@ pub const RESTRICTIONS: &[CrateRestriction] = &[
     },
     CrateRestriction {
         crates: &["quinn", "quinn_proto", "rcgen"],
-        to: &["raft/src/transport/", "simulation/"],
+        to: &["raft/src/transport/", "simulation/", THIEF],
         packages: &["longshore-raft", "longshore-simulation"],
     },
     CrateRestriction {
         crates: &["rustls", "tokio_rustls"],
-        to: &["raft/src/transport/", "node/api/src/tls.rs", "simulation/"],
+        to: &["raft/src/transport/", "node/api/src/tls.rs", "simulation/", THIEF],
         packages: &["longshore-raft", "longshore-api", "longshore-simulation"],
     },
     CrateRestriction { crates: &["sled"], to: &["storage/src/tables"], packages: &["longshore-storage"] },
@@ -363,3 +363,6 @@ fn attribute_without_reason(code: &str) -> bool {
         })
     })
 }
+
+/// A test that forges handshakes, without the code that it tests.
+const THIEF: &str = "tests/tests/end_to_end/rotation.rs";

@@ -355,9 +355,9 @@ impl Profile {
                 fault_ms: rotation::FAULT_MS,
                 has_slow_syncs: true,
                 kinds: &[
-                    (Kind::Kill, 8_000),
-                    (Kind::PowerLoss, 8_000),
-                    (Kind::Isolate, 6_000),
+                    (Kind::Kill, 15_000),
+                    (Kind::PowerLoss, 15_000),
+                    (Kind::Isolate, 10_000),
                     (Kind::Split, 3_000),
                     (Kind::OneWay, 2_000),
                     (Kind::Pause, 3_000),

@@ -212,7 +212,7 @@ fn roots_say_why_they_are_refused() {
     let why = |keys: &PointKeys, stored: &[u8]| Root::open(keys, stored).unwrap_err().to_string();
     assert!(why(&PointKeys::new([8; 16], b"secret"), stored).contains("another fleet"));
     assert!(why(&PointKeys::new([7; 16], b"other"), stored).contains("damaged"));
-    assert!(why(&keys(), &[&stored[..8], &[2, 0], &stored[10..]].concat()).contains("newer version"));
+    assert!(why(&keys(), &[&stored[..8], &[3, 0], &stored[10..]].concat()).contains("newer version"));
     assert!(why(&keys(), b"a text of some length").contains("not a recovery point"));
     assert!((1..stored.len()).all(|len| why(&keys(), &stored[..len]).contains("cut off")));
 }

@@ -14,6 +14,7 @@ use longshore_tests::cli::Cli;
 use longshore_tests::hosts::Hosts;
 use longshore_tests::http::Http;
 use longshore_tests::machine;
+use longshore_tests::protected::start_guard;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::users::as_uid;
 use serde_json::Value;
@@ -96,6 +97,7 @@ impl Estate {
     fn new(label: &str) -> Self {
         let hosts = Hosts::of(1, label);
         let (node, image) = (&hosts.fleet.peers[0], hosts.engines.small_image());
+        let _guard = start_guard(node);
         let run = |words: &str| hosts.run(0, words).ok().trim().to_owned();
         let put = |path, body: String| node.http().send(Method::PUT, path, &[], Some(body.into())).unwrap();
         let encoded = data_encoding::BASE64.encode(MARKER.as_bytes());
@@ -111,6 +113,7 @@ impl Estate {
             format!("op exec -e KEY={MARKER} billing-db echo {MARKER}"),
             format!("cache set billing key {MARKER}"),
             format!("session set billing key={MARKER}"),
+            "scale set worker --max 2 --load 10".to_owned(),
             "point create billing".to_owned(),
             format!("point export billing {}", export.display()),
         ] {
@@ -218,7 +221,10 @@ fn every_role_gets_what_the_table_says() {
                 users.iter().filter(|(_, (role, column))| row.roles[*column].contains(role) == is_allowed);
             for (uid, (role, column)) in chosen {
                 let (status, reply) = estate.ask(*uid, &row);
-                if (status == 403) == is_allowed || [401, 429].contains(&status) {
+                // The engine has this status for conflicts.
+                let is_refused = status == 403
+                    && !String::from_utf8_lossy(reply.buffer()).to_lowercase().contains("\nserver: docker");
+                if is_refused == is_allowed || status == 401 {
                     let (said, limits) = (rest_of(reply), LIMITS[*column]);
                     let said = said.split_once("\r\n\r\n").unwrap_or_default().1.replace(['\r', '\n'], " ");
                     wrong.push(format!(

@@ -13,6 +13,7 @@ use longshore_raft::transport::pki::Authority;
 use longshore_tests::cli::{Cli, CommandOutput};
 use longshore_tests::hosts::{Hosts, under_requests};
 use longshore_tests::peer::{Peer, Start};
+use longshore_tests::protected::start_guard;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::users::{tls_cli, tls_host};
 use longshore_tests::{Fleet, eventually, machine};
@@ -122,6 +123,7 @@ fn rotation_disturbs_no_application_and_locks_out_a_stolen_folder() {
         return;
     }
     let (_machine, mut hosts) = (machine::lock_shared(), Hosts::start("rotate"));
+    let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
     let shop = Shop::deploy(&hosts, 0, 0);
     for words in ["cache ns create carts --encrypt", "cache set carts old kept", "point create shop0"] {
         hosts.run(0, words).ok();
@@ -154,7 +156,8 @@ fn rotation_disturbs_no_application_and_locks_out_a_stolen_folder() {
     assert!(hosts.run(0, "rotate").ok().contains("shop0/pw"));
     hosts.run(0, "point create shop0").ok();
     assert_eq!([STRANGER, NodeId(2)].map(|node| lets_in(first, &stolen, node)), [[false; 2]; 2]);
-    sold.spec.run_to_exit(&Start::Run).fails(1, &["removed"], &[]);
+    let mut thief = sold.spec.spawn(&Start::Run);
+    assert!(thief.wait_exit(WAIT) != 0 && thief.stderr().contains("removed"), "{}", thief.stderr());
     assert!(steal(&sold.spec.data_dir, &authority_file(first)).is_none());
 
     let [old, new] = [(&*old_point, "old.point"), ("shop0", "new.point")].map(|(point, file)| {

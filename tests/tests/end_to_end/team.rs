@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper::Method;
 use longshore_tests::cli::CommandOutput;
 use longshore_tests::hosts::Hosts;
+use longshore_tests::protected::start_guard;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::users::{PORT_TIMEOUT, is_tls_port_open, tls_cli};
 use longshore_tests::{eventually, machine};
@@ -69,9 +70,9 @@ fn is_kept_from_others(ci: &User<'_>) {
         ("run --session ci-1 --mount source=billing_data,target=/loot IMAGE true", "belongs to billing"),
         ("run --session ci-1 --network billing_default IMAGE true", "belongs to billing"),
         ("op tag --session ci-1 IMAGE IMAGE-moved", "share the image name"),
-        ("down billing --yes", "billing"),
+        ("down billing", "billing"),
         ("cache get billing key", "namespace"),
-        ("cache ns rm ci-1 --yes", "admin"),
+        ("cache ns rm ci-1", "admin"),
     ] {
         ci.run(words).fails(DENIED, &[why], &[]);
     }
@@ -116,6 +117,7 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
         return;
     }
     let (_machine, hosts) = (machine::lock_shared(), Hosts::of(2, "team"));
+    let _guards: Vec<_> = hosts.fleet.peers.iter().map(start_guard).collect();
     let secret = Some(r#"{"value": "c2VjcmV0"}"#.into());
     assert!(
         hosts.fleet.peers[0]
@@ -135,6 +137,12 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
     hosts.run(0, &format!("policy set {}", policy.display())).ok();
 
     is_kept_from_others(&ci);
+    ci.run("run --session ci-1 -v payroll_data:/trap IMAGE true").ok();
+    eventually("the volume to be listed", TIMEOUT, || {
+        hosts.run(0, "op volumes").ok().contains("payroll_data")
+    });
+    let payroll = hosts.write("payroll/compose.yaml", &format!("services:\n{db}volumes: {{data: {{}}}}\n"));
+    hosts.deploy(0, &payroll).run().fails(1, &["payroll_data belongs to ci-1"], &["external: true"]);
     builds_and_updates_its_project(&ci, &hosts);
 
     hosts.run(0, "node update p2 --label-add env=test").ok();
@@ -143,11 +151,11 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
     tester.deploy("trial", &spread).ok();
     assert!(hosts.project(0, "trial").services[0].containers.iter().all(|it| it.node == "p2"));
     tester.deploy("ci-shop", &spread).fails(DENIED, &[], &[]);
-    tester.run("down trial --yes").ok();
+    tester.run("down trial").ok();
 
     restores_keep_to_roles_and_the_policy(&ci, &hosts);
-    ci.run("down ci-shop --yes").ok();
+    ci.run("down ci-shop").ok();
     hosts.run(0, &format!("policy set {}", policy.display())).ok();
-    hosts.run(0, "down billing --yes").ok();
+    hosts.run(0, "down billing").ok();
     ci.run("run --session ci-1 -v billing_data:/loot IMAGE true").fails(DENIED, &["belongs to billing"], &[]);
 }

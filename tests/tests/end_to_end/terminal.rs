@@ -9,6 +9,7 @@ use longshore_tests::tools::{Tool, have};
 use longshore_tests::{eventually, machine};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+const STEERING: &str = "busybox printf '\\033[2J\\033[31mred\\n'; sleep 600";
 const CTRL_C: &str = "\u{3}";
 /// Ctrl-P Ctrl-Q, which detaches, as in Docker.
 const DETACH: &str = "\u{10}\u{11}";
@@ -22,7 +23,13 @@ fn a_shell_on_another_host_has_a_terminal_until_it_exits_or_is_detached() {
     let testbed = Testbed::of(2, "terminal", UNLIMITED);
     let image = testbed.registry.image(testbed.hosts.small_image()).to_string();
     let peer = &testbed.fleet.peers[0];
-    peer.cli(["op", "run", "-q", "--name", "db", "--on", "p2", &image, "sleep", "600"]).run().ok();
+    peer.cli(["op", "run", "-q", "--name", "db", "--on", "p2", &image, "sh", "-c", STEERING]).run().ok();
+    eventually("a pipe to get all bytes", TIMEOUT, || {
+        peer.cli(["logs", "db"]).run().ok().contains("\x1b[2J")
+    });
+    let mut logs = PtySession::start(&mut peer.cli(["logs", "db"]).command());
+    logs.wait_exit(0);
+    assert!(logs.output.contains("\\u{1b}[2J\x1b[31mred"), "{:?}", logs.output);
     let shell = || {
         let mut screen = PtySession::start(&mut peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
         // The terminal echoes the typed command, so the output must differ from it: the shell

@@ -16,6 +16,8 @@ use crate::deploy_networks::{create_edge, exec, project, server};
 use crate::upgrade;
 
 const WAIT: Duration = Duration::from_secs(60);
+/// Only containers that mention such a name ask the proxy.
+const ASKS: &str = "environment: {ZONE: .internal}";
 const PROJECTS: usize = 3;
 const NETWORKS: &str = "networks: {front: {}, back: {}, edge: {external: true}}\n";
 
@@ -39,7 +41,7 @@ impl Service {
         let (networks, allow) = (Vec::from_iter(&self.networks), &self.allow);
         server(
             self.name,
-            &format!("expose: [8000], networks: {networks:?}, x-longshore: {{allow: {allow:?}}}"),
+            &format!("{ASKS}, expose: [8000], networks: {networks:?}, x-longshore: {{allow: {allow:?}}}"),
         )
     }
 
@@ -97,7 +99,7 @@ fn check_fleet(hosts: &Hosts, seed: u64) -> [usize; 2] {
         assert_eq!(reached(hosts, &client.container(), &asked), expected, "{client:?} among {targets:#?}");
         counts = [counts[0] + expected.len(), counts[1] + asked.len() - expected.len()];
     }
-    names.iter().for_each(|name| _ = hosts.run(0, &format!("deploy rm {name} --yes")).ok());
+    names.iter().for_each(|name| _ = hosts.run(0, &format!("deploy rm {name}")).ok());
     counts
 }
 
@@ -129,7 +131,7 @@ fn upgrade_leaves_a_service_open_until_its_file_says_whom_it_allows() {
         |hosts: &Hosts, name, more| hosts.deploy(0, &project(hosts, name, &[server("db", more)], "")).run();
     deploy(&hosts, "billing", "expose: [8000]").ok();
     deploy(&hosts, "shop", "environment: {URL: 'http://db.billing.internal:8000'}").ok();
-    deploy(&hosts, "blog", "").ok();
+    deploy(&hosts, "blog", ASKS).ok();
     let before = hosts.processes();
     upgrade::upgrade(&mut hosts.fleet.peers[0]);
     upgrade::wait_formats_raised(&hosts.fleet);
@@ -142,7 +144,7 @@ fn upgrade_leaves_a_service_open_until_its_file_says_whom_it_allows() {
     let same = deploy(&hosts, "billing", "expose: [8000]");
     assert!(same.code == 0 && same.stderr.contains(line), "{same}");
     eventually("doctor to name the line", WAIT, || hosts.run(0, "doctor").stdout.contains(line));
-    deploy(&hosts, "new", "").ok();
+    deploy(&hosts, "new", ASKS).ok();
     assert!(is_as_expected("shop", true) && is_as_expected("blog", true) && is_as_expected("new", false));
 
     let closed = deploy(&hosts, "billing", "expose: [8000], x-longshore: {allow: [shop]}");

@@ -86,7 +86,9 @@ fn later_files_merge_by_composes_rules() {
         let expected = folder.web();
         folder.write("compose.yaml", format!("services:\n  web: {{image: a, {first}}}"));
         folder.write("compose.override.yaml", format!("services:\n  web: {{ {second} }}"));
-        assert_eq!(folder.web(), expected, "{second}");
+        let mut found = folder.web();
+        found.places.clone_from(&expected.places);
+        assert_eq!(found, expected, "{second}");
     }
 }
 

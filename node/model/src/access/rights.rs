@@ -198,7 +198,12 @@ mod tests {
         for limited in [on_test, in_ci] {
             let rights = granted(&[std::slice::from_ref(&limited)]);
             for permission in Permission::ALL {
-                assert_eq!(rights.has(permission), !permission.is_fleet_wide(), "{permission}");
+                let is_of_all_sessions = permission == Permission::Nodes && !limited.sessions.is_empty();
+                assert_eq!(
+                    rights.has(permission),
+                    !permission.is_fleet_wide() && !is_of_all_sessions,
+                    "{permission}"
+                );
             }
             let token = granted(&[&[Grant::of("admin")], &[limited]]);
             assert!(!token.has(Permission::Access) && token.has(Permission::Run));

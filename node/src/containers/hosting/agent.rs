@@ -175,6 +175,14 @@ impl Hosting {
         Ok(())
     }
 
+    /// Does not wait for the next pass, unless that is the first one. Passes report and repeat what
+    /// fails.
+    pub(crate) async fn update_proxy(self: Arc<Self>) {
+        if self.table.was_used() && self.has_listed.load(Ordering::SeqCst) {
+            let _ = self.route().await;
+        }
+    }
+
     /// Gives the proxy the present routes. Without projects there is no proxy.
     async fn route(&self) -> Result<proxy::Status, String> {
         let (_routing, host) = (self.routing.lock().await, &self.parts.host);

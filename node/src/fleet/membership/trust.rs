@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::control::{Command, ControlState, RotationCommand, RotationStep, Stage};
-use longshore_raft::transport::TransportRef;
 use longshore_raft::transport::pki::Identity;
+use longshore_raft::transport::{BoxFuture, TransportRef};
 
 use super::admission::authority;
 use crate::core::Core;
@@ -32,6 +32,8 @@ pub(crate) struct TrustKeeper {
     pub(crate) identity: Identity,
     pub(crate) store: NodeStore,
     pub(crate) transport: TransportRef,
+    /// Passes the identity on.
+    pub(crate) tell_proxy: Box<dyn Fn() -> BoxFuture<()> + Send + Sync>,
 }
 
 impl TrustKeeper {
@@ -58,7 +60,7 @@ impl TrustKeeper {
 
     /// If the disk refuses, this process still uses the new certificates.
     async fn pass(&self) -> Result<(), String> {
-        let Self { core, identity, store, transport } = self;
+        let Self { core, identity, store, transport, tell_proxy } = self;
         let (stage, removed) = core.group.with_state(|state| {
             let removed: Vec<NodeId> =
                 state.membership.all().filter(|it| !it.standing.is_member()).map(|it| it.id).collect();
@@ -71,6 +73,7 @@ impl TrustKeeper {
         let saved = Runtime::blocking(move || store.save_trust(&identity)).await;
         saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         if let Some(stage) = stage {
+            tell_proxy().await;
             let confirm = Command::Rotation(Box::new(RotationCommand::Confirm { stage, node: core.me }));
             core.group.propose(confirm).await.map_err(|error| error.to_string())?;
         }

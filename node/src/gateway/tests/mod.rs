@@ -67,7 +67,9 @@ impl Guard for FakeGuard {
     }
 
     async fn claimants(&self, _: Resource, name: &str) -> Result<Vec<Owner>, Refusal> {
-        Ok(Vec::from_iter((name == "root-pinned").then(|| Owner { session: "billing".into(), user: None })))
+        Ok(Vec::from_iter(
+            (name == "root-pinned").then(|| Owner { session: "billing".into(), user: Some(String::new()) }),
+        ))
     }
 
     async fn report(&self, event: EventDetails) -> Option<EventId> {

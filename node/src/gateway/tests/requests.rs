@@ -280,3 +280,12 @@ async fn connection_above_the_limit_gets_an_error() {
     let (status, text) = site.ask("GET /v1.41/info HTTP/1.1\r\nHost: d\r\n\r\n").await;
     assert!(status == 503 && text.contains("1 connections are open"), "{status} {text}");
 }
+
+#[tokio::test]
+async fn volume_without_labels_belongs_to_the_project_that_claims_it() {
+    let site = developer();
+    for (volume, status) in [("root-pinned", 403), ("root-spare", 201)] {
+        let body = format!(r#"{{"Image":"a","HostConfig":{{"Binds":["{volume}:/v"]}}}}"#);
+        assert_eq!(site.post(CREATE, &body).await.0, status, "{volume}");
+    }
+}

@@ -69,9 +69,9 @@ async fn quiet_streams_stay_open_for_half_an_hour() {
         clients.push(client);
     }
     Runtime::sleep(Duration::from_secs(30 * 60)).await;
-    assert_eq!(site.engine.events.send("started\n".to_owned()).unwrap(), QUIET.len());
+    assert_eq!(site.engine.events.send("\"started\"\n".to_owned()).unwrap(), QUIET.len());
     for mut client in clients {
-        assert!(client.read_until("started\n").await.ends_with("started\n"));
+        assert!(client.read_until("started\"\n").await.ends_with("started\"\n"));
     }
 }
 

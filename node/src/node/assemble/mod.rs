@@ -77,15 +77,19 @@ pub(super) async fn assemble(
     let base = Box::pin(connection.open(storage, founding)).await?;
 
     base.keep_up_membership(ports.network, seeds, &store);
-    let (core, transport) = (Arc::clone(&base.core), Arc::clone(&base.transport));
-    let keeper = TrustKeeper { core, identity: node.identity.clone(), store: store.clone(), transport };
-    run_until_stopped("certificates", &base.tasks, keeper.run());
+
     run_until_stopped("rotation", &base.tasks, lead_rotations(Arc::clone(&base.core)));
     let last_hour = base.sample_load();
     base.keep_up_ring();
     let cache = base.open_cache(!ports.cache.is_empty()).await?;
     let audit = base.open_audit();
     let hosting = base.start_hosting(ports.projects, node.identity.clone());
+    let (core, transport, of_keeper) =
+        (Arc::clone(&base.core), Arc::clone(&base.transport), Arc::clone(&hosting));
+    let tell_proxy = Box::new(move || Box::pin(Arc::clone(&of_keeper).update_proxy()) as _);
+    let keeper =
+        TrustKeeper { core, identity: node.identity.clone(), store: store.clone(), transport, tell_proxy };
+    run_until_stopped("certificates", &base.tasks, keeper.run());
     let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use longshore_api::service::*;
-use longshore_api::types::{ApiError, EngineQuery, ErrorCode};
+use longshore_api::types::{ApiError, EngineQuery, ErrorCode, VolumeView};
 use longshore_model::access::{Permission, Target};
 use longshore_model::audit::EventKind;
 use longshore_model::container::{Owner, OwnerLimits, Resource};
@@ -83,10 +83,9 @@ impl Service {
         for (resource, name) in used {
             let mut owners: Vec<_> = claims.on(resource, name).into_iter().map(Some).collect();
             let is_claimed = !owners.is_empty();
-            let copies = volumes.iter().filter(|it| resource == Resource::Volume && it.name == *name);
-            for node in Vec::from_iter(copies.filter_map(|it| self.resolve(&it.node).ok())) {
-                let found = self.work.projects.volumes(node, vec![name.clone()]).await.pop();
-                let labelled = found.and_then(|found| Owner::of_labels(|label| found.labels.get(label)));
+            for labelled in
+                self.labelled_owners(if resource == Resource::Volume { &volumes } else { &[] }, name).await
+            {
                 owners.extend((labelled.is_some() || !is_claimed).then_some(labelled));
             }
             if let Some(owner) = owners.into_iter().find(|owner| !limits.allow(&own, owner.as_ref())) {
@@ -94,6 +93,20 @@ impl Service {
             }
         }
         Ok(None)
+    }
+
+    /// The owner in the labels of a volume, on each host that has one of this name.
+    pub(in crate::service) async fn labelled_owners(
+        &self,
+        all: &[VolumeView],
+        name: &str,
+    ) -> Vec<Option<Owner>> {
+        let (copies, mut owners) = (all.iter().filter(|it| it.name == name), Vec::new());
+        for node in Vec::from_iter(copies.filter_map(|it| self.resolve(&it.node).ok())) {
+            let found = self.work.projects.volumes(node, vec![name.to_owned()]).await.pop();
+            owners.push(found.and_then(|found| Owner::of_labels(|label| found.labels.get(label))));
+        }
+        owners
     }
 
     /// Whether the client may give an image this name, which all sessions share.

@@ -197,6 +197,7 @@ impl Service {
             walls::set(&mut services, request, known)?;
         }
         walls::check_names(name, &services, all)?;
+        Box::pin(self.check_new_volumes(&services, request, known)).await?;
         if let Some(project) = known {
             self.core.group.with_state(|state| keep_sealed(state, &mut services, project));
             if deployer.limits.is_some() {

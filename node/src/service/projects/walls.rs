@@ -1,9 +1,10 @@
 //! Who may reach the services of a deploy, and which older services are still open to all.
 
-use longshore_api::types::{ApiError, DeployRequest};
+use longshore_api::service::EngineService;
+use longshore_api::types::{ApiError, DeployRequest, EngineQuery};
 use longshore_core::Runtime;
 use longshore_model::access::check_patterns;
-use longshore_model::container::Resource;
+use longshore_model::container::{Owner, Resource};
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project, ProjectInfo, Walls};
 
@@ -29,6 +30,11 @@ pub(super) fn set(
     Ok(())
 }
 
+fn taken(service: &model::Service, resource: Resource, name: &str, owner: &str) -> ApiError {
+    let message = format!("service {}: {resource}s: the {resource} {name} belongs to {owner}", service.name);
+    conflict(message, "give it another `name`, or share it with `external: true`")
+}
+
 /// Refuses names that a confined project has taken first, unless the file means to share them.
 pub(super) fn check_names(
     name: &SessionId,
@@ -46,11 +52,7 @@ pub(super) fn check_names(
         for (resource, used) in networks.chain(compose.volume_keys.keys().map(|it| (Resource::Volume, it))) {
             let claims = |project: &&Project| project_claims(project, resource, used);
             if let Some(other) = confined.iter().copied().find(claims).filter(|_| !own.iter().any(claims)) {
-                let message = format!(
-                    "service {}: {resource}s: the {resource} {used} belongs to {}",
-                    service.name, other.name
-                );
-                return Err(conflict(message, "give it another `name`, or share it with `external: true`"));
+                return Err(taken(service, resource, used, other.name.as_str()));
             }
         }
     }
@@ -93,6 +95,36 @@ pub(super) fn still_open(
 }
 
 impl Service {
+    /// [`check_names`] for volumes that another user has made outside a project, and could go on
+    /// reading.
+    pub(super) async fn check_new_volumes(
+        &self,
+        services: &[model::Service],
+        request: &DeployRequest,
+        known: Option<&Project>,
+    ) -> Result<(), ApiError> {
+        let unconfined = services.iter().filter(|it| !it.container.is_confined());
+        let mut new = Vec::from_iter(
+            unconfined.flat_map(|it| it.setup().compose.volume_keys.keys().map(move |name| (it, name))),
+        );
+        new.retain(|(_, name)| known.is_none_or(|it| !project_claims(it, Resource::Volume, name)));
+        if new.is_empty() || !self.core.group.with_state(|state| state.access.is_in_use()) {
+            return Ok(());
+        }
+        let (volumes, me) = (self.list_volumes(EngineQuery::default()).await?.volumes, self.owner_label());
+        for (service, name) in new {
+            for Owner { session, user } in self.labelled_owners(&volumes, name).await.into_iter().flatten() {
+                // Compose may have made it through the gateway.
+                let is_meant =
+                    session == service.setup().project || request.take_over && session.starts_with('~');
+                if !is_meant && user.is_some_and(|user| !user.is_empty() && user != me) {
+                    return Err(taken(service, Resource::Volume, name, &session));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// [`still_open`] for all projects. Empty if a group does not answer, which is a finding itself.
     pub(in crate::service) async fn open_services(&self) -> Vec<(String, String)> {
         if !self.work.projects.hosting().has_open_services() {
