@@ -16,7 +16,13 @@ from sites import Site
 
 LOAD_PAUSE_S = 0.1
 DENIED = 3
-POLICY = 'format = 1\n[images]\ndefault = "allow"\n[[confine.session]]\nmatch = ["ci-php", "ci-edge"]\nnetworks = ["edge"]\n'
+POLICY = """format = 1
+images.default = "allow"
+references.literal_hosts = "allow"
+[[confine.session]]
+match = ["ci-php", "ci-edge"]
+networks = ["edge"]
+"""
 
 
 class Deployer:
