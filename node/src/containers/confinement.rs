@@ -85,7 +85,9 @@ async fn check_owners(
         let Some(found) = link.resource(resource, name).await? else { continue };
         refuse_host_network(resource, &found.name)?;
         // The receiving node has asked the fleet's records about older volumes, which have no labels.
-        let is_old = resource == Resource::Volume && found.owner.is_none();
+        // A project also keeps the networks that it has taken over.
+        let is_known = resource == Resource::Volume || found.composed_for.as_ref() == Some(&own.session);
+        let is_old = is_known && found.owner.is_none();
         let is_shared = policy.sessions().of(&own.session).any(|rule| rule.shares(resource, &found.name));
         if !(is_old || is_shared || limits.allow(&own, found.owner.as_ref())) {
             return Err(Refusal::foreign(resource, &found.name, found.owner.as_ref()));

@@ -210,7 +210,7 @@ fn spare_addresses(network: NetworkInspect) -> Option<(Ipv4Addr, Vec<Ipv4Addr>)>
     is_large.then(|| (gateway, quarter.filter(is_spare).map(Ipv4Addr::from_bits).collect()))
 }
 
-fn network_request(spec: &NetworkSpec, own_labels: [(&str, &str); 3]) -> NetworkCreateRequest {
+pub(super) fn network_request(spec: &NetworkSpec, own_labels: [(&str, &str); 3]) -> NetworkCreateRequest {
     let ranges = spec.subnets.iter().cloned().map(|it| IpamConfig {
         subnet: Some(it.subnet),
         gateway: it.gateway,
@@ -265,14 +265,8 @@ impl BollardEngine {
                 })?;
             }
         }
-        let mut spec = spec.clone();
-        spec.subnets.extend(self.small_subnet(&spec).await?);
-        let request = network_request(
-            &spec,
-            [(OWNER_LABEL, owner), (PROJECT_LABEL, project), (SETTINGS_LABEL, &settings)],
-        );
-        let create = connection.docker.create_network(request);
-        self.request(Subject::of(name), self.limits.silence, create).await.map(drop).map_err(|error| {
+        let labels = [(OWNER_LABEL, owner), (PROJECT_LABEL, project), (SETTINGS_LABEL, &settings)];
+        self.create_network(spec, labels).await.map_err(|error| {
             if !NO_POOL.iter().any(|words| error.to_string().contains(words)) {
                 return error;
             }

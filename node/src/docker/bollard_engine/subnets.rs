@@ -9,13 +9,18 @@ use longshore_core::Runtime;
 use longshore_model::container::{NetworkSpec, Subnet};
 
 use super::super::EngineError;
+use super::super::classify::Subject;
 use super::BollardEngine;
+use super::projects::network_request;
 
 /// The engine's own pools 172.18.0.0/16 to 172.31.0.0/16, so that rules for its addresses apply.
 const FIRST_BYTE: u8 = 172;
 const POOLS: RangeInclusive<u8> = 18..=31;
 /// Room for 766 containers and 250 stable addresses. A bridge has 1,023 ports.
 const PREFIX: u8 = 22;
+/// How the engine refuses a subnet, and how often: a network of its own size covers 64.
+const TAKEN: &str = "Pool overlaps";
+const TAKEN_MAX: usize = 128;
 /// The second has the servers behind systemd-resolved.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
@@ -57,8 +62,28 @@ fn ranges_of_host() -> std::io::Result<BTreeSet<Range>> {
 }
 
 impl BollardEngine {
+    /// Creates a network. A subnet that the engine does not list can still be taken: by a network that
+    /// is being removed, or that another program creates at that moment.
+    pub(super) async fn create_network(
+        &self,
+        spec: &NetworkSpec,
+        labels: [(&str, &str); 3],
+    ) -> Result<(), EngineError> {
+        let (connection, mut taken) = (self.connect().await?, Vec::new());
+        loop {
+            let (chosen, mut spec) = (self.small_subnet(spec, &taken).await?, spec.clone());
+            let own = chosen.as_ref().and_then(|it| range(&it.subnet)).filter(|_| taken.len() < TAKEN_MAX);
+            spec.subnets.extend(chosen);
+            let create = connection.docker.create_network(network_request(&spec, labels));
+            match (self.request(Subject::of(&spec.name), self.limits.silence, create).await, own) {
+                (Err(error), Some(own)) if error.to_string().contains(TAKEN) => taken.push(own),
+                (result, _) => return result.map(drop),
+            }
+        }
+    }
+
     /// `None`: the file, the engine's settings or the engine itself choose one.
-    pub(super) async fn small_subnet(&self, spec: &NetworkSpec) -> Result<Option<Subnet>, EngineError> {
+    async fn small_subnet(&self, spec: &NetworkSpec, taken: &[Range]) -> Result<Option<Subnet>, EngineError> {
         let is_bridge = spec.driver.as_deref().is_none_or(|driver| driver == "bridge");
         // A bridge with a name may exist already, with addresses of its own.
         let is_named = spec.options.contains_key("com.docker.network.bridge.name");
@@ -74,7 +99,7 @@ impl BollardEngine {
         let Ok(of_host) = Runtime::blocking(ranges_of_host).await.flatten() else { return Ok(None) };
         let networks = self.query(connection.docker.list_networks(None::<ListNetworksOptions>)).await?;
         let configs = networks.into_iter().flatten().filter_map(|it| it.ipam?.config).flatten();
-        let of_engine = configs.filter_map(|it| range(&it.subnet?)).collect();
+        let of_engine = configs.filter_map(|it| range(&it.subnet?)).chain(taken.iter().copied()).collect();
         Ok(free_subnet(&of_engine, &of_host).map(|base| Subnet {
             subnet: format!("{base}/{PREFIX}"),
             gateway: Some(Ipv4Addr::from_bits(base.to_bits() + 1).to_string()),
@@ -85,8 +110,13 @@ impl BollardEngine {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use axum::http::{StatusCode, Uri};
+    use parking_lot::Mutex;
     use proptest::prelude::*;
 
+    use super::super::mocked::with_engine;
     use super::*;
 
     fn free(of_engine: &[&str], of_host: &[&str]) -> Option<String> {
@@ -120,5 +150,28 @@ mod tests {
                 prop_assert!(of(true).union(&of(false)).all(|it| !overlap(*it, (base, PREFIX))));
             }
         }
+    }
+
+    #[tokio::test]
+    async fn subnet_that_is_taken_but_not_listed_is_passed_over() {
+        let asked = Arc::new(Mutex::new(BTreeSet::new()));
+        let seen = Arc::clone(&asked);
+        let answer = move |uri: Uri, body: String| {
+            let mut seen = seen.lock();
+            seen.extend(body.split('"').find_map(range));
+            let (status, text) = match uri.path().rsplit('/').next() {
+                Some("create") if seen.len() < 2 => (StatusCode::FORBIDDEN, r#"{"message":"Pool overlaps"}"#),
+                Some("create") => (StatusCode::CREATED, r#"{"Id":"a","Warning":""}"#),
+                Some("networks") => (StatusCode::OK, "[]"),
+                _ => (StatusCode::OK, "{}"),
+            };
+            std::future::ready((status, [("Api-Version", "1.47")], text))
+        };
+        let spec = NetworkSpec { name: "net".into(), ..NetworkSpec::default() };
+        with_engine(axum::Router::new().fallback(answer), async |socket| {
+            BollardEngine::new(socket).create_network(&spec, [("a", "b"); 3]).await.unwrap();
+        })
+        .await;
+        assert_eq!(asked.lock().len(), 2);
     }
 }

@@ -84,6 +84,8 @@ struct Described {
 
 /// A volume or a network that exists.
 pub(crate) struct FoundResource {
+    /// The project for which Compose has created it.
+    pub(crate) composed_for: Option<String>,
     /// A client may have called a network by its id.
     pub(crate) name: String,
     pub(crate) owner: Option<Owner>,
@@ -175,6 +177,7 @@ impl EngineLink {
         let found: Option<Described> = self.look_up(&format!("/{resource}s/{name}")).await?;
         Ok(found.map(|Described { name, labels, ipam }| FoundResource {
             name,
+            composed_for: labels.as_ref().and_then(|all| all.get("com.docker.compose.project")).cloned(),
             owner: Owner::of_labels(|name| labels.as_ref()?.get(name)),
             subnets: ipam.and_then(|it| it.config).into_iter().flatten().filter_map(|it| it.subnet).collect(),
         }))

@@ -295,11 +295,8 @@ impl Service {
         let mut error = self.refuse_in(name, &refusal).await;
         error.message = format!("service {}: {key}: {}", service.name, error.message);
         // Those of the gateway name options of `docker run`.
-        if error
-            .hint
-            .as_ref()
-            .is_some_and(|hint| hint.contains("--") && matches!(refusal, Refusal::Confined { .. }))
-        {
+        let names_an_option = error.hint.iter().flat_map(|it| it.split(' ')).any(|it| it.starts_with('-'));
+        if names_an_option && matches!(refusal, Refusal::Confined { .. }) {
             error.hint = Some(format!("change `{key}`, or let an admin deploy the file"));
         }
         error
