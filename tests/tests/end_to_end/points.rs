@@ -203,7 +203,7 @@ fn run_idle(fleet: &Protected, name: &str, options: &str) {
 
 fn check_permissions(fleet: &Protected) {
     let peer = &fleet.testbed.fleet.peers[0];
-    let token = fleet.testbed.fleet.add_user_with_token("dev", "developer");
+    let token = fleet.testbed.fleet.add_user_with_token("dev", "deployer");
     let dev = |words: &str| {
         let cli = Cli::new(["--host", &tls_host(peer)].into_iter().chain(words.split(' ')));
         cli.env("LONGSHORE_TOKEN", &token).timeout(TIMEOUT).run()
@@ -220,7 +220,7 @@ fn check_permissions(fleet: &Protected) {
         "session rm app --force --yes",
     ] {
         let refused = dev(words);
-        assert!(refused.code == 3 && refused.stderr.contains("admin"), "{refused}");
+        assert!(refused.code == 3 && refused.stderr.contains("permission restore"), "{refused}");
     }
 }
 

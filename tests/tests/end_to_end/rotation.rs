@@ -175,7 +175,7 @@ fn rotation_disturbs_no_application_and_locks_out_a_stolen_folder() {
     restore(&snapshot, &passphrase_file(&hosts.fleet.sandbox), &spec).ok();
     let restored = spec.start(&Start::Run);
     assert_cached(&restored, &["old"]);
-    run(&restored, &format!("point import {new}")).fails(1, &["needs the keys of rotation 2"], &[]);
+    run(&restored, &format!("point import {new}")).fails(2, &["needs the keys of rotation 2"], &[]);
     run(&restored, &format!("point import {old}")).ok();
 }
 

@@ -152,6 +152,8 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
     assert!(hosts.project(0, "trial").services[0].containers.iter().all(|it| it.node == "p2"));
     tester.deploy("ci-shop", &spread).fails(DENIED, &[], &[]);
     tester.run("down trial").ok();
+    tester.deploy("rows", &format!("services:\n{db}volumes: {{data: {{}}}}\n")).ok();
+    assert_eq!(hosts.home(0, "rows"), 1);
 
     restores_keep_to_roles_and_the_policy(&ci, &hosts);
     ci.run("down ci-shop").ok();

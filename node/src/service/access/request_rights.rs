@@ -85,12 +85,14 @@ impl<'a> Existing<'a> {
     }
 
     pub(super) fn project(of: &'a Project, state: &ControlState) -> Self {
+        // Replicas that are spread may all run elsewhere.
+        let home = of.home.filter(|_| of.services.iter().any(|it| !it.is_spread(&of.services)));
         Self {
             kind: "project",
             name: of.name.to_string(),
             session: Some(of.name.as_str()),
             owner: state.access.owner(&of.owner).to_owned(),
-            nodes: of.data.values().copied().chain(of.home).collect(),
+            nodes: of.data.values().copied().chain(home).collect(),
         }
     }
 
