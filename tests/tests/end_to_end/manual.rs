@@ -134,6 +134,8 @@ impl Reader {
                 eventually("the fleet to notice", TIMEOUT, || {
                     self.hosts.run(0, "health").stdout.contains("nodes-away")
                 });
+            } else if shown.line.ends_with("# on a host") {
+                self.exports.clear();
             } else if shown.line.starts_with("export ") {
                 self.exports += &format!("{}\n", shown.line);
             }
