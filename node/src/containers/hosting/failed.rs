@@ -55,22 +55,36 @@ pub(super) struct Failures {
     started: BTreeSet<SubOperationId>,
     /// From when each failed one counts, and when it was last seen so.
     failed: BTreeMap<SubOperationId, (Instant, Instant)>,
+    /// The last result, and when the routes last had a container of each.
+    named: BTreeMap<(String, String), Instant>,
 }
 
 impl Failures {
-    fn lasting(&mut self, mut expected: Vec<Expected>, now: Instant) -> ServiceNames {
+    /// `unrouted`: services without a container on any host, as before a failed one is replaced.
+    fn lasting(
+        &mut self,
+        mut expected: Vec<Expected>,
+        unrouted: &ServiceNames,
+        now: Instant,
+    ) -> ServiceNames {
         // What is down at the first look may have been so for long, as after a boot.
         let due = if self.started.is_empty() { now } else { now + DOWN_MAX };
+        // A service stays down until the successor of its failed container has started.
+        let absent = expected.iter().filter(|it| it.condition == Condition::Absent);
+        let mut names: ServiceNames =
+            absent.filter_map(|it| Some(self.named.remove_entry(&it.names)?.0)).collect();
         expected.retain(|it| it.condition != Condition::Absent || self.started.contains(&it.part));
         self.started = expected.iter().map(|it| it.part).collect();
         self.failed.retain(|_, (_, last)| now - *last < RECOVERED_AFTER);
-        let mut names = ServiceNames::new();
+
         for failed in expected.into_iter().filter(|it| it.condition != Condition::Works) {
             let (due, last) = self.failed.entry(failed.part).or_insert((due, now));
             *last = now;
             names.extend((now >= *due).then_some(failed.names));
         }
-        names
+        self.named.retain(|names, last| unrouted.contains(names) && now - *last < RECOVERED_AFTER);
+        self.named.extend(names.into_iter().map(|names| (names, now)));
+        self.named.keys().cloned().collect()
     }
 }
 
@@ -78,7 +92,12 @@ impl Hosting {
     /// Those whose container has not merely restarted. Call it every few seconds.
     pub(crate) fn failed_services(&self) -> ServiceNames {
         let expected = self.expected(&self.last_hosted());
-        self.failures.lock().lasting(expected, Instant::now())
+        let (groups, mut unrouted) = (self.table.groups(), ServiceNames::new());
+        for project in groups.iter().flat_map(|group| &group.projects) {
+            let empty = project.services.iter().filter(|it| it.admitted.is_empty());
+            unrouted.extend(empty.map(|it| (project.name.clone(), it.name.clone())));
+        }
+        self.failures.lock().lasting(expected, &unrouted, Instant::now())
     }
 
     /// Those with a container that does not work at this moment.
@@ -116,7 +135,9 @@ mod tests {
         let (mut failures, mut now) = (Failures::default(), Instant::now());
         looks.map(|condition| {
             now += Duration::from_secs(2);
-            !failures.lasting(vec![Expected { part, names: Default::default(), condition }], now).is_empty()
+            !failures
+                .lasting(vec![Expected { part, names: Default::default(), condition }], &[].into(), now)
+                .is_empty()
         })
     }
 
@@ -130,5 +151,34 @@ mod tests {
     fn one_restart_is_not_named_but_a_crash_loop_and_a_failure_after_a_boot() {
         assert_eq!(named([Works, Failed, Works, Failed]), [false, false, false, true]);
         assert_eq!(named([Failed, Works]), [true, false]);
+    }
+
+    #[test]
+    fn service_is_named_until_the_successor_of_its_container_has_started() {
+        let mut failures = Failures::default();
+        let named = [(0, Failed), (1, Absent), (1, Absent), (1, Works)].map(|(index, condition)| {
+            let part = SubOperationId { operation: "op-5-1-0".parse().unwrap(), index };
+            !failures
+                .lasting(
+                    vec![Expected { part, names: Default::default(), condition }],
+                    &[].into(),
+                    Instant::now(),
+                )
+                .is_empty()
+        });
+        assert_eq!(named, [true, true, true, false]);
+    }
+
+    #[test]
+    fn failed_service_that_leaves_the_routes_is_named_for_some_more_seconds() {
+        let (mut failures, now, all) = (Failures::default(), Instant::now(), [Default::default()].into());
+        let part = SubOperationId { operation: "op-5-1-0".parse().unwrap(), index: 0 };
+        failures.lasting(
+            vec![Expected { part, names: Default::default(), condition: Failed }],
+            &[].into(),
+            now,
+        );
+        assert_eq!(failures.lasting(Vec::new(), &all, now + DOWN_MAX), all);
+        assert!(failures.lasting(Vec::new(), &all, now + RECOVERED_AFTER).is_empty());
     }
 }
