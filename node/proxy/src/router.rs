@@ -141,7 +141,8 @@ impl Router {
         self.changed.notify_waiters();
     }
 
-    /// The first table that fulfils a condition about a new container. `None`: none has come in time.
+    /// The first table that fulfils a condition about a new container. `None`: none has come in
+    /// time.
     pub(crate) async fn table_where(&self, holds: impl Fn(&Table) -> bool) -> Option<Arc<Table>> {
         let (_permit, deadline) =
             (self.strangers.try_acquire().ok()?, Runtime::now() + NEW_CONTAINER_TIMEOUT);

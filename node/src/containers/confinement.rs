@@ -84,8 +84,8 @@ async fn check_owners(
     for (resource, name) in Vec::from_iter(references.resources()) {
         let Some(found) = link.resource(resource, name).await? else { continue };
         refuse_host_network(resource, &found.name)?;
-        // The receiving node has asked the fleet's records about older volumes, which have no labels.
-        // A project also keeps the networks that it has taken over.
+        // The receiving node has asked the fleet's records about older volumes, which have no
+        // labels. A project also keeps the networks that it has taken over.
         let is_known = resource == Resource::Volume || found.composed_for.as_ref() == Some(&own.session);
         let is_old = is_known && found.owner.is_none();
         let is_shared = policy.sessions().of(&own.session).any(|rule| rule.shares(resource, &found.name));

@@ -31,8 +31,8 @@ const FOUNDING_KEY: &str = "founding.key";
 const RECOVERY: &str = "recovery.order";
 /// First byte of `recovery.order`.
 const RECOVERY_VERSION: u8 = 1;
-/// Both certificates in PEM, and the roster. A rotation must change them in one step, so this counts
-/// before [`CERTIFICATE`] and [`AUTHORITY`]. Since release 0.17.0.
+/// Both certificates in PEM, and the roster. A rotation must change them in one step, so this
+/// counts before [`CERTIFICATE`] and [`AUTHORITY`]. Since release 0.17.0.
 const TRUST: Stored = Stored { dir: "trust", magic: b"LST1", bytes_max: 16 << 20 };
 const TRUST_FILE: &str = "peers";
 type Trust = (String, String, Roster);

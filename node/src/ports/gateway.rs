@@ -69,8 +69,8 @@ pub trait GatewayHost: Send + Sync {
     /// The first symbolic link in a path, if it has one. An error if the path does not exist, or if
     /// this process cannot see it. Blocks.
     fn link_in(&self, path: &Path) -> io::Result<Option<PathBuf>>;
-    /// The rest of a path in one of the folders in which this node keeps the files, the data and the
-    /// secrets of a project.
+    /// The rest of a path in one of the folders in which this node keeps the files, the data and
+    /// the secrets of a project.
     fn within_project<'a>(&self, path: &'a Path, project: &str) -> Option<&'a Path>;
 
     /// The subnets to which the host has a route, without the default route. Blocks.

@@ -90,8 +90,8 @@ fn connection(
     (Box::new(ExpiringStream { stream, expires_unix_ms, signer }), Peer::Tls { ip, certificate })
 }
 
-/// A connection that accepts no data after the client's certificate has expired, or its authority was
-/// replaced. Otherwise only the handshake would check that.
+/// A connection that accepts no data after the client's certificate has expired, or its authority
+/// was replaced. Otherwise only the handshake would check that.
 struct ExpiringStream<S> {
     stream: S,
     expires_unix_ms: u64,

@@ -157,8 +157,8 @@ impl Authority {
         Self::valid_from(fleet, Duration::from_millis(Runtime::unix_time_ms()).saturating_sub(BACKDATED))
     }
 
-    /// Creates the authority that replaces this one. It is valid from the same time, so a wrong clock
-    /// on this host does no harm.
+    /// Creates the authority that replaces this one. It is valid from the same time, so a wrong
+    /// clock on this host does no harm.
     pub fn successor(&self) -> Result<Self, PkiError> {
         Self::valid_from(self.fleet, Duration::from_secs(ValidFrom::of(&self.certificate)?.unix_s()))
     }
@@ -389,8 +389,8 @@ impl Identity {
         Self::new(self.key.clone(), certificate, authority.certificate.to_vec())
     }
 
-    /// Takes over the certificates of `other`, which has the same key. They and the roster count for
-    /// new connections of all clones.
+    /// Takes over the certificates of `other`, which has the same key. They and the roster count
+    /// for new connections of all clones.
     pub fn update(&self, other: &Self, roster: Roster) {
         let [certificate, authority] = other.chain();
         *self.current.lock() = Current { certificate, authority, roster };
@@ -412,7 +412,8 @@ impl Identity {
         }
     }
 
-    /// Whether the owner of a certificate (DER) may be connected. Only a handshake checks its dates.
+    /// Whether the owner of a certificate (DER) may be connected. Only a handshake checks its
+    /// dates.
     pub fn accepts(&self, certificate: &[u8]) -> bool {
         self.knows(certificate)
             .unwrap_or_else(|| name::signed_by(certificate, &self.authority()).unwrap_or(false))

@@ -159,7 +159,8 @@ impl Tunnel {
         directory.sweep();
     }
 
-    /// See [`Identity::update`]. Only the connections of peers that it no longer accepts are closed.
+    /// See [`Identity::update`]. Only the connections of peers that it no longer accepts are
+    /// closed.
     pub fn update_identity(&self, other: &Identity, roster: Roster) {
         self.identity.update(other, roster);
         for link in self.directory.lock().links.iter().filter_map(Weak::upgrade) {

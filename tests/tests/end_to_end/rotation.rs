@@ -42,7 +42,8 @@ fn authority_file(peer: &Peer) -> Vec<u8> {
     fs::read(peer.spec.data_dir.join("ca.crt")).unwrap()
 }
 
-/// Keeps a node from storing its certificates, and so from confirming a step. Returns what ends that.
+/// Keeps a node from storing its certificates, and so from confirming a step. Returns what ends
+/// that.
 fn hold(peer: &Peer) -> impl FnOnce() + use<> {
     let folder = peer.spec.data_dir.join("trust");
     fs::remove_dir_all(&folder).and_then(|()| fs::write(&folder, "")).unwrap();

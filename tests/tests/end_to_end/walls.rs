@@ -1,4 +1,5 @@
-//! A container reaches the services with which it shares a network, and those that allow its project.
+//! A container reaches the services with which it shares a network, and those that allow its
+//! project.
 //!
 //! `scripts/bench team` runs more seeds, on one host and on three.
 

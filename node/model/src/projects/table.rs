@@ -377,7 +377,8 @@ impl Project {
         self.unready.clear();
     }
 
-    /// A deploy by another user leaves the containers as they are. Its limits hold for the next ones.
+    /// A deploy by another user leaves the containers as they are. Its limits hold for the next
+    /// ones.
     fn note_deployer(&mut self, services: &[Service], operations: &mut Operations) {
         if self.revision == 0 {
             *self.owner = services.iter().find_map(|it| it.container.owner()).unwrap_or_default().to_owned();

@@ -9,7 +9,8 @@ use super::PROJECT_LABEL;
 use super::containers::Hosted;
 use crate::ports::Subnet;
 
-/// The projects with a container on this host, each with whether it is from release 0.17.0 or later.
+/// The projects with a container on this host, each with whether it is from release 0.17.0 or
+/// later.
 pub(super) struct LocalProjects<'a>(BTreeMap<&'a str, bool>);
 
 impl<'a> LocalProjects<'a> {

@@ -1,7 +1,7 @@
 //! ChaCha20-Poly1305 for the values of one namespace.
 //!
-//! The key of the namespace is derived from a data key of the fleet. Each [`Cipher`] draws a subkey of
-//! its own and counts its nonces, so nodes and their starts need not agree on anything.
+//! The key of the namespace is derived from a data key of the fleet. Each [`Cipher`] draws a subkey
+//! of its own and counts its nonces, so nodes and their starts need not agree on anything.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

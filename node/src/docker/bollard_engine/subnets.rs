@@ -62,8 +62,8 @@ fn ranges_of_host() -> std::io::Result<BTreeSet<Range>> {
 }
 
 impl BollardEngine {
-    /// Creates a network. A subnet that the engine does not list can still be taken: by a network that
-    /// is being removed, or that another program creates at that moment.
+    /// Creates a network. A subnet that the engine does not list can still be taken: by a network
+    /// that is being removed, or that another program creates at that moment.
     pub(super) async fn create_network(
         &self,
         spec: &NetworkSpec,

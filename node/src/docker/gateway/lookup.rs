@@ -147,8 +147,8 @@ impl EngineLink {
         Ok(details.map(|details| FoundVolume { details }))
     }
 
-    /// Creates the missing volumes of a new container, with these further labels. Otherwise the engine
-    /// would, and they would belong to nobody.
+    /// Creates the missing volumes of a new container, with these further labels. Otherwise the
+    /// engine would, and they would belong to nobody.
     pub(crate) async fn create_volumes(
         &mut self,
         body: &Body,

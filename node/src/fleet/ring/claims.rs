@@ -1,7 +1,7 @@
 //! Whose a volume or a network is according to the fleet's records.
 //!
-//! Docker cannot add labels, so those from before release 0.17.0 have none. A record also claims its
-//! names on hosts that do not have them yet: a failover would use what it finds there.
+//! Docker cannot add labels, so those from before release 0.17.0 have none. A record also claims
+//! its names on hosts that do not have them yet: a failover would use what it finds there.
 
 use longshore_model::container::{Owner, Resource};
 use longshore_model::projects::{Pin, Project, ProjectInfo};

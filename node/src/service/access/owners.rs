@@ -61,9 +61,11 @@ impl Service {
         self.permit_nodes(permission, Some(name.as_str()), last_home).await
     }
 
-    /// The first of these volumes and networks that the client's containers in a session may not use.
+    /// The first of these volumes and networks that the client's containers in a session may not
+    /// use.
     ///
-    /// Their host checks the labels again. But a run's record alone would let a point read a volume.
+    /// Their host checks the labels again. But a run's record alone would let a point read a
+    /// volume.
     pub(in crate::service) async fn first_foreign(
         &self,
         used: &References,

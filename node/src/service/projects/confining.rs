@@ -1,6 +1,7 @@
 //! What a user without the permission `host` may deploy.
 //!
-//! Each refusal begins with `service NAME: KEY: `, from which the client finds the line of the file.
+//! Each refusal begins with `service NAME: KEY: `, from which the client finds the line of the
+//! file.
 
 use std::collections::BTreeMap;
 

@@ -125,7 +125,8 @@ impl Service {
         Ok(())
     }
 
-    /// [`still_open`] for all projects. Empty if a group does not answer, which is a finding itself.
+    /// [`still_open`] for all projects. Empty if a group does not answer, which is a finding
+    /// itself.
     pub(in crate::service) async fn open_services(&self) -> Vec<(String, String)> {
         if !self.work.projects.hosting().has_open_services() {
             return Vec::new();
