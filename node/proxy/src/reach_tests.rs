@@ -1,4 +1,4 @@
-//! Compares who reaches whom with Compose's rule, in random fleets.
+//! Checks in random fleets that containers reach the same services as under Compose.
 
 use std::collections::BTreeSet;
 

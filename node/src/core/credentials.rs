@@ -25,8 +25,8 @@ const SECRET_CONTEXT: &str = "longshore 2026-12-21 build secrets";
 const PROJECT_CONTEXT: &str = "longshore 2026-12-26 secrets of projects";
 const NONCE_CONTEXT: &str = "longshore 2026-12-26 nonces for secrets of projects";
 
-/// Derives a key from a data key. Every member has that key, so whoever can read a data
-/// folder can decrypt the credentials.
+/// Derives a key from a data key. Every member stores that key, so a data folder is enough to
+/// decrypt the credentials.
 fn derive_key(context: &str, authority: &AuthorityRecord) -> LessSafeKey {
     let key = Zeroizing::new(blake3::derive_key(context, &authority.key_pem));
     LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &*key).expect("the key has the algorithm's length"))

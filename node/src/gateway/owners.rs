@@ -40,7 +40,7 @@ pub(super) async fn check(
             Some(owner) => vec![owner],
             None => guard.claimants(resource, name).await?,
         };
-        // All who have every session may use what nobody claims, but not all may remove it.
+        // A role for all sessions may use a resource without an owner. Removing it needs more.
         let is_free = need == Permission::Run && caller.rights.has_in_all_sessions(need);
         owners.extend((owners.is_empty() && found.is_some() && !is_free).then(Owner::default));
         for owner in &owners {

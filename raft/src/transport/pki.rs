@@ -4,7 +4,7 @@
 //! signs a key for a node id, and ignores everything else in a signing request, so that a joining
 //! node cannot request additional rights.
 //!
-//! A peer that the node knows must have the key with which it joined, whoever has signed it. So the
+//! A peer that the node knows must have the key with which it joined, under any authority. So the
 //! authority's key cannot pose as a member, and members stay connected while the authority changes.
 //! The authority only vouches for nodes that this one has not heard of yet.
 //!

@@ -88,7 +88,7 @@ impl Row {
 /// A host on which root has one of everything, with [`MARKER`] wherever a password can be.
 struct Estate {
     hosts: Hosts,
-    /// What the table's placeholders stand for.
+    /// The values of `{container}` and the other names in the table.
     names: Vec<(&'static str, String)>,
     export: Vec<u8>,
 }

@@ -151,6 +151,8 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
     tester.deploy("trial", &spread).ok();
     assert!(hosts.project(0, "trial").services[0].containers.iter().all(|it| it.node == "p2"));
     tester.deploy("ci-shop", &spread).fails(DENIED, &[], &[]);
+    let broken = tester.deploy("trial", &spread.replace("mkdir -p /w", "echo last words; exit 1"));
+    assert!(broken.code == 1 && broken.stderr.contains("last words"), "{broken}");
     tester.run("down trial").ok();
     tester.deploy("rows", &format!("services:\n{db}volumes: {{data: {{}}}}\n")).ok();
     assert_eq!(hosts.home(0, "rows"), 1);

@@ -50,9 +50,8 @@ macro_rules! subjects {
 }
 
 subjects! {
-    access, audit, containers, health, keys, nodes, operations, points, policy, projects, ring, rotation, scaling,
-
-    validation
+    access, audit, containers, health, keys, nodes, operations, points, policy, projects, ring, rotation,
+    scaling, validation
 }
 
 /// What declarations, handlers and client methods need.

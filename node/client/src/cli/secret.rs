@@ -28,7 +28,7 @@ Examples:
     Set {
         /// Name of the secret
         name: String,
-        /// Only projects that match this pattern may use it, whoever deploys them; may be repeated
+        /// Limit the secret to projects that match this pattern; may be repeated
         #[arg(long = "project", value_name = "PATTERN")]
         projects: Vec<String>,
         #[command(flatten)]

@@ -46,7 +46,7 @@ pub struct Grant {
     pub namespaces: Vec<String>,
 }
 
-/// Namespaces are stored among the sessions, after this noncharacter, which nobody types.
+/// Marks a namespace in the stored list of sessions. No valid pattern contains it.
 const NAMESPACE_MARK: char = '\u{ffff}';
 
 impl Encode for Grant {

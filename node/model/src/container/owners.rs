@@ -19,12 +19,12 @@ impl std::fmt::Display for Resource {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Owner {
     pub session: String,
-    /// The label of the user, which is empty for root. `None`: whoever may use the session.
+    /// The label of the user, which is empty for root. `None`: any user of the session.
     pub user: Option<String>,
 }
 
 impl Owner {
-    /// According to the labels of a volume or a network. `None`: they name nobody.
+    /// Reads the labels of a volume or a network. `None`: they name no owner.
     pub fn of_labels<'a>(label: impl Fn(&str) -> Option<&'a String>) -> Option<Self> {
         let user = label(ACTOR_LABEL).cloned();
         // What is created through the gateway is in the own session of its user.
@@ -66,7 +66,7 @@ impl OwnerLimits {
             .then(|| Self { by_session: mark.contains("session"), by_user: mark.contains("user") })
     }
 
-    /// Whether a container of `user` may use what belongs to `owner`, or to nobody.
+    /// Whether a container of `user` may use a volume or network. `owner`: `None` if it has none.
     pub fn allow(self, user: &Owner, owner: Option<&Owner>) -> bool {
         let Some(owner) = owner else { return !self.by_session };
         let is_same_user = owner.user.is_none() || owner.user == user.user;

@@ -19,7 +19,7 @@ pub struct SessionRule {
     /// Patterns for the names of sessions and projects.
     pub sessions: Vec<String>,
     pub ports: Vec<RangeInclusive<u16>>,
-    /// Patterns for the names of what they may use, whoever owns it.
+    /// Patterns for shared networks and volumes. Their owners are not checked.
     pub networks: Vec<String>,
     pub volumes: Vec<String>,
     /// The names that they may give to images, and take from them.

@@ -295,7 +295,7 @@ impl RunAttempt<'_> {
         if let Some(host) = self.core.engine_host.as_ref().filter(|_| !spec.named_volumes().is_empty())
             && let Err(error) = Box::pin(confinement::own_volumes(spec, host)).await
         {
-            tracing::debug!(%error, "cannot create the volumes of a container");
+            tracing::warn!(%error, "cannot label new volumes with their owner");
         }
     }
 

@@ -59,7 +59,7 @@ impl Service {
     pub(super) fn look_up(&self, proof: &Proof) -> Result<(Actor, Rights), CredentialError> {
         let now = self.core.group.log_time();
         self.core.group.with_state(|state| {
-            // Whoever has stolen the authority could sign one, and ask for the new keys.
+            // A thief with the old authority could sign one, and ask for the new keys.
             if matches!(proof, Proof::Certificate { .. }) && state.rotation.stage().is_some() {
                 return Err(CredentialError::Rotating);
             }

@@ -239,7 +239,7 @@ impl Service {
             return Err(by_policy(
                 "ports",
                 format!("the policy does not give the port {port} to {name}"),
-                &format!("`ports = [\"{port}\"]`"),
+                &format!("`ports = [\"{port}\"]`, with the project's other ports,"),
             ));
         }
         for secret in service.setup().secrets.iter().filter(|it| it.is_external).map(|it| &it.name) {

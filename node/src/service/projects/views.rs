@@ -85,9 +85,18 @@ impl Service {
         let mut seen = projects.look_at(info, nodes.into_iter().filter(answers).collect()).await;
         let mut plan = projects.plan((info, hosts), &mut seen, |_| false).await;
         let may_read_logs = self.core.group.with_state(|state| {
-            let node = project.home.and_then(|home| state.membership.get(home)).map(|it| &it.profile.labels);
+            let home = project.home.and_then(|home| state.membership.get(home)).map(|it| &it.profile.labels);
             let (session, owner) = (Some(project.name.as_str()), Some(state.access.owner(&project.owner)));
-            self.caller.rights.check(Permission::Logs, Target { session, node, owner })
+            let check = |node: Option<&_>| {
+                self.caller.rights.check(Permission::Logs, Target { session, node, owner })
+            };
+            check(None)?;
+            project.all_services().try_for_each(|service| {
+                // Spread replicas may run on any node with the required labels.
+                let labels = service.places.requirements.labels.iter().cloned();
+                let required = labels.filter_map(|it| Some((it.key, it.value?))).collect();
+                check(if service.is_spread(&project.services) { Some(&required) } else { home })
+            })
         });
         let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
         let remark = |name: &&str| format!("{name} runs the version of an older deploy; deploy again");

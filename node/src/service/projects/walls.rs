@@ -13,7 +13,7 @@ use super::{conflict, invalid};
 use crate::fleet::ring::claims::project_claims;
 use crate::service::{LISTING_TIMEOUT, Service};
 
-/// A service from before release 0.17.0 stays open until its file says whom it allows.
+/// A service from before release 0.17.0 stays open until its file has `allow`.
 pub(super) fn set(
     services: &mut [model::Service],
     request: &DeployRequest,

@@ -14,7 +14,7 @@ pub struct GrantLimits {
     pub sessions: Vec<String>,
     /// Work may go only to nodes with all of these labels.
     pub node_labels: BTreeMap<String, String>,
-    /// Keys must be in a namespace that matches one of these patterns. Default: those of `sessions`.
+    /// Patterns for the allowed namespaces of the cache. Default: those of `sessions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
 }

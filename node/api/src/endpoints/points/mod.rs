@@ -31,7 +31,7 @@ endpoints! {
 
         /// Begins a job: a point, a restore, a test, a move, a failover or an undo.
         ///
-        /// All but a point with a pause need the permission `restore`. The error is `busy` while the
+        /// All but a point with a pause need `restore`. The error is `busy` while the
         /// session has another job. The session shows how the job goes on.
         POST "/v1/sessions/{session}/job", RUN;
         fn begin_job(name: Path, submission: Json<JobSubmission>) -> Json<JobPlan>;

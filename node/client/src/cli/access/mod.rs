@@ -78,7 +78,7 @@ pub(crate) struct LimitArgs {
     /// Only on nodes with this label; may be repeated
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = names::parse_label)]
     node_labels: Vec<(String, String)>,
-    /// Only keys in namespaces that match this pattern; may be repeated [default: those of --session]
+    /// Only namespaces that match this pattern; may be repeated [default: those of --session]
     #[arg(long = "namespace", value_name = "PATTERN")]
     namespaces: Vec<String>,
 }

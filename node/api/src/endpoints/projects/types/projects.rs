@@ -467,7 +467,7 @@ pub struct SecretView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SecretSharing {
-    /// Names, or patterns such as `ci-*`. Empty: those that a user with the permission `host` deploys.
+    /// Names, or patterns such as `ci-*`. Empty: projects deployed with the permission `host`.
     pub projects: Vec<String>,
 }
 
