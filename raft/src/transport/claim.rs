@@ -52,6 +52,11 @@ pub(super) async fn ask(
         close(&connection, CloseCode::Unauthorised, "another node answered");
         return Err(failed(&"another node has this address"));
     };
+    // A removed host still has its key, and its address may still be a seed.
+    if core.directory.lock().removed.contains(&node) {
+        close(&connection, CloseCode::Removed, "this node was removed from the fleet");
+        return Err(failed(&"a removed node has this address"));
+    }
     let broken = |e: &dyn std::fmt::Display| match connection.close_reason() {
         Some(error) if CloseCode::of(&error) == Some(CloseCode::Removed) => ClaimError::Removed(node),
         _ => failed(e),

@@ -63,9 +63,7 @@ pub(super) struct Core {
     pub(super) fleet: FleetId,
     pub(super) endpoint: quinn::Endpoint,
     pub(super) client: quinn::ClientConfig,
-
     pub(super) claimant: quinn::ClientConfig,
-
     pub(super) identity: Identity,
     pub(super) gatekeeper: Arc<dyn Gatekeeper>,
     pub(super) handler: Arc<dyn Handler>,

@@ -284,3 +284,14 @@ async fn stalled_handshakes_block_peers_only_temporarily() {
     node.close().await;
     b.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_node_cannot_answer_a_claim() {
+    let network = Loopback::new();
+    let (node, sold) = (network.quic(A, Probe::echo()), network.quic(X, Probe::echo()));
+    node.set_peers(Vec::new(), vec![X]);
+    let answer = node.claim(None, sold.local_addr(), "x".into(), Duration::from_secs(20)).await;
+    assert!(format!("{answer:?}").contains("a removed node has this address"), "{answer:?}");
+    node.close().await;
+    sold.close().await;
+}
