@@ -36,6 +36,12 @@ install_test_tools() {
     fi
     # For scripts/lib/unit.py.
     [[ " ${without[*]} " == *" docker "* ]] || install_missing python3=python3 || die "install the missing packages: $missing"
+    if install_missing sshd=openssh-server git=git; then
+        good "sshd, git"
+    else
+        without+=(ssh)
+        skip "tests over ssh; they need $missing"
+    fi
     if install_missing strace=strace; then
         good "strace"
     else

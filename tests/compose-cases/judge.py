@@ -23,6 +23,8 @@ TABLE = "Differences from Compose"
 ABSENT = "(absent)"
 # The state of a container that Longshore creates and removes again and again.
 VARIES = "(varies)"
+# The one difference of all cases: Longshore limits a log that has no settings.
+LIMITED_LOG = '{"Config": {"max-file": "3", "max-size": "10m"}, "Type": "json-file"}'
 
 SLEEP = 'CMD ["sleep", "1000"]'
 IMAGES = {
@@ -68,6 +70,8 @@ def verdict(case: Case, compose: Facts, longshore: Facts) -> Iterator[str]:
                 expected = without_container(expected, name)
             else:
                 expected[name] = value
+    for name in [it for it in found if it.endswith(" state")]:
+        expected.setdefault(name.removesuffix("state") + "HostConfig.LogConfig", LIMITED_LOG)
     yield from mismatches(expected, found)
 
 

@@ -33,6 +33,8 @@ pub enum Tool {
     Databases,
     /// Root, for tests of files that another user may not access.
     Root,
+    /// `sshd`, `ssh` and `git`.
+    Ssh,
 }
 
 impl Tool {
@@ -43,6 +45,7 @@ impl Tool {
             Self::Compose => "compose",
             Self::AppImages => "app-images",
             Self::Strace => "strace",
+            Self::Ssh => "ssh",
             Self::Faketime => "faketime",
             Self::Prometheus => "prometheus",
             Self::Browser => "browser",
@@ -63,6 +66,7 @@ impl Tool {
             Self::Compose => compose().is_none().then(|| format!("{COMPOSE} does not name Docker Compose")),
             Self::AppImages => docker_hosts::app_images_available().err().map(|why| format!("{why:#}")),
             Self::Strace => lacks("strace", "strace"),
+            Self::Ssh => lacks("sshd", "openssh-server").or_else(|| lacks("git", "git")),
             Self::Prometheus => lacks("promtool", "prometheus"),
             Self::Browser => browser_python()
                 .is_none()

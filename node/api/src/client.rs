@@ -7,7 +7,7 @@
 
 pub use crate::connector::{Target, TargetError};
 pub use crate::endpoints::{AuditExport, KeyConnection};
-pub use crate::http_client::{Client, ClientError, Download, RawReply, Watch};
+pub use crate::http_client::{Client, ClientError, Download, RawReply, Route, Watch};
 pub use crate::tls::{TlsClient, TlsError, Trust};
 use crate::types::OperationView;
 

@@ -13,6 +13,7 @@ mod keys;
 mod metrics;
 mod namespaces;
 mod nodes;
+mod notifications;
 mod operations;
 mod output;
 mod policy;

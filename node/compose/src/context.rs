@@ -20,6 +20,10 @@ pub(crate) struct Context {
     spent: Cell<usize>,
     /// Each with its subject.
     notes: RefCell<Vec<(String, String)>>,
+    /// Only files below these may be read. Empty: all.
+    pub readable: Vec<PathBuf>,
+    /// A checkout has no `.env`, so `env_file: .env` reads this file. No build context contains it.
+    pub dot_env: Option<PathBuf>,
 }
 
 impl Context {

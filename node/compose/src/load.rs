@@ -50,6 +50,8 @@ pub struct Input {
     pub ignore: Vec<String>,
     /// The environment of the process, with `HOME`.
     pub variables: BTreeMap<String, String>,
+    /// No file outside this folder may be used, except `env_files`. It has no links that leave it.
+    pub root: Option<PathBuf>,
 }
 
 impl std::fmt::Debug for Input {
@@ -64,9 +66,21 @@ impl std::fmt::Debug for Input {
 /// Reads a project. Of the files that it names, only those with variables, labels, seccomp profiles
 /// or other services are read: build contexts, mounted paths, secrets and configs need not exist.
 pub fn load(input: &Input) -> Result<Project, Error> {
+    read(input).map(|(project, _)| project)
+}
+
+/// The project, and its files as one YAML text. Without `shows_values`, that has no value of a
+/// variable, a build argument or a config.
+pub fn merged(input: &Input, shows_values: bool) -> Result<(Project, String), Error> {
+    let (project, model) = read(input)?;
+    let text = crate::render::render(&project, &model, shows_values);
+    Ok((project, text))
+}
+
+fn read(input: &Input) -> Result<(Project, Node)> {
     let context = &context_of(input)?;
     let (sources, mut variables) = sources(context, input)?;
-    let name = name(context, input, &sources, &variables)?;
+    let name = name(input, &sources, &variables)?;
     variables.insert(NAME_VARIABLE.to_owned(), name.clone());
     let profiles = match &input.profiles[..] {
         [] => comma_list(&variables, "COMPOSE_PROFILES").map(str::to_owned).collect(),
@@ -99,20 +113,24 @@ pub fn load(input: &Input) -> Result<Project, Error> {
     let others: Vec<String> = project.others.iter().map(|name| format!(": services.{name}.")).collect();
     project.notes = context.take_notes();
     project.notes.retain(|note| others.iter().all(|path| !note.contains(path)));
-    Ok(project)
+    input.root.iter().try_for_each(|root| crate::root::check(&project, root))?;
+    Ok((project, model))
 }
 
 /// The name and the folder that [`load`] would give the project. Its services may have mistakes.
 pub fn locate(input: &Input) -> Result<(String, PathBuf), Error> {
     let context = &context_of(input)?;
     let (sources, variables) = sources(context, input)?;
-    Ok((name(context, input, &sources, &variables)?, sources.folder))
+    Ok((name(input, &sources, &variables)?, sources.folder))
 }
 
 fn context_of(input: &Input) -> Result<Context> {
     let folder = std::path::absolute(Path::new(".").join(&input.folder))
         .map_err(|error| Error::new(format!("cannot find the working folder: {error}; change to another")))?;
-    Ok(Context::new(clean(&folder), input.stdin.clone(), input.ignore.clone()))
+    let mut context = Context::new(clean(&folder), input.stdin.clone(), input.ignore.clone());
+    context.readable.extend(input.root.iter().flat_map(|root| input.env_files.iter().chain([root])).cloned());
+    context.dot_env = input.root.as_ref().and(input.env_files.first()).cloned();
+    Ok(context)
 }
 
 /// Normalizes a project's name as Compose does. `None` if nothing of it remains.
@@ -179,7 +197,7 @@ fn sources(context: &Context, input: &Input) -> Result<(Sources, Variables)> {
 }
 
 /// The name is needed before the files are interpolated, because they can use it as a variable.
-fn name(context: &Context, input: &Input, sources: &Sources, variables: &Variables) -> Result<String> {
+fn name(input: &Input, sources: &Sources, variables: &Variables) -> Result<String> {
     let typed = input.name.as_ref().map(|name| (name, quoted(name)));
     let variable = variables.get(NAME_VARIABLE).filter(|name| !name.is_empty());
     if let Some((name, shown)) =
@@ -190,7 +208,7 @@ fn name(context: &Context, input: &Input, sources: &Sources, variables: &Variabl
         return valid.ok_or_else(|| Error::new(format!("{shown} is not a valid name of a project; {rule}")));
     }
     // Its own context, so that the files do not count twice towards the size limit.
-    let context = &Context::new(context.folder.clone(), context.stdin.clone(), Vec::new());
+    let context = &context_of(&Input { ignore: Vec::new(), ..input.clone() })?;
     let Sources { files, folder: base, .. } = sources;
     let reader = ModelReader { context, base, variables: Rc::new(variables.clone()), including: &[] };
     let mut written = Node::default();

@@ -55,6 +55,7 @@ impl ModelReader<'_> {
     fn documents(&self, file: &Reference<'_>) -> Result<Vec<Node>> {
         let mut documents = self.parse(file)?;
         documents.iter_mut().try_for_each(|document| normalize(self.context, document, schema::FILE))?;
+        documents.iter_mut().try_for_each(crate::jobs::move_to_services)?;
         Ok(documents)
     }
 

@@ -112,6 +112,45 @@ pub struct Service {
     pub copies: Copies,
     pub update: Update,
     pub placement: Placement,
+    pub routine: Routine,
+}
+
+/// What a service does besides running.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Routine {
+    /// It stands under `jobs`, and has no replicas.
+    pub job: Option<Triggers>,
+    /// Each with its own image, if it has one. Then its command may be empty.
+    pub pre_start: Vec<(Option<String>, Hook)>,
+    /// `x-longshore.timeout`.
+    pub timeout_ms: Option<u64>,
+    pub update: Option<ImageUpdates>,
+}
+
+/// When a job runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Triggers {
+    pub schedules: Vec<Schedule>,
+    pub refuses_manual: bool,
+}
+
+/// A cron expression and its time zone. Neither is checked.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schedule {
+    /// `FILE:LINE: KEY`, for messages.
+    pub place: String,
+    pub cron: String,
+    pub timezone: String,
+    pub queues: bool,
+    pub skips_missed: bool,
+}
+
+/// `x-longshore.update`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageUpdates {
+    pub schedule: Option<Schedule>,
+    pub min_age_ms: u64,
+    pub skips_point: bool,
 }
 
 /// How an image is built.

@@ -45,14 +45,37 @@ const HOOKS: Shape = List(&Keys(&[
     ("user", Text),
     ("working_dir", Text),
 ]));
-const PRE_START: &str = "Longshore runs no containers before a start; make the step a service, and depend \
-                         on it with `condition: service_completed_successfully`";
+const PRE_START: Shape = List(&Keys(&[
+    ("command", COMMAND),
+    ("environment", Pairs),
+    ("image", Text),
+    (
+        "per_replica",
+        Refused(
+            "a hook runs once for each version of a service; do the work of each container in its entrypoint",
+        ),
+    ),
+    ("privileged", Text),
+    ("user", Text),
+    ("working_dir", Text),
+]));
+/// Uncloud's spelling of one such hook.
+const PRE_DEPLOY: Table =
+    &[("command", COMMAND), ("environment", Pairs), ("privileged", Text), ("timeout", Text), ("user", Text)];
+const SCHEDULE: Table = &[("concurrency", Text), ("cron", Text), ("missed_fires", Text), ("timezone", Text)];
+const SERVICE_EXTENSION: Table = &[
+    ("allow", OneOrList(&Text)),
+    ("scratch", OneOrList(&Text)),
+    ("timeout", Text),
+    ("update", Keys(&[("cron", Text), ("min_age", Text), ("point", Text), ("timezone", Text)])),
+];
 const MODELS: Shape = Refused("Longshore has no model runner; run the model as a service");
 const SWARM_DRIVER: Shape = Refused("such drivers are plugins of Swarm");
 
 pub(crate) const FILE: Shape = Keys(&[
     ("configs", Named(&Keys(CONFIG))),
     ("include", List(&Short("path", &Keys(INCLUDE)))),
+    ("jobs", Named(&Keys(SERVICE))),
     // Only a service that uses a model is refused.
     ("models", Unused),
     ("name", Text),
@@ -132,7 +155,7 @@ pub(crate) const SERVICE: Table = &[
     ("platform", Text),
     ("ports", List(&TextOr(&Keys(PORT)))),
     ("post_start", HOOKS),
-    ("pre_start", Refused(PRE_START)),
+    ("pre_start", PRE_START),
     ("pre_stop", HOOKS),
     ("privileged", Text),
     ("profiles", TEXTS),
@@ -152,6 +175,7 @@ pub(crate) const SERVICE: Table = &[
     ("storage_opt", Pairs),
     ("sysctls", Pairs),
     ("tmpfs", OneOrList(&Text)),
+    ("triggers", Keys(&[("manual", Text), ("schedule", OneOrList(&Short("cron", &Keys(SCHEDULE))))])),
     ("tty", Text),
     ("ulimits", Named(&Whole(&TextOr(&Keys(&[("hard", Text), ("soft", Text)]))))),
     ("use_api_socket", Refused("your credentials stay on your machine; mount /var/run/docker.sock")),
@@ -161,7 +185,8 @@ pub(crate) const SERVICE: Table = &[
     ("volumes", List(&TextOr(&Keys(MOUNT)))),
     ("volumes_from", TEXTS),
     ("working_dir", Text),
-    ("x-longshore", Keys(&[("allow", OneOrList(&Text)), ("scratch", OneOrList(&Text))])),
+    ("x-longshore", Keys(SERVICE_EXTENSION)),
+    ("x-pre_deploy", Keys(PRE_DEPLOY)),
 ];
 
 const BUILD: Table = &[

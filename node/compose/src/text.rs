@@ -16,6 +16,9 @@ pub(crate) fn read(
     file: &Place,
     unreadable: impl Fn(String) -> Error,
 ) -> Result<Vec<u8>> {
+    if !context.readable.is_empty() && !context.readable.iter().any(|root| path.starts_with(root)) {
+        return Err(unreadable("it is outside the repository".to_owned()));
+    }
     let bytes = if path == Path::new(STDIN) { read_bounded(&context.stdin[..]) } else { read_file(path) };
     let bytes = bytes.map_err(|error| match error.kind() {
         ErrorKind::NotFound => unreadable("it does not exist; create it or correct the path".to_owned()),

@@ -72,14 +72,28 @@ impl Stored {
     }
 
     pub(crate) fn save(self, disk: &dyn Disk, name: &str, value: &impl Encode) -> io::Result<()> {
+        self.save_as(disk, name, value, true).map(drop)
+    }
+
+    /// Returns its size. Unless `is_durable`, a loss of power may damage it.
+    pub(crate) fn save_as(
+        self,
+        disk: &dyn Disk,
+        name: &str,
+        value: &impl Encode,
+        is_durable: bool,
+    ) -> io::Result<u64> {
         let (mut body, partial) = (Vec::new(), format!("{}/{PARTIAL}{name}", self.dir));
         codec::encode_into(value, &mut body);
         disk.create_dir(self.dir)?;
         let file = disk.open(&partial, true)?;
         file.set_len(0)?;
         file.write_at(&[self.magic, blake3::hash(&body).as_bytes(), &body].concat(), 0)?;
-        file.sync_data()?;
+        if is_durable {
+            file.sync_data()?;
+        }
         disk.rename(&partial, &format!("{}/{name}", self.dir))?;
-        [self.dir, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
+        [self.dir, ""].into_iter().filter(|_| is_durable).try_for_each(|dir| disk.sync_dir(dir))?;
+        Ok((self.magic.len() + blake3::OUT_LEN + body.len()) as u64)
     }
 }

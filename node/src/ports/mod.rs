@@ -9,6 +9,7 @@ mod leases;
 mod network;
 mod observer;
 mod options;
+mod outside;
 mod project_data;
 mod projects;
 #[cfg(any(test, feature = "testing"))]
@@ -36,6 +37,7 @@ pub use leases::{Fence, GuardReport, GuardedLease, LeaseOrder};
 pub use network::{Network, Seed};
 pub use observer::{Observer, PeersView, ReplicaView};
 pub use options::{NodeOptions, VERSION};
+pub use outside::{CommitDeploy, GitAccess, GitError, GitHead, GitRemotes, WebRequest, Webhooks};
 pub use project_data::{DataHost, FolderState, Located};
 pub(crate) use projects::Sequential;
 pub use projects::{HostResult, InUse, Place, ProjectHost, proxy};
@@ -96,6 +98,8 @@ pub struct Ports {
     pub gateway: Option<Arc<dyn GatewayHost>>,
     /// None without `[traces] endpoint`.
     pub collector: Option<Arc<dyn TraceCollector>>,
+    pub git: Arc<dyn GitRemotes>,
+    pub webhooks: Arc<dyn Webhooks>,
     /// None in production.
     pub observer: Option<Arc<dyn Observer>>,
 }

@@ -114,6 +114,11 @@ pub trait ProjectHost: Send + Sync + 'static {
     }
     /// Whether the engine is rootless. Then the host cannot reach the bridges of its containers.
     fn is_rootless(&self) -> HostResult<'_, bool>;
+
+    /// Whether the engine writes a container's output to a file that grows without end.
+    fn has_endless_log<'a>(&'a self, _container: &'a str) -> HostResult<'a, bool> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
     /// The host adapts the places that it creates to this, and the labels of secrets.
     fn confinement(&self) -> HostResult<'_, Confinement> {
         Box::pin(std::future::ready(Ok(Confinement::default())))

@@ -8,8 +8,11 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{PINS_MAX, PROJECTS_MAX, SERVICES_MAX};
 
-use crate::containers::hosting::GroupRoutes;
+use crate::containers::hosting::{ContainerLog, GroupRoutes, LogFilter};
 use crate::wire::{self, Kind, Message};
+
+/// Most containers of one [`Call::LogCopies`].
+pub(super) const LOG_COPIES_MAX: usize = 8;
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -44,6 +47,10 @@ pub(crate) enum Call {
     Restart { container: String, older_than_ms: u64 },
     /// `Option<ServiceNames>`; none if the engine does not answer. Since release 0.16.0.
     ServicesDown,
+    /// `bool`: the receiver has stored these lines. Since release 0.18.0, like the next one.
+    LogCopies(Vec<ContainerLog>),
+    /// `Vec<ContainerLog>`.
+    Logs(LogFilter),
 }
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.
@@ -69,6 +76,7 @@ impl Message for Call {
                     .iter()
                     .try_for_each(|container| container.check().map_err(|error| error.to_string()))
             }
+            Self::LogCopies(logs) => wire::at_most(logs.len(), LOG_COPIES_MAX, "logs"),
             Self::Volumes(names) => wire::at_most(names.len(), PINS_MAX, "volumes"),
             Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
             _ => Ok(()),

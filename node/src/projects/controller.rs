@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::detector::PeerState;
-use longshore_core::{GroupId, Instant, NodeId, Runtime};
-use longshore_model::operations::{CopyId, CopyState, SessionId};
+use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
+use longshore_model::operations::{CopyId, CopyState, Kept, SessionId};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
@@ -26,6 +26,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses of a project that waits for its containers, and of one whose steps were refused.
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// A project that waits for a time of day looks at the clock this often, since that may be set.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// A majority that answers later may have been away when the plan was made.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
@@ -34,8 +36,9 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, PartialEq, Eq)]
 struct Basis([u64; 3], Arc<(Outages, Vec<NodeId>)>);
 
-/// `None`: a task works on the project. Otherwise it has nothing to do while this holds.
-type Attention = Arc<Mutex<BTreeMap<SessionId, Option<Basis>>>>;
+/// `None`: a task works on the project. Otherwise it has nothing to do while this holds, and
+/// until that time.
+type Attention = Arc<Mutex<BTreeMap<SessionId, Option<(Basis, Option<Instant>)>>>>;
 
 impl Projects {
     /// Never returns.
@@ -44,6 +47,7 @@ impl Projects {
         let mut interval = UNUSED_INTERVAL;
         loop {
             Runtime::sleep(interval).await;
+            self.clock.lock().read();
             let is_used =
                 |replica: &PartitionReplica| replica.with_state(|state| state.projects().was_used());
             interval = match self.parts.replicas.all().iter().any(|(_, replica)| is_used(replica)) {
@@ -78,11 +82,10 @@ impl Projects {
                 .with_state(|state| state.projects().all().map(|it| it.name.clone()).collect::<Vec<_>>())
             {
                 names.insert(name.clone());
-                if attention
-                    .lock()
-                    .get(&name)
-                    .is_some_and(|known| known.as_ref().is_none_or(|known| *known == basis))
-                {
+                let holds = |(known, until): &(Basis, Option<Instant>)| {
+                    *known == basis && until.is_none_or(|it| Instant::now() < it)
+                };
+                if attention.lock().get(&name).is_some_and(|known| known.as_ref().is_none_or(holds)) {
                     continue;
                 }
                 attention.lock().insert(name.clone(), None);
@@ -90,9 +93,9 @@ impl Projects {
                 let (this, replica, attention, basis) =
                     (Arc::clone(self), replica.clone(), Arc::clone(attention), basis.clone());
                 Runtime::run_task("advance a project", async move {
-                    match this.advance(&replica, &name, (&hosts, &basis.1.0)).await {
-                        true => attention.lock().insert(name, Some(basis)),
-                        false => attention.lock().remove(&name),
+                    match Box::pin(this.advance(&replica, &name, (&hosts, &basis.1.0))).await {
+                        Some(until) => attention.lock().insert(name, Some((basis, until))),
+                        None => attention.lock().remove(&name),
                     };
                 });
             }
@@ -102,18 +105,19 @@ impl Projects {
         is_undecided || attention.values().any(Option::is_none)
     }
 
-    /// Takes the next steps of a project. Returns whether it is idle.
+    /// Takes the next steps of a project. `Some`: it is idle, perhaps only until some time.
     async fn advance(
         &self,
         replica: &PartitionReplica,
         name: &SessionId,
         (hosts, outages): (&Hosts, &Outages),
-    ) -> bool {
+    ) -> Option<Option<Instant>> {
         let read = || {
             let now = replica.log_time();
             replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
         };
-        let Some(info) = read() else { return true };
+        let Some(info) = read() else { return Some(None) };
+        let began = Instant::now();
         let mut plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
         for (node, names) in std::mem::take(&mut plan.prepare) {
             let services = names.iter().filter_map(|name| info.project.service(name));
@@ -129,17 +133,19 @@ impl Projects {
         let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
         if is_outdated || !self.are_tended(&info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
-            return false;
+            return None;
         }
         let change = match (plan.steps.is_empty(), self.new_secrets(&info.project)) {
             (false, _) => {
                 ProjectChange::Steps { edits: info.project.edits, steps: self.with_output(&plan).await }
             }
             (true, Some(deployment)) => ProjectChange::Deploy(Box::new(deployment)),
-            (true, None) if plan.is_idle => return true,
+            (true, None) if plan.is_idle => {
+                return Some(plan.wake_in_ms.map(|ms| began + Duration::from_millis(ms).min(SLEEP_MAX)));
+            }
             (true, None) => {
                 Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
-                return false;
+                return None;
             }
         };
         let replied = self.router.change_project(name, change, self.parts.core.me.into()).await;
@@ -152,7 +158,7 @@ impl Projects {
                 Runtime::sleep(REFUSED_PAUSE).await;
             }
         }
-        false
+        None
     }
 
     /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a
@@ -181,7 +187,16 @@ impl Projects {
             keep_sealed(state, &mut services, project);
             set_versions(&mut services);
             let (after, origin) = (project.revision, project.origin.clone());
-            Some(Deployment { after, origin, services, secrets_revision, ..Deployment::default() })
+            let from = Provenance { cause: Cause::Secret, ..Provenance::default() };
+            let provenance = (self.parts.core.formats.agreed() >= FormatLevel::V0_18).then_some(from).into();
+            Some(Deployment {
+                after,
+                provenance,
+                origin,
+                services,
+                secrets_revision,
+                ..Deployment::default()
+            })
         })
     }
 
@@ -203,14 +218,21 @@ impl Projects {
         };
         let left = steps.iter().filter_map(|step| match step {
             Step::Release(copy) | Step::Replace { copy, .. } => node_of(copy),
+            Step::OneOff(OneOffStep::End { number, .. }) => {
+                Some(before.project.daily.one_offs.get(*number)?.launch?.node)
+            }
             _ => None,
         });
+        let is_stopped =
+            |run: &&Kept| steps.iter().any(|step| matches!(step, Step::Stop(name) if run.is_of(name)));
+        let left = left
+            .chain(before.runs.iter().filter(is_stopped).flat_map(|run| &run.copies).map(|copy| copy.node));
         for node in
             left.collect::<BTreeSet<_>>().into_iter().filter(|node| node.0 > 0 && core.is_alive(*node))
         {
             expected.tell(transport, core.me, node, Vec::new());
         }
-        let copies = after.iter().flat_map(|info| &info.runs).flat_map(|run| &run.copies);
+        let copies = after.iter().flat_map(|info| info.all_runs()).flat_map(|run| &run.copies);
         for copy in copies.filter(|copy| copy.state == CopyState::Starting) {
             offers.send(transport, copy.node, vec![Offer { sub: copy.part, wait_ms: 0, pool: Pool::Short }]);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::{join_all, try_join_all};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::operations::CopyId;
-use longshore_model::projects::{HostState, Hosts, ProjectInfo, Step};
+use longshore_model::projects::{HostState, Hosts, OneOffStep, ProjectInfo, Step};
 
 use super::Projects;
 use crate::docker::EngineError;
@@ -20,6 +20,9 @@ fn concerned(info: &ProjectInfo, steps: &[Step]) -> (BTreeSet<NodeId>, bool) {
     let leaves = project.pins().is_empty() && matches!(steps.first(), Some(Step::Move(_)));
     let of_step = |step: &Step| match step {
         Step::Move(_) => project.home.filter(|_| leaves),
+        Step::OneOff(OneOffStep::End { number, .. }) => {
+            Some(project.daily.one_offs.get(*number)?.launch?.node)
+        }
         _ if !project.phase.is_rolling() && !project.services.is_empty() => None,
         Step::Add { node, .. } => Some(*node),
         Step::Release(copy) | Step::Admit(copy) => node_of(copy),
@@ -27,7 +30,7 @@ fn concerned(info: &ProjectInfo, steps: &[Step]) -> (BTreeSet<NodeId>, bool) {
         _ => None,
     };
     let has_containers =
-        |node: &NodeId| info.runs.iter().flat_map(|run| run.wanted()).any(|(_, it)| it.node == *node);
+        |node: &NodeId| info.all_runs().flat_map(|run| run.wanted()).any(|(_, it)| it.node == *node);
     (steps.iter().filter_map(of_step).filter(has_containers).collect(), leaves)
 }
 

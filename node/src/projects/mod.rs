@@ -8,15 +8,19 @@
 //! | [`publisher`] | the same | sends all nodes their routes |
 //! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
 //! | [`returns`] | all nodes | what is down on hosts that have just returned |
+//! | [`clock`] | nodes with a replica | the time by which jobs are due |
+//! | [`log_copies`] | hosts with containers | sends their new output to another host |
 //! | [`peers`] | all nodes | the requests between them |
 //!
 //! Must never: write to a log, or ask a host, while all projects run as they should. Only
-//! [`returns`] asks then, on behalf of a client.
+//! [`returns`] asks then, on behalf of a client; and jobs and new output are changes.
 
 mod calls;
+mod clock;
 mod common_failures;
 mod controller;
 mod data;
+mod log_copies;
 mod peers;
 mod publisher;
 #[cfg(test)]
@@ -71,6 +75,7 @@ pub(crate) struct Projects {
     outages: Mutex<OutageWatch>,
     signs: Mutex<signs_of_life::SignsOfLife>,
     absences: Mutex<returns::Absences>,
+    clock: Mutex<clock::ClockWatch>,
 }
 
 type Outages = BTreeMap<NodeId, NodeOutage>;
@@ -80,8 +85,8 @@ impl Projects {
         let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
         let outages =
             OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
-        let (signs, absences) = Default::default();
-        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs, absences })
+        let (signs, absences, clock) = Default::default();
+        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs, absences, clock })
     }
 
     /// The proxy of this host, as of its last answer.
@@ -108,6 +113,7 @@ impl Projects {
         let (core, mut hosts) = (&self.parts.core, Hosts::default());
         hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
         hosts.projects = self.neighbours();
+        hosts.unix_ms = self.fleet_unix_ms();
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
             for node in control.membership.members() {

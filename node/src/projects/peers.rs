@@ -16,7 +16,7 @@ use longshore_raft::transport::Lane;
 
 use super::calls::{Call, Failing, Resolved};
 use super::{LOOKS_AT_ONCE, Projects};
-use crate::containers::hosting::{GroupRoutes, ProxyState, ServiceNames, Survey};
+use crate::containers::hosting::{ContainerLog, GroupRoutes, LogFilter, ProxyState, ServiceNames, Survey};
 use crate::core::credentials::allowed;
 use crate::ports::Located;
 use crate::wire::{self, Answer, Responder};
@@ -42,7 +42,7 @@ impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
     async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let timeout = match call {
-            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } | Call::Output(_) => {
+            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } | Call::Output(_) | Call::Logs(_) => {
                 CALL_TIMEOUT + SLOW_TIMEOUT
             }
             Call::Survey { .. } => SURVEY_TIMEOUT,
@@ -81,7 +81,16 @@ impl Projects {
         self.ask(node, Call::ServicesDown).await?
     }
 
+    pub(crate) async fn logs(&self, node: NodeId, filter: LogFilter) -> Option<Vec<ContainerLog>> {
+        self.ask(node, Call::Logs(filter)).await
+    }
+
     /// Returns whether the node has stored them.
+    pub(super) async fn send_logs(&self, node: NodeId, logs: Vec<ContainerLog>) -> bool {
+        self.ask(node, Call::LogCopies(logs)).await == Some(true)
+    }
+
+    /// The same for routes.
     pub(super) async fn send_routes(&self, node: NodeId, routes: GroupRoutes) -> bool {
         self.ask(node, Call::Routes(routes)).await == Some(true)
     }
@@ -122,6 +131,8 @@ impl Projects {
             }
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
+            Call::LogCopies(logs) => wire::encode_reply(&hosting.take_log_copies(logs).await),
+            Call::Logs(filter) => wire::encode_reply(&Box::pin(hosting.logs_of(filter)).await),
             Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
             Call::Tend { project, stops } => {

@@ -7,7 +7,9 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
-use crate::containers::hosting::{GroupRoutes, PortRemark, ProxyState, RemarkKind, ServiceNames};
+use crate::containers::hosting::{
+    ContainerLog, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, ServiceNames,
+};
 use crate::recorded::{Records, each};
 use crate::wire;
 
@@ -35,6 +37,8 @@ fn seen() -> Seen {
     let container = |health| SeenContainer {
         origin: Origin { sub: part(), token: 810, kept: None },
         id: "id".into(),
+        created_unix_s: 0.into(),
+        restarts: 0.into(),
         awaits_name: true,
         running_ms: Some(811),
         has_exited: false,
@@ -74,6 +78,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("hand-over", Call::HandOver("shop".into())),
         ("restart", Call::Restart { container: "id".into(), older_than_ms: 824 }),
         ("services-down", Call::ServicesDown),
+        ("call.log_copies", Call::LogCopies(vec![ContainerLog::example(1, 2)])),
+        ("call.logs", Call::Logs(LogFilter { tail: Some(8), after_unix_ns: 9, ..LogFilter::default() })),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let proxy = ProxyState {

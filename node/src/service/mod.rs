@@ -10,6 +10,7 @@ mod containers;
 mod health;
 mod keys;
 mod nodes;
+mod notifications;
 mod operations;
 mod points;
 mod policy;
@@ -27,7 +28,7 @@ use longshore_api::types::*;
 use longshore_core::machine::GroupError;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::audit::{AccessEdit, EventDetails, EventKind, Subject};
-use longshore_model::control::{Command, Refusal, RefusalKind, Reply};
+use longshore_model::control::{Command, NotifyCommand, Refusal, RefusalKind, Reply};
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::TransportRef;
 use longshore_storage::MinFreeSpace;
@@ -46,7 +47,7 @@ use crate::fleet::recovery::Surveyor;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::metrics::MetricsClient;
 use crate::points::Points;
-use crate::ports::HostProbe;
+use crate::ports::{GitRemotes, HostProbe, Webhooks};
 use crate::projects::Projects;
 use crate::scaling::Scaler;
 use access::caller::Caller;
@@ -54,6 +55,7 @@ use access::control_contact::ControlContact;
 pub(crate) use access::gate::NodeGate;
 pub(crate) use health::last_hour::LastHour;
 use health::overview::Overviews;
+pub(crate) use notifications::Notifier;
 use operations::traces::EndedOperations;
 use policy::checks::{OpenSessions, WARNING_REPORTS_MAX};
 use scaling::ReportedRuns;
@@ -62,6 +64,12 @@ use views::name_of;
 
 /// How long a listing waits for a quorum before it shows the local state.
 const LISTING_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The servers outside the fleet that a node calls.
+pub(crate) struct Outside {
+    pub(crate) git: Arc<dyn GitRemotes>,
+    pub(crate) webhooks: Arc<dyn Webhooks>,
+}
 
 /// What the service needs besides the core and the replicas.
 pub(crate) struct ServiceDependencies {
@@ -85,6 +93,7 @@ pub(crate) struct ServiceDependencies {
     pub(crate) host: Arc<dyn HostProbe>,
     pub(crate) consensus: Arc<Router>,
     pub(crate) exposure: Exposure,
+    pub(crate) outside: Outside,
 }
 
 /// Implements the API for one client. Cheap to clone.
@@ -96,6 +105,8 @@ pub(crate) struct Service {
     work: Arc<ServiceDependencies>,
     audit: Arc<AuditReporter>,
     caller: Arc<Caller>,
+    /// The client is the fleet's own, which deploys a commit.
+    commit: Option<Arc<projects::FollowedCommit>>,
     contact: Arc<ControlContact>,
     /// Why the API over TLS is closed although the fleet has users.
     secure_api_problem: Arc<Mutex<Option<String>>>,
@@ -128,6 +139,7 @@ impl Service {
         Self {
             caller: Arc::new(Caller::root(core.me)),
             contact: Arc::default(),
+            commit: None,
             secure_api_problem: Arc::default(),
             core,
             replicas,
@@ -188,6 +200,12 @@ impl Service {
             Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
             Command::Secret(command) => change(&format!("secret/{}", command.name)),
             Command::Ring(_) => change("ring"),
+            Command::Notify(command) => match &**command {
+                NotifyCommand::Set { name, .. } | NotifyCommand::Remove(name) => {
+                    change(&format!("receiver/{name}"))
+                }
+                _ => return None,
+            },
             Command::ShareSecret { name, .. } => change(&format!("secret/{name}")),
             Command::Rotation(_) => change("rotation"),
             _ => return None,

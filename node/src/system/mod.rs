@@ -14,6 +14,7 @@ mod fence;
 mod folders;
 mod freezer;
 mod gateway;
+mod git;
 pub mod guard;
 mod host;
 mod lock;
@@ -29,6 +30,7 @@ mod restore;
 mod secure_api;
 mod serve;
 mod volumes;
+mod webhooks;
 
 pub use lock::{DataDirLock, LockError};
 pub use projects::LocalHost;

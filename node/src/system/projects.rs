@@ -121,6 +121,10 @@ impl ProjectHost for LocalHost {
         Box::pin(async move { self.engine()?.rename_container(container, name).await })
     }
 
+    fn has_endless_log<'a>(&'a self, container: &'a str) -> HostResult<'a, bool> {
+        Box::pin(async move { self.engine()?.has_endless_log(container).await })
+    }
+
     fn details<'a>(&'a self, container: &'a str) -> HostResult<'a, Option<ContainerDetails>> {
         Box::pin(async move { self.engine()?.container_details(container).await })
     }

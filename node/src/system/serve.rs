@@ -158,6 +158,8 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         gateway: engine_socket.as_ref().map(|engine| {
             Arc::new(UnixGatewayHost::new(&config.host.data_dir, engine)) as Arc<dyn GatewayHost>
         }),
+        git: Arc::new(super::git::SystemGit::new(&config.host.data_dir)),
+        webhooks: Arc::new(super::webhooks::HttpWebhooks),
         collector: config.traces.endpoint.clone().map(|endpoint| Arc::new(HttpCollector::new(endpoint)) as _),
         observer: None,
     };

@@ -63,10 +63,12 @@ pub(crate) enum Kind {
     Validation = 0xE4,
     /// A request about projects.
     Projects = 0xE5,
+    /// A request for the problems that only the receiver sees.
+    Problems = 0xE6,
 }
 
 impl Kind {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -88,6 +90,7 @@ impl Kind {
         Self::PoolOffers,
         Self::Validation,
         Self::Projects,
+        Self::Problems,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -213,7 +216,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE6]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE7]] {
             assert_eq!(Kind::of(other), None);
         }
     }

@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 17] = [
+const RELEASES: [&str; 18] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0",
+    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0",
 ];
 
 impl FormatLevel {
@@ -53,6 +53,9 @@ impl FormatLevel {
     pub const V0_16: Self = Self(16);
     /// Adds the walls between projects, and the rotation of keys.
     pub const V0_17: Self = Self(17);
+    /// Adds the history of projects, one-off containers, automatic deploys, saved logs and
+    /// notifications.
+    pub const V0_18: Self = Self(18);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 

@@ -12,6 +12,7 @@
 mod applications;
 mod connection;
 mod guard;
+pub(crate) mod outside;
 mod project_data;
 pub mod projects;
 #[cfg(test)]

@@ -153,6 +153,8 @@ impl World {
             cache: cache.into_iter().collect(),
             gateway: None,
             collector: None,
+            git: Arc::new(crate::engine::outside::Unreachable),
+            webhooks: Arc::new(crate::engine::outside::Unreachable),
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
             projects: crate::engine::projects::project_host(host.engine.clone(), self.probe_from(id)),
             fence: self.fence(),

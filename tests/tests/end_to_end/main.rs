@@ -16,6 +16,8 @@ mod capacity;
 mod compose_judge;
 mod containers;
 mod copies;
+mod daily;
+mod daily_remote;
 mod damage;
 mod dashboard;
 mod deploy;

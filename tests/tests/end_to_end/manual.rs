@@ -192,7 +192,10 @@ fn commands_of_the_manual_work_as_they_stand() {
     reader.enter("longshore scale web=3 && longshore rm --force web");
     reader.follow("README.md", &["scripts/", "apt ", "longshore init", "longshore join"]);
     reader.follow("docs/guides/troubleshooting.md", &[]);
-    reader.follow("docs/monitoring.md", &["longshore metrics config", "longshore metrics rules"]);
+    reader.follow(
+        "docs/monitoring.md",
+        &["longshore metrics config", "longshore metrics rules", "longshore notify"],
+    );
 }
 
 #[test]

@@ -38,6 +38,7 @@ const PROJECT: &str = r#"services:
     healthcheck: {test: [CMD, echo, "${MARKER}"], interval: 1s}
     post_start: [{command: [echo, "${MARKER}"], environment: {KEY: "${MARKER}"}}]
     pre_stop: [{command: [echo, "${MARKER}"]}]
+    pre_start: [{image: "${IMAGE}", command: [echo, "${MARKER}"], environment: {KEY: "${MARKER}"}}]
     secrets: [own, {source: pw, x-longshore: {env: PASSWORD}}]
     configs: [settings]
     volumes: ["data:/data"]

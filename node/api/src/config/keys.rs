@@ -455,6 +455,7 @@ pub const TRACE_VARIABLE: &str = "TRACEPARENT";
 /// Variables that are not settings, with their meaning. Only the command line reads them.
 pub const OTHER_VARIABLES: &[(&str, &str)] = &[
     ("LONGSHORE_HOST", "Node to connect to, as with --host."),
+    ("LONGSHORE_CONTEXT", "Fleet to use, as with --context."),
     ("LONGSHORE_CONFIG", "Configuration file, as with --config."),
     (TOKEN_VARIABLE, "Access token (LSA1-...). It is sent only over https and unix sockets."),
     (TOKEN_FILE_VARIABLE, "File with the access token."),

@@ -4,6 +4,7 @@
 //! To add an endpoint, declare it in its subject's [`endpoints!`](table::endpoints). The compiler
 //! then asks for it in the node and in the fake.
 
+mod notifications;
 pub(crate) mod table;
 
 // Outside the macro, where rustfmt finds them.
@@ -50,7 +51,7 @@ macro_rules! subjects {
 }
 
 subjects! {
-    access, audit, containers, health, keys, nodes, operations, points, policy, projects, ring, rotation,
+    access, audit, containers, health, keys, nodes, notifications, operations, points, policy, projects, ring, rotation,
     scaling, validation
 }
 

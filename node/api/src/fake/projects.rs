@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use super::FakeFleet;
-use crate::service::ProjectService;
+use crate::service::{ApiStream, AutomationService, DailyService, ProjectService};
 use crate::types::*;
 
 fn missing(what: &str, name: &str) -> ApiError {
@@ -65,5 +65,74 @@ impl ProjectService for FakeFleet {
     async fn remove_secret(&self, name: String) -> Result<SecretView, ApiError> {
         self.enter("remove_secret", &name).await?;
         Err(missing("secret", &name))
+    }
+}
+
+impl FakeFleet {
+    pub(super) async fn lacks<T>(&self, call: &'static str, what: &str, name: &str) -> Result<T, ApiError> {
+        self.enter(call, name).await?;
+        Err(missing(what, name))
+    }
+}
+
+#[async_trait]
+impl DailyService for FakeFleet {
+    async fn project_activity(&self, name: String) -> Result<ActivityView, ApiError> {
+        self.lacks("project_activity", "project", &name).await
+    }
+
+    async fn saved_logs(&self, name: String, _: SavedLogsQuery) -> Result<ApiStream<OutputView>, ApiError> {
+        self.lacks("saved_logs", "project", &name).await
+    }
+
+    async fn restart_project(&self, name: String, _: ServiceChoice) -> Result<DeployView, ApiError> {
+        self.lacks("restart_project", "project", &name).await
+    }
+
+    async fn roll_back(&self, name: String, _: RollbackRequest) -> Result<DeployView, ApiError> {
+        self.lacks("roll_back", "project", &name).await
+    }
+
+    async fn stop_project(&self, name: String, _: ServiceChoice) -> Result<ProjectView, ApiError> {
+        self.lacks("stop_project", "project", &name).await
+    }
+
+    async fn start_project(&self, name: String, _: ServiceChoice) -> Result<ProjectView, ApiError> {
+        self.lacks("start_project", "project", &name).await
+    }
+
+    async fn run_one_off(&self, name: String, _: OneOffRequest) -> Result<OneOffView, ApiError> {
+        self.lacks("run_one_off", "project", &name).await
+    }
+
+    async fn cancel_one_off(&self, name: String, _: OneOffChoice) -> Result<OneOffView, ApiError> {
+        self.lacks("cancel_one_off", "project", &name).await
+    }
+}
+
+#[async_trait]
+impl AutomationService for FakeFleet {
+    async fn project_images(&self, name: String) -> Result<Vec<ImageStatusView>, ApiError> {
+        self.lacks("project_images", "project", &name).await
+    }
+
+    async fn update_project(&self, name: String, _: UpdateRequest) -> Result<Vec<ImageStatusView>, ApiError> {
+        self.lacks("update_project", "project", &name).await
+    }
+
+    async fn follow_source(&self, name: String, _: FollowRequest) -> Result<ActivityView, ApiError> {
+        self.lacks("follow_source", "project", &name).await
+    }
+
+    async fn unfollow_source(&self, name: String) -> Result<ActivityView, ApiError> {
+        self.lacks("unfollow_source", "project", &name).await
+    }
+
+    async fn sync_source(&self, name: String) -> Result<ActivityView, ApiError> {
+        self.lacks("sync_source", "project", &name).await
+    }
+
+    async fn resume_project(&self, name: String) -> Result<ActivityView, ApiError> {
+        self.lacks("resume_project", "project", &name).await
     }
 }

@@ -35,6 +35,10 @@ pub fn status() -> StatusView {
 
 #[async_trait]
 impl StatusService for FakeFleet {
+    async fn fleet_identity(&self) -> Result<FleetIdentity, ApiError> {
+        Ok(FleetIdentity { fleet: self.status().await?.fleet })
+    }
+
     async fn status(&self) -> Result<StatusView, ApiError> {
         self.enter("status", "").await?;
         Ok(StatusView { engine: self.state.lock().nodes["alpha"].engine.clone(), ..status() })

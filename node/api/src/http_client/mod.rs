@@ -6,9 +6,11 @@ mod reply_first;
 mod transfers;
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
@@ -27,6 +29,7 @@ use crate::connector::{Target, TargetError};
 use crate::errors::{ApiError, ErrorCode, WatchEnd};
 use crate::identity::TRACE_PARENT;
 use crate::limits::REPLY_MAX_BYTES;
+use crate::listener::ByteStream;
 use crate::timer::within;
 use crate::tls::TlsError;
 pub use raw::RawReply;
@@ -82,6 +85,15 @@ impl ClientError {
 
 pub(crate) type Sender = http1::SendRequest<Full<Bytes>>;
 
+/// Chooses the node for each connection of a client. No request is ever sent twice.
+pub trait Route: std::fmt::Debug + std::fmt::Display + Send + Sync {
+    /// A node that has answered since the last doubt.
+    fn target(&self) -> BoxFuture<'_, Result<Target, ClientError>>;
+
+    /// A connection to that node has failed.
+    fn doubt(&self);
+}
+
 /// A client of one node.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -91,11 +103,13 @@ pub struct Client {
     authorization: Option<HeaderValue>,
     /// The trace that every request belongs to.
     trace: Option<TraceParent>,
+    /// It replaces `target`.
+    route: Option<Arc<dyn Route>>,
 }
 
 impl Client {
     pub fn new(target: Target) -> Self {
-        Self { target, reply_timeout: REPLY_TIMEOUT, authorization: None, trace: None }
+        Self { target, reply_timeout: REPLY_TIMEOUT, authorization: None, trace: None, route: None }
     }
 
     /// Identifies the client with an access token.
@@ -124,6 +138,37 @@ impl Client {
         Self { trace, ..self }
     }
 
+    /// The same client for another node. Plain http never gets its token.
+    pub fn with_target(self, target: Target) -> Self {
+        let authorization = self.authorization.filter(|_| !matches!(target, Target::Tcp(_)));
+        Self { target, authorization, route: None, ..self }
+    }
+
+    /// Lets a route choose the node.
+    pub fn with_route(self, route: Arc<dyn Route>) -> Self {
+        Self { route: Some(route), ..self }
+    }
+
+    /// The node, for messages.
+    pub fn place(&self) -> String {
+        self.route.as_ref().map_or_else(|| self.target.to_string(), ToString::to_string)
+    }
+
+    async fn open(&self, target: &Target) -> Result<Box<dyn ByteStream>, ClientError> {
+        match within(CONNECT_TIMEOUT, target.connect()).await {
+            Some(connected) => connected.map_err(|error| self.connect_error(&error)),
+            None => Err(self.unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
+        }
+    }
+
+    async fn open_by(&self, route: &dyn Route) -> Result<Box<dyn ByteStream>, ClientError> {
+        if let Ok(stream) = self.open(&route.target().await?).await {
+            return Ok(stream);
+        }
+        route.doubt();
+        self.open(&route.target().await?).await
+    }
+
     /// Sets the time limit for replies.
     pub fn with_reply_timeout(mut self, reply_timeout: Duration) -> Self {
         self.reply_timeout = reply_timeout;
@@ -147,7 +192,7 @@ impl Client {
             let (parts, bytes) = self.read_whole(response).await?;
             return Err(self.error_of(&parts, &bytes));
         }
-        let target = self.target.to_string();
+        let target = self.place();
         let body = response.into_body();
         Ok(Watch { body, buffer: Vec::new(), scanned: 0, target, items: PhantomData })
     }
@@ -211,9 +256,9 @@ impl Client {
     where
         B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
     {
-        let stream = match within(CONNECT_TIMEOUT, self.target.connect()).await {
-            Some(connected) => connected.map_err(|error| self.connect_error(&error))?,
-            None => return Err(self.unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
+        let stream = match &self.route {
+            Some(route) => Box::pin(self.open_by(&**route)).await?,
+            None => self.open(&self.target).await?,
         };
         let (sender, connection) = http1::handshake(TokioIo::new(ReplyFirst::new(stream)))
             .await
@@ -279,7 +324,7 @@ impl Client {
     }
 
     fn connect_error(&self, error: &std::io::Error) -> ClientError {
-        let target = self.target.to_string();
+        let target = self.place();
         if let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
             return ClientError::Tls { target, error: error.clone() };
         }
@@ -293,23 +338,24 @@ impl Client {
     }
 
     pub(crate) fn unreachable(&self, detail: impl ToString) -> ClientError {
-        ClientError::Unreachable { target: self.target.to_string(), detail: detail.to_string() }
+        ClientError::Unreachable { target: self.place(), detail: detail.to_string() }
     }
 
     /// The error of a request that was sent and got no reply.
     pub(crate) fn no_reply(&self, error: hyper::Error) -> ClientError {
         match self.target.refusal(&error) {
-            Some(error) => ClientError::Tls { target: self.target.to_string(), error },
+            Some(error) => ClientError::Tls { target: self.place(), error },
             None => self.interrupted(error),
         }
     }
 
     pub(crate) fn interrupted(&self, detail: impl ToString) -> ClientError {
-        ClientError::Interrupted { target: self.target.to_string(), detail: detail.to_string() }
+        self.route.iter().for_each(|route| route.doubt());
+        ClientError::Interrupted { target: self.place(), detail: detail.to_string() }
     }
 
     pub(crate) fn unexpected_reply(&self, detail: impl ToString) -> ClientError {
-        ClientError::NotUnderstood { target: self.target.to_string(), detail: detail.to_string() }
+        ClientError::NotUnderstood { target: self.place(), detail: detail.to_string() }
     }
 }
 

@@ -1,6 +1,10 @@
 // Draws the fleet. Asks the node once a second, but not while the page is hidden. Text from outside
 // only gets into the page with `textContent`.
 
+import { $, clock, count, digits, make, set, setWithCommands, sync } from "./dom.js";
+import { askForToken, call, isLoggedIn, logIn } from "./login.js";
+import { drawProjects, outages } from "./projects.js";
+
 const PERIOD_MS = 1000;
 /** With more hosts, each gets less room. */
 const MANY_HOSTS = 40;
@@ -14,58 +18,16 @@ const SVG = "http://www.w3.org/2000/svg";
 /** Marks on containers, so that colours are not needed. */
 const MARKS = { bad: "×", warning: "!" };
 
-const $ = (selector) => document.querySelector(selector);
-
-/** Makes an element with a class and a text. */
-function make(name, kind = "", text = "") {
-  const element = document.createElement(name);
-  if (kind) element.className = kind;
-  if (text !== "") element.textContent = text;
-  return element;
-}
-
-function set(element, text) {
-  if (element.textContent !== text) element.textContent = text;
-}
-
-/** Sets a text in which commands are between backticks. */
-function setWithCommands(element, text) {
-  if (element.dataset.text === text) return;
-  element.dataset.text = text;
-  element.replaceChildren(...text.split("`").map((part, at) => (at % 2 ? make("code", "", part) : part)));
-}
-
-/** Keeps one child for each item. Children stay in place, so focus and selection do too. */
-function sync(parent, items, key, create, update) {
-  const known = new Map([...parent.children].map((child) => [child.dataset.key, child]));
-  items.forEach((item, at) => {
-    const id = key(item);
-    let child = known.get(id);
-    known.delete(id);
-    if (!child) {
-      child = create(item);
-      child.dataset.key = id;
-    }
-    if (parent.children[at] !== child) parent.insertBefore(child, parent.children[at] ?? null);
-    update(child, item, at, items.length);
-  });
-  // Not only those left in `known`: two items can have the same key.
-  while (parent.children.length > items.length) parent.lastElementChild.remove();
-}
-
-// The functions of JavaScript for this take 20 to 50 ms when they are first called.
-const clock = (at) => [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":");
-const digits = (number) => String(number).replace(/\B(?=(\d{3})+$)/g, ",");
-const count = (number, singular) => `${digits(number)} ${singular}${number === 1 ? "" : "s"}`;
-
 /** A colour for each host. Neighbours differ in hue and in lightness. */
 const colour = (at) => HOST_COLOURS[at] ?? `hsl(${(at * 137.5) % 360} 48% ${40 + (at % 4) * 8}%)`;
 
-function summary({ header, health, hosts }) {
+function summary({ header, health, hosts, projects }) {
   const away = hosts.filter((host) => host.state[0] === "failed").map((host) => host.name);
   const present = hosts.filter((host) => host.state[0] !== "failed");
   const containers = present.reduce((sum, host) => sum + host.containers.length + host.more, 0);
   const running = `${count(containers, "container")} on ${count(present.length, "host")}`;
+  const lost = away.length ? ` ${away.length === 1 ? `${away[0]} does` : `${away.length} hosts do`} not respond.` : "";
+  if (outages(projects, away)) return outages(projects, away) + lost;
   if (header.has_quorum === false) return `Most hosts are missing: nothing can be changed. ${running}.`;
   if (header.groups_stuck) return `Some data is unavailable: ${count(header.groups_stuck, "group")} without a quorum.`;
   if (away.length === 1) return `${away[0]} does not respond. The fleet goes on: ${running}.`;
@@ -273,7 +235,8 @@ function drawRuns(runs) {
     note: run.why,
   }));
   set($("#runs small"), runs.length ? count(runs.length, "run") : "");
-  drawRows("#runs", rows, "No containers that the fleet keeps running. Deploy a compose file with: longshore up");
+  $("#runs").hidden = rows.length === 0;
+  drawRows("#runs", rows, "");
 }
 
 function drawOperations(operations) {
@@ -333,7 +296,11 @@ function draw(page) {
   drawProblems(page.health?.problems ?? []);
   drawHosts(page.hosts);
   drawRing(page.ring, page.hosts, page.header);
-  drawRuns(page.runs);
+  drawProjects(page);
+  const isOwn = (project, name) => [...project.services, ...project.jobs].some(
+    (one) => name.split(".run-")[0] === `${project.name}-${one.name}` || one.containers.some((it) => it.name === name),
+  );
+  drawRuns(page.runs.filter((run) => !page.projects.some((project) => isOwn(project, run.name))));
   drawOperations(page.operations);
   drawEvents(page.events);
   drawPlots(page.plots);
@@ -344,23 +311,22 @@ let answered = 0;
 let isAsking = false;
 
 async function ask() {
-  if (document.hidden || isAsking) return;
+  if (document.hidden || isAsking || !isLoggedIn()) return;
   isAsking = true;
   try {
     const headers = tag ? { "If-None-Match": tag } : {};
-    const reply = await fetch("../v1/overview", { headers, cache: "no-store", signal: AbortSignal.timeout(5000) });
+    const reply = await call("overview", { headers, signal: AbortSignal.timeout(5000) });
     if (reply.status === 200) {
       draw(await reply.json());
       tag = reply.headers.get("ETag") ?? "";
-    } else if (reply.status !== 304) {
-      throw new Error((await reply.json()).message);
     }
     answered = Date.now();
     $("#banner").hidden = true;
   } catch (error) {
+    if (error.status === 401) return askForToken(error.message);
     const why = error instanceof TypeError || error.name === "TimeoutError" ? "" : ` ${error.message}`;
     const since = answered ? ` What you see is from ${new Date(answered).toLocaleTimeString()}.` : "";
-    set($("#banner"), `This node does not answer.${why}${since}`);
+    set($("#banner"), `${why || "This node does not answer."}${since}`);
     $("#banner").hidden = false;
   } finally {
     isAsking = false;
@@ -369,4 +335,4 @@ async function ask() {
 
 document.addEventListener("visibilitychange", ask);
 setInterval(ask, PERIOD_MS);
-ask();
+logIn(ask);

@@ -9,10 +9,15 @@ use longshore_api::config::Variables;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(super) struct GlobalArgs {
-    /// Node to connect to: unix:///PATH, the path of its socket, https://HOST:PORT, or
+    /// Node to connect to: the path of its socket, ssh://USER@HOST, https://HOST:PORT, or
     /// http://IP:PORT (read-only) [env: LONGSHORE_HOST] [default: the socket in the data folder]
     #[arg(long, global = true, value_name = "URL|PATH")]
     pub(super) host: Vec<String>,
+    /// Fleet to use [env: LONGSHORE_CONTEXT] [default: that of `context use`]
+    #[arg(long = "context", global = true, value_name = "NAME")]
+    pub(super) fleet_context: Option<String>,
+    #[arg(skip)]
+    pub(super) is_for_this_host: bool,
     /// Data folder of the node [env: LONGSHORE_DATA_DIR] [default: /var/lib/longshore as root, else
     /// ~/.local/share/longshore]
     #[arg(long, global = true, value_name = "DIR")]

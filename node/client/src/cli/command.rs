@@ -8,7 +8,6 @@ use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::audit::AuditCommand;
 use super::cache::CacheCommand;
 use super::completions::CompletionsArgs;
-use super::config::ConfigCommand;
 use super::debug::DebugCommand;
 use super::deploy::{DeployArgs, DownArgs, LogsArgs, LsArgs, UpArgs};
 use super::docker_verbs::DockerVerb;
@@ -189,7 +188,15 @@ Examples:
     Logs(LogsArgs),
     #[command(flatten)]
     Docker(DockerVerb),
-    /// The long forms of up, ls, logs and down
+    #[command(flatten)]
+    Verb(super::deploy::ProjectVerb),
+    /// Use a fleet from another machine, over ssh or TLS
+    #[command(subcommand)]
+    Context(super::contexts::ContextCommand),
+    /// Get a message when something fails, and when that is over
+    #[command(subcommand)]
+    Notify(super::notify::NotifyCommand),
+    /// The long forms of the commands for projects; `deploy run` starts a one-off container
     #[command(after_help = "\
 Examples:
   longshore deploy --build web
@@ -303,9 +310,12 @@ Examples:
   longshore launch --local 5 --docker none --data-dir /tmp/fleet
   longshore --host /tmp/fleet/node-1/longshore.sock node ls")]
     Launch(LaunchArgs),
-    /// Show and check the configuration
-    #[command(subcommand)]
-    Config(ConfigCommand),
+    /// Print the merged compose files; or show and check the node's configuration
+    #[command(after_help = "\
+Examples:
+  longshore config
+  longshore config show")]
+    Config(super::config::ConfigLine),
     /// Simulate fleets under faults (runs longshore-sim)
     #[command(
         disable_help_flag = true,

@@ -249,6 +249,8 @@ pub(super) fn global_args(words: &[OsString]) -> GlobalArgs {
     };
     GlobalArgs {
         host: values("--host"),
+        fleet_context: values("--context").pop(),
+        is_for_this_host: false,
         data_dir: values("--data-dir").pop(),
         config: values("--config").pop().map(PathBuf::from),
         color: ColourChoice::Never,

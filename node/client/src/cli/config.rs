@@ -12,6 +12,14 @@ use super::server::SettingArgs;
 use super::terminal::Terminal;
 use longshore_api::config::{self, Settings, Source};
 
+#[derive(Debug, clap::Args)]
+pub(super) struct ConfigLine {
+    #[command(subcommand)]
+    command: Option<ConfigCommand>,
+    #[command(flatten)]
+    compose: super::deploy::ConfigArgs,
+}
+
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
     /// Show every setting with its value and source
@@ -45,11 +53,8 @@ struct Row {
     from: String,
 }
 
-pub(super) fn config(
-    global: &GlobalArgs,
-    command: ConfigCommand,
-    terminal: &mut Terminal,
-) -> Result<(), CliError> {
+pub(super) fn config(global: &GlobalArgs, line: ConfigLine, terminal: &mut Terminal) -> Result<(), CliError> {
+    let Some(command) = line.command else { return super::deploy::config(&line.compose, terminal) };
     match command {
         ConfigCommand::Show { settings, format } => {
             let settings = super::settings(global, settings.0, terminal)?;

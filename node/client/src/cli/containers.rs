@@ -137,21 +137,21 @@ fn parse_cpus(text: &str) -> Result<u32, String> {
 pub(super) struct ContainersArgs {
     /// Names or ids of containers or services
     #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Only containers on this node
     #[arg(long, value_name = "NODE")]
-    on: Option<String>,
+    pub(super) on: Option<String>,
     #[command(flatten)]
-    how: SubmitArgs,
+    pub(super) how: SubmitArgs,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct StopArgs {
     /// Time between the stop signal and SIGKILL [default: the container's own stop timeout]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
-    grace: Option<std::time::Duration>,
+    pub(super) grace: Option<std::time::Duration>,
     #[command(flatten)]
-    containers: ContainersArgs,
+    pub(super) containers: ContainersArgs,
 }
 
 #[derive(Debug, Args)]

@@ -5,6 +5,7 @@ use clap::Subcommand;
 use super::build::{self, BuildArgs};
 use super::containers::{self, ContainersArgs, RemoveArgs, RunArgs, StopArgs, restart};
 use super::copy::{self, CopyArgs};
+use super::deploy;
 use super::engines::{self, EngineListArgs, PsArgs};
 use super::error::CliError;
 use super::session::Session;
@@ -77,13 +78,14 @@ Examples:
 Examples:
   longshore start web")]
     Start(ContainersArgs),
-    /// Stop containers or services, and start them again
+    /// Restart services or containers
     #[command(after_help = "\
-A service gets new containers, with the same volumes, and is down in between. \
-`longshore up --force-recreate SERVICE` replaces them one after the other.
+The containers of a project's service are replaced one after the other, as in a deploy. \
+Any other service gets new containers too, and is down in between.
 
 Examples:
-  longshore restart shop-web")]
+  longshore restart web
+  longshore restart shop web")]
     Restart(StopArgs),
     /// Remove containers or services
     #[command(
@@ -104,7 +106,7 @@ press Ctrl-C, or with -t Ctrl-P Ctrl-Q.
 
 Examples:
   longshore exec -it web.1 sh
-  longshore exec -i shop-db psql < dump.sql
+  longshore exec -i db psql < dump.sql
   longshore exec web.1 ls -l /
   longshore exec --user www web.1 sh -c 'echo $PATH'")]
     Exec(ExecArgs),
@@ -156,5 +158,17 @@ pub(super) async fn run(session: &mut Session<'_>, verb: DockerVerb) -> Result<(
         DockerVerb::Ps(args) => engines::ps(session, args).await,
         DockerVerb::Stats(args) => stats::stats(session, args).await,
         DockerVerb::Images(args) => engines::images(session, args).await,
+    }
+}
+
+/// Without `op`, some also take Compose's names.
+pub(super) async fn run_short(session: &mut Session<'_>, verb: DockerVerb) -> Result<(), CliError> {
+    match verb {
+        DockerVerb::Restart(args) => deploy::restart(session, args).await,
+        DockerVerb::Stop(args) => deploy::stop(session, args).await,
+        DockerVerb::Start(args) => deploy::start(session, args).await,
+        DockerVerb::Exec(args) => deploy::exec(session, args).await,
+        DockerVerb::Ps(args) => deploy::ps(session, args).await,
+        verb => run(session, verb).await,
     }
 }

@@ -33,9 +33,9 @@ pub(super) struct EngineListArgs {
 pub(super) struct PsArgs {
     /// Also list stopped containers
     #[arg(long, short)]
-    all: bool,
+    pub(super) all: bool,
     #[command(flatten)]
-    engines: EngineListArgs,
+    pub(super) engines: EngineListArgs,
 }
 
 pub(super) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), CliError> {

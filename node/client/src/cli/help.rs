@@ -26,9 +26,10 @@ pub(super) const GROUPS: &[Group] = &[
     explained("Applications", "up down ls ps logs exec run restart stop start rm scale secret"),
     explained("Images", "pull build push tag images login logout"),
     explained("Fleet", "init join leave node status health ui"),
+    named("Deploys", "history rollback jobs outdated update follow sync unfollow resume"),
     named("Data", "project point session volume snapshot cache"),
-    named("Watch", "events top stats metrics doctor validate"),
-    named("Access", "access policy audit gateway token rotate"),
+    named("Watch", "events top stats metrics doctor validate notify"),
+    named("Access", "access policy audit gateway token rotate context"),
     named("More", "op deploy cp serve launch recover config api debug completions man version help"),
     named("Internals", "ring group proxy guard sim"),
 ];
@@ -67,6 +68,7 @@ pub(super) fn describe(root: Command) -> Command {
         .max_term_width(110)
         .disable_help_subcommand(true)
         .after_help(EXAMPLES)
+        .mut_subcommands(with_own_project)
         .mut_subcommand("op", |op| grouped(op, OP_GROUPS))
         .subcommand(help);
     grouped(root, GROUPS)
@@ -90,4 +92,14 @@ fn grouped(command: Command, groups: &[Group]) -> Command {
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{sections}\n{header}Options:{header:#}\n{{options}}{{after-help}}"
     );
     command.help_template(template)
+}
+
+/// Without `op`, these need no name.
+fn with_own_project(command: Command) -> Command {
+    let help =
+        "Services of this folder's project [default: all]; or a project and its services; or containers";
+    match command.get_name() {
+        "restart" | "stop" | "start" => command.mut_arg("names", |names| names.required(false).help(help)),
+        _ => command,
+    }
 }

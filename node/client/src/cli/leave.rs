@@ -28,7 +28,7 @@ pub(super) struct LeaveArgs {
 pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<(), CliError> {
     let question = format!(
         "Remove the node at {} from its fleet for good and stop it? Its data folder cannot be used again.",
-        session.client.target()
+        session.client.place()
     );
     session.terminal.confirm(&question, args.yes)?;
     let deadline_ms = Some(u64::try_from(args.deadline.as_millis()).unwrap_or(u64::MAX));

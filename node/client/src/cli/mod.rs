@@ -20,6 +20,7 @@ mod command;
 mod completions;
 mod config;
 mod containers;
+mod contexts;
 mod copy;
 mod credentials;
 mod debug;
@@ -47,6 +48,7 @@ mod metrics;
 mod namespaces;
 mod new_file;
 mod node;
+mod notify;
 mod op;
 mod output;
 mod parser;
@@ -56,6 +58,7 @@ mod progress;
 mod reconnection;
 mod recover;
 mod registry;
+mod remote;
 mod ring;
 mod ring_map;
 mod rotate;
@@ -135,7 +138,9 @@ fn conclude(ended: Result<(), CliError>, terminal: &mut Terminal) -> Exit {
 }
 
 fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Result<(), CliError> {
-    let Cli { global, command } = cli;
+    let Cli { mut global, command } = cli;
+    // A context may lead to any of its nodes.
+    global.is_for_this_host = matches!(command, Command::Leave(_));
     terminal.set_colour(global.color);
     match command {
         Command::Init(args) => server::init(&global, args, terminal, server),
@@ -143,6 +148,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Serve(args) => server::run(&global, args, terminal, server),
         Command::Launch(args) => launch::launch(&global, &args, terminal),
         Command::Config(command) => config::config(&global, command, terminal),
+        Command::Context(command) => contexts::context(command, terminal),
         Command::Sim(args) => sim::sim(args, terminal),
         Command::Snapshot(command) => snapshot::snapshot(&global, command, terminal, server),
         Command::Version(args) => version::version(args, server.commit(), terminal),
@@ -193,7 +199,9 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Session(command) => points::sessions(session, command).await,
         Command::Volume(command) => points::volumes(session, command).await,
         Command::Project(command) => points::project(session, "project", command).await,
-        Command::Docker(verb) => docker_verbs::run(session, verb).await,
+        Command::Docker(verb) => docker_verbs::run_short(session, verb).await,
+        Command::Verb(verb) => verb.run(session).await,
+        Command::Notify(command) => notify::notify(session, command).await,
         Command::Up(args) => deploy::up(session, *args).await,
         Command::Down(args) => deploy::down(session, args).await,
         Command::Ls(args) => deploy::ls(session, args).await,

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::args::{Format, GlobalArgs};
 use super::credentials::Credentials;
 use super::error::{CliError, Exit};
+use super::remote;
 use super::terminal::Terminal;
 use longshore_api::client::{Client, Target};
 use longshore_api::config::keys::TRACE_VARIABLE;
@@ -100,9 +101,12 @@ pub(super) fn clients(
     let credentials = Credentials::load(&terminal.variables)?;
     // An invalid one counts as none, as in requests.
     let trace = terminal.variables.get(TRACE_VARIABLE).and_then(|text| text.parse().ok());
-    let mut clients = hosts.into_iter().map(|host| Ok(credentials.client(host)?.with_trace(trace)));
+    let mut clients = hosts.into_iter().map(|host| Ok(remote::client(host, &credentials)?.with_trace(trace)));
     let Some(first) = clients.next() else {
-        let client = credentials.client_of(own_node(global, terminal)?)?;
+        let client = match remote::chosen(global, &terminal.variables)? {
+            Some(context) => context.client(&terminal.variables)?,
+            None => credentials.client_of(own_node(global, terminal)?)?,
+        };
         return Ok((client.with_trace(trace), Vec::new()));
     };
     let (first, others) = (first?, clients.collect::<Result<Vec<_>, CliError>>()?);

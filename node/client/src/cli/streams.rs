@@ -76,18 +76,21 @@ pub(super) struct ExecArgs {
     workdir: Option<String>,
     /// Only containers on this node
     #[arg(long, value_name = "NODE")]
-    on: Option<String>,
+    pub(super) on: Option<String>,
     /// Pass standard input to the command
     #[arg(long, short)]
     interactive: bool,
     /// Allocate a terminal; Ctrl-P Ctrl-Q detaches and leaves the command running
     #[arg(long, short)]
     tty: bool,
-    /// Name or id of a running container
-    name: String,
+    /// Which container of the service, from 1 [default: a healthy one]
+    #[arg(long, value_name = "N")]
+    pub(super) index: Option<u32>,
+    /// A running container, a service of this folder's project, or a project and then its service
+    pub(super) name: String,
     /// Command to run, with its arguments
     #[arg(required = true, value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
+    pub(super) command: Vec<String>,
 }
 
 pub(super) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
@@ -121,16 +124,14 @@ pub(super) async fn print_logs(
 }
 
 pub(super) async fn exec(session: &mut Session<'_>, args: ExecArgs) -> Result<(), CliError> {
-    let variables = &session.terminal.variables;
-    // As with Docker, a name without a value copies the variable from this environment, if it is
-    // set here.
-    let variable = |text: String| match variables.get(&text) {
-        Some(value) if !text.contains('=') => format!("{text}={value}"),
-        _ => text,
-    };
+    if args.index.is_some() {
+        return Err(
+            CliError::new(Exit::Usage, "--index is for the services of a project").hint("leave out `op`")
+        );
+    }
     let request = ExecRequest {
         command: without_dashes(args.command),
-        env: args.env.into_iter().map(variable).collect(),
+        env: with_values(session, args.env),
         user: args.user,
         working_dir: args.workdir,
         on: args.on,
@@ -333,6 +334,15 @@ impl Printer {
         }
         rest
     }
+}
+
+/// As with Docker, a name without a value copies the variable from this environment, if it is set.
+pub(super) fn with_values(session: &Session<'_>, given: Vec<String>) -> Vec<String> {
+    let variable = |text: String| match session.terminal.variables.get(&text) {
+        Some(value) if !text.contains('=') => format!("{text}={value}"),
+        _ => text,
+    };
+    given.into_iter().map(variable).collect()
 }
 
 #[cfg(test)]

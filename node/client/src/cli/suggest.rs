@@ -15,7 +15,7 @@ pub(super) const EQUIVALENTS: &[(&str, &[&str])] = &[
     ("swarm", &["init", "join"]),
     ("compose", &["up"]),
     ("stack", &["up"]),
-    ("rollback", &["up --file EARLIER_FILE"]),
+    ("cron", &["jobs"]),
     ("backup", &["point"]),
     ("kill", &["stop"]),
     ("inspect", &["ps", "project inspect", "node inspect"]),

@@ -60,7 +60,10 @@ pub(super) fn variables(context: &Context, service: &Node) -> Result<Variables> 
     let (own, mut variables) = (resolved(context, service, "environment")?, Variables::new());
     let mut files = Vec::new();
     for entry in service.list("env_file") {
-        let reference = Reference::named_by(entry.required("path")?)?;
+        let mut reference = Reference::named_by(entry.required("path")?)?;
+        if let Some(other) = context.dot_env.as_ref().filter(|_| reference.path.ends_with(".env")) {
+            reference.path.clone_from(other);
+        }
         files.push((reference.path.clone(), (reference, entry)));
     }
     for (reference, entry) in last_of_each(files) {

@@ -10,6 +10,7 @@ mod mounts;
 mod options;
 pub(crate) mod ports;
 mod relations;
+mod routine;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,6 +131,7 @@ fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
     devices::add(node, &mut service)?;
     deploy::add(context, node, &mut service)?;
     relations::add(scope, name, node, &mut service)?;
+    routine::add(scope, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
     Ok(service)
 }
@@ -156,20 +158,6 @@ fn container_name(node: &Node) -> Result<String> {
     }
 }
 
-fn hooks(context: &Context, service: &Node, key: &str) -> Result<Vec<Hook>> {
-    let hook = |node: &Node| match node.get("command").map_or(Ok(Vec::new()), |it| command(context, it))? {
-        command if command.is_empty() => Err(node.error("`command` is empty; write one, or remove the hook")),
-        command => Ok(Hook {
-            command,
-            environment: environment::resolved(context, node, "environment")?,
-            user: node.string("user"),
-            working_dir: node.string("working_dir"),
-            is_privileged: node.parsed("privileged", boolean)?.unwrap_or(false),
-        }),
-    };
-    service.list(key).iter().map(hook).collect()
-}
-
 /// Messages do not show the command: it may contain a password.
 fn command(context: &Context, node: &Node) -> Result<Vec<String>> {
     if !node.is_text() {
@@ -183,4 +171,22 @@ fn command(context: &Context, node: &Node) -> Result<Vec<String>> {
         node.note(context, format!("there is no shell, so as in Compose it ends at `{operator}`; {hint}"));
     }
     Ok(split.words)
+}
+
+fn hooks(context: &Context, service: &Node, key: &str) -> Result<Vec<Hook>> {
+    service.list(key).iter().map(|node| hook(context, node)).collect()
+}
+
+fn hook(context: &Context, node: &Node) -> Result<Hook> {
+    let command = node.get("command").map_or(Ok(Vec::new()), |it| command(context, it))?;
+    if command.is_empty() && node.given("image").is_none() {
+        return Err(node.error("`command` is empty; write one, or remove the hook"));
+    }
+    Ok(Hook {
+        command,
+        environment: environment::resolved(context, node, "environment")?,
+        user: node.string("user"),
+        working_dir: node.string("working_dir"),
+        is_privileged: node.parsed("privileged", boolean)?.unwrap_or(false),
+    })
 }

@@ -46,14 +46,14 @@ fn the_name_comes_from_the_option_the_variable_the_key_or_the_folder() {
 #[test]
 fn profiles_choose_services() {
     let tool = "  tool: {image: a, profiles: [x], volumes: ['v:/v']}\n  \
-                hook: {image: a, profiles: [y], pre_start: [{command: a}]}\nvolumes: {v: }";
+                hook: {image: a, profiles: [y], provider: {type: a}}\nvolumes: {v: }";
     let mut folder = Folder::with_web("depends_on: {tool: {required: false}}", tool);
     let project = folder.load().unwrap();
     assert_eq!((project.services.len(), project.volumes.len(), folder.web().depends_on.len()), (1, 0, 0));
     folder.write(".env", "COMPOSE_PROFILES=z, x");
     assert_eq!(folder.web().depends_on.len(), 1);
     folder.input.profiles = vec!["*".into()];
-    folder.fails_with("--ignore services.hook.pre_start");
+    folder.fails_with("--ignore services.hook.provider");
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn mistakes_are_refused_with_their_line() {
 fn the_ignore_option_of_an_error_works() {
     for (keys, key) in [
         ("colour: red", "colour"),
-        ("pre_start: [{command: a}]", "services.web.pre_start"),
+        ("pre_start: [{command: a, per_replica: true}]", "services.web.pre_start.per_replica"),
         ("provider: {type: a}", "services.web.provider"),
         ("build: 'https://example.org/a.git'", "services.web.build"),
         ("build: {ssh: [default]}", "services.web.build.ssh"),

@@ -241,7 +241,7 @@ fn hooks_have_a_command_and_its_settings() {
     assert_eq!((start.user.as_deref(), start.is_privileged, stop[0].is_privileged), (Some("u"), true, false));
     assert_eq!((stop[0].working_dir.as_deref(), &*stop[1].command[0]), (Some("/w"), "e"));
     Folder::with_web("pre_stop: [{command: []}]", "").fails_with("`command` is empty");
-    Folder::with_web("pre_start: [{command: a}]", "").fails_with("service_completed_successfully");
+    Folder::with_web("pre_start: [{user: a}]", "").fails_with("`command` is empty");
 }
 
 #[test]

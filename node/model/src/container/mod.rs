@@ -271,6 +271,19 @@ impl ContainerSpec {
         self.labels.insert(PINNED_LABEL.to_owned(), String::new());
     }
 
+    /// Drops all that belongs to its present image.
+    pub(crate) fn use_other_image(&mut self, image: ImageReference) {
+        (self.image, self.command, self.entrypoint, self.user) = (image, Vec::new(), None, None);
+        self.labels.remove(PINNED_LABEL);
+        self.more.options.remove("pull");
+        self.service.iter_mut().for_each(|setup| (setup.build, setup.image_id) = (None, None));
+    }
+
+    /// See [`ServiceSetup::is_one_off`].
+    pub fn is_one_off(&self) -> bool {
+        self.service.as_ref().is_some_and(|setup| *setup.is_one_off)
+    }
+
     pub fn is_pinned(&self) -> bool {
         self.labels.contains_key(PINNED_LABEL)
     }

@@ -39,7 +39,9 @@ pub struct ServiceSetup {
     pub compose: Added<ComposeSetup, 3>,
     /// Since release 0.15.0.
     pub hooks: Added<Hooks, 4>,
-    /// The id of an image that no registry has. It only counts for the version.
+    /// The container runs once, and is none of the service's replicas. Since release 0.18.0.
+    pub is_one_off: Added<bool, 5>,
+    /// The id of an image that no registry has. A host without it uses the tag.
     pub image_id: Option<String>,
 }
 

@@ -117,4 +117,5 @@ pub enum Command {
         name: String,
         projects: Vec<String>,
     },
+    Notify(Box<super::notifications::NotifyCommand>),
 }

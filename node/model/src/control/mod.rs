@@ -18,6 +18,7 @@ pub mod leases;
 pub mod led;
 pub mod mutes;
 pub mod namespaces;
+mod notifications;
 pub mod policy;
 pub mod recovery;
 pub mod reply;
@@ -45,6 +46,7 @@ pub use mutes::{Mute, MuteCommand, Muted, Mutes};
 pub use namespaces::{
     Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceSettings, Namespaces, SHARE_BYTES_MIN,
 };
+pub use notifications::*;
 pub use policy::{PolicyChange, PolicyCommand, PolicyHistory, PolicyRecord};
 pub use recovery::{GroupRestart, GroupSource, Recovery, RecoveryEvent, RecoveryOrder, RestoreTarget};
 pub use reply::{Refusal, RefusalKind, Reply};

@@ -123,6 +123,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("command.lease", Command::Lease(LeaseCommand::Doubt { node: NodeId(1), epoch: 379 })),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
+        ("command.notify", Command::Notify(Box::new(super::NotifyCommand::Remove("team".into())))),
     ]
 }
 
@@ -258,6 +259,7 @@ fn state() -> ControlState {
     let mut led = GroupLeaders::default();
     led.report(NodeId(325), BTreeMap::from([(GroupId(326), LeadershipReport { term: 327, load: 328 })]));
     ControlState {
+        notifications: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,
         tokens,
@@ -441,5 +443,28 @@ fn control_formats_match_the_records() {
     records.check(rotating, |state| state.snapshot(FormatLevel::V0_17), ControlState::restore);
     let (sessions, namespaces) = (vec!["ci-*".into()], vec!["carts".into()]);
     records.check_stored(vec![("grant.namespaces", Grant { sessions, namespaces, ..Grant::of("deployer") })]);
+    records.check_stored(vec![("notifications", notifications())]);
     records.finish();
+}
+
+fn notifications() -> (super::Notifications, [super::NotifyCommand; 3], [super::ReceiverKind; 3]) {
+    use super::notifications::*;
+    let receiver = Receiver {
+        kind: ReceiverKind::Slack,
+        sealed: vec![8],
+        host: "h".into(),
+        settled: 801,
+        failure: Some("f".into()),
+    };
+    let topic = Topic { code: "c".into(), node: Some(NodeId(2)), subject: "s".into() };
+    let begun = vec![Notice { topic, what: "w".into(), remedy: "r".into() }];
+    let message = Notification { number: 1, unix_ms: 802, begun, ended: Vec::new(), more: 3 };
+    let commands = [
+        NotifyCommand::Set { name: "team".into(), receiver },
+        NotifyCommand::Post(message),
+        NotifyCommand::Settle { name: "team".into(), number: 1, failure: Some("f".into()) },
+    ];
+    let mut state = Notifications::default();
+    commands.iter().for_each(|command| state.apply(command.clone(), LogTime(803)).unwrap());
+    (state, commands, [ReceiverKind::Json, ReceiverKind::Ntfy, ReceiverKind::Heartbeat])
 }

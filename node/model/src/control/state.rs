@@ -17,6 +17,7 @@ use super::leases::NodeLeases;
 use super::led::GroupLeaders;
 use super::mutes::Mutes;
 use super::namespaces::Namespaces;
+use super::notifications::Notifications;
 use super::policy::{PolicyCommand, PolicyHistory};
 use super::recovery::Recovery;
 use super::reply::{Refusal, RefusalKind, Reply};
@@ -70,6 +71,8 @@ pub struct ControlState {
     pub rotation: Rotation,
     /// For each secret that has some: patterns of the projects that may use it.
     pub secret_projects: BTreeMap<String, Vec<String>>,
+    /// Encoded since release 0.18.0. Older releases leave it empty.
+    pub notifications: Notifications,
 }
 
 /// The encoded fields of a state of this level.
@@ -106,6 +109,7 @@ impl ControlState {
         }
         self.credentials = Credentials::default();
         self.secrets.forget();
+        self.notifications = Notifications::default();
         self.rotation.retired.iter_mut().for_each(|authority| authority.key_pem.clear());
         self.access.forget_secrets();
     }
@@ -186,6 +190,7 @@ impl ControlState {
             Command::ShareSecret { name, projects } => {
                 self.share_secret(name, projects).map(|()| Reply::Done)
             }
+            Command::Notify(command) => self.notifications.apply(*command, now).map(|()| Reply::Done),
             Command::Rotation(command) => self.rotate(*command).map(|()| Reply::Done),
             Command::Troubles { node, all } => {
                 self.troubles.set(node, all, &self.membership);
@@ -341,6 +346,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_17 {
             codec::encode_into(&(&self.rotation, &self.secret_projects), &mut bytes);
         }
+        if level >= FormatLevel::V0_18 {
+            codec::encode_into(&self.notifications, &mut bytes);
+        }
         bytes
     }
 
@@ -371,6 +379,7 @@ impl StateMachine for ControlState {
             troubles: fields.since(FormatLevel::V0_16)?,
             rotation: fields.since(FormatLevel::V0_17)?,
             secret_projects: fields.since(FormatLevel::V0_17)?,
+            notifications: fields.since(FormatLevel::V0_18)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -394,6 +403,7 @@ impl StateMachine for ControlState {
             Command::Secret(_) => FormatLevel::V0_14,
             Command::Troubles { .. } => FormatLevel::V0_16,
             Command::Rotation(_) | Command::ShareSecret { .. } => FormatLevel::V0_17,
+            Command::Notify(_) => FormatLevel::V0_18,
             _ => FormatLevel::V0_1,
         }
     }

@@ -11,6 +11,7 @@ use super::id::{OperationId, SessionId, SubOperationId};
 use super::kept::{CopyState, KEPT_COPIES_MAX, KEPT_MAX, Kept, KeptCopy};
 use super::kind::{RunSpec, Upkeep};
 use super::placement::PlacementConstraints;
+use super::services::Occasion;
 use super::table::{Operations, SubmitError, TIMEOUT_MAX_MS};
 use super::upkeep::UpkeepChange;
 
@@ -111,5 +112,15 @@ impl Operations {
             self.kept.insert(run, kept);
         }
         Ok(())
+    }
+
+    /// Keeps a run that was just released, stopped and without a container, as the only one of its job.
+    pub(crate) fn anchor(&mut self, mut run: Kept, Occasion { id, now, .. }: Occasion) {
+        let job = run.service().map(|setup| setup.service.clone()).unwrap_or_default();
+        self.kept.retain(|_, other| other.session != run.session || !other.is_of(&job));
+        for copy in &mut run.copies {
+            copy.state = CopyState::Down { why: REPLACED.to_owned(), not_before: now };
+        }
+        self.kept.insert(id, Kept { run: id, stopped: true, ..run });
     }
 }

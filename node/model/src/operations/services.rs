@@ -29,9 +29,24 @@ pub(crate) struct Occasion {
 }
 
 impl Kept {
-    /// `None`: the run belongs to no project. That also holds for a copy in another session.
+    /// `None`: the run is no service of a project. That also holds for a one-off container, and for
+    /// a copy in another session.
     pub fn service(&self) -> Option<&ServiceSetup> {
-        self.spec.container.service.as_deref().filter(|setup| setup.project == self.session.as_str())
+        self.spec
+            .container
+            .service
+            .as_deref()
+            .filter(|setup| setup.project == self.session.as_str() && !*setup.is_one_off)
+    }
+
+    /// Whether it is a run of the service with this name.
+    pub fn is_of(&self, service: &str) -> bool {
+        self.service().is_some_and(|setup| setup.service == service)
+    }
+
+    /// Whether its container must never be replaced or started again.
+    pub fn is_one_off(&self) -> bool {
+        self.spec.container.is_one_off()
     }
 }
 
@@ -48,6 +63,11 @@ impl Operations {
     ) -> impl Iterator<Item = &'a mut ContainerSpec> {
         let runs = self.kept.values_mut().filter(move |run| run.session == *name && run.service().is_some());
         runs.map(|run| &mut run.spec.container)
+    }
+
+    /// The runs of a project's one-off containers.
+    pub fn one_offs_of<'a>(&'a self, name: &'a SessionId) -> impl Iterator<Item = &'a Kept> {
+        self.kept.values().filter(move |run| run.session == *name && run.is_one_off())
     }
 
     /// Adds a copy without a node to `run`, or to a new run with the id of the occasion.

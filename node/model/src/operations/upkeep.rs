@@ -94,6 +94,15 @@ pub enum UpkeepError {
     Refused(Box<SubmitError>),
 }
 
+/// Why the copies of a run are down that a user has just started.
+const STARTED: &str = "it is started again";
+
+impl KeptCopy {
+    pub(crate) fn was_started(&self) -> bool {
+        matches!(&self.state, CopyState::Down { why, .. } if why == STARTED)
+    }
+}
+
 impl Operations {
     /// Fails if the group cannot keep another run of this size.
     pub(super) fn check_room_for(&self, run: &RunSpec) -> Result<(), SubmitError> {
@@ -171,6 +180,7 @@ impl Operations {
         let Some(CopyId { run, copy }) = origin.kept else { return false };
         let Some(kept) = self.kept.get_mut(&run) else { return false };
         let others = kept.copies.iter().enumerate().filter(|(other, _)| *other != copy as usize);
+        let is_one_off = kept.is_one_off();
         let another_is_recovering = others.into_iter().any(|(_, other)| other.is_recovering(now))
             || kept.copies.iter().any(|copy| copy.was_restarted_recently(now));
         let copy = kept.copies.get_mut(copy as usize);
@@ -181,6 +191,7 @@ impl Operations {
         };
         let Some(copy) = copy.filter(is_current) else { return false };
         match news {
+            CopyNews::Lost { .. } if is_one_off => drop(self.kept.remove(&run)),
             CopyNews::Lost { why } => copy.go_down(clip(why), now),
             CopyNews::Completed => copy.state = CopyState::Completed,
             CopyNews::Exited { code } => copy.state = CopyState::Exited { code },
@@ -217,6 +228,7 @@ impl Operations {
     ) -> Result<(), UpkeepError> {
         let kept = self.kept.get_mut(&run).ok_or(UpkeepError::Unknown(run))?;
         match change {
+            UpkeepChange::Start if kept.is_one_off() => return Ok(()),
             UpkeepChange::Start => {
                 // Start all copies again, including completed ones: a container that exited with
                 // code 0 because it was stopped also counts as completed.
@@ -227,7 +239,7 @@ impl Operations {
                 });
                 for copy in to_restart {
                     copy.previous = None;
-                    copy.state = CopyState::Down { why: "it is started again".to_owned(), not_before: now };
+                    copy.state = CopyState::Down { why: STARTED.to_owned(), not_before: now };
                 }
                 kept.stopped = false;
                 return Ok(());

@@ -15,9 +15,9 @@ use super::record::{Operation, SubOperation, SubState};
 use super::table::Operations;
 
 impl Kept {
-    /// Names of the named volumes of each copy.
+    /// Names of the named volumes of each copy. A one-off container only borrows its own.
     pub fn volumes(&self) -> Vec<&str> {
-        self.spec.container.named_volumes()
+        if self.is_one_off() { Vec::new() } else { self.spec.container.named_volumes() }
     }
 }
 

@@ -110,6 +110,7 @@ impl PartitionState {
             // Only their order matters: a job that is younger than the point must run again.
             let is_later = |at: &LogTime| last_taken.is_some_and(|taken| *at > taken);
             project.continuity.completed_at.values_mut().for_each(|at| *at = LogTime(is_later(at).into()));
+            project.daily.hooks.values_mut().for_each(|it| it.at = LogTime(is_later(&it.at).into()));
             project.name == name && self.projects.revive(project, now)
         };
         if !is_known && project.is_none_or(revive) {

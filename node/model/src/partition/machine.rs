@@ -411,6 +411,9 @@ impl StateMachine for PartitionState {
             blocks.record(&(self.survivors.len() as u64));
             self.survivors.iter().for_each(|run| blocks.record(run));
         }
+        if level >= FormatLevel::V0_18 {
+            self.projects.write_releases(&mut blocks);
+        }
         blocks.finish()
     }
 
@@ -458,6 +461,9 @@ impl StateMachine for PartitionState {
             }
         } else if restarted_after > 0 {
             state.note_survivors();
+        }
+        if level >= FormatLevel::V0_18 {
+            state.projects.read_releases(&mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

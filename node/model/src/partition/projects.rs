@@ -9,12 +9,49 @@ use crate::audit::Subject;
 use crate::image::ImageReference;
 use crate::operations::{CopyState, Kept, SessionId};
 use crate::operations::{Occasion, OperationId};
-use crate::projects::{Phase, Switched};
+use crate::projects::{Cause, DailyChange, Phase, Switched};
 use crate::projects::{
     Project, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
 };
 use crate::sessions::{Job, Report, Step};
 use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Sessions, Task};
+
+/// Follows the name of a project in its audit event.
+fn action_of(change: &ProjectChange) -> &'static str {
+    match change {
+        ProjectChange::Deploy(new) => match new.provenance.as_ref().map(|from| &from.cause) {
+            Some(Cause::Restart) => "/restart",
+            Some(Cause::Rollback { .. }) => "/rollback",
+            Some(Cause::Git { .. }) => "/git",
+            Some(Cause::Update { .. }) => "/update",
+            _ => "",
+        },
+        ProjectChange::Daily(change) => match **change {
+            DailyChange::Stop(_) => "/stop",
+            DailyChange::Start { .. } => "/start",
+            DailyChange::Run { .. } => "/run",
+            DailyChange::Cancel(_) => "/cancel",
+            DailyChange::Automation(_) => "/automation",
+        },
+        _ => "",
+    }
+}
+
+/// `None`: the change starts nothing, so no limit of its client applies.
+fn started_images(change: &ProjectChange, known: Option<&Project>) -> Option<Vec<ImageReference>> {
+    let image = |name: &String| Some(known?.service(name)?.container.image.clone());
+    match change {
+        ProjectChange::Deploy(new) => {
+            Some(new.services.iter().map(|it| it.container.image.clone()).collect())
+        }
+        ProjectChange::Daily(change) => match &**change {
+            DailyChange::Run { service, .. } => Some(Vec::from_iter(image(service))),
+            DailyChange::Start { services, .. } => Some(services.iter().filter_map(image).collect()),
+            _ => None,
+        },
+        _ => None,
+    }
+}
 
 impl PartitionState {
     /// As of the last command.
@@ -40,10 +77,13 @@ impl PartitionState {
         command: ProjectCommand,
     ) -> ProjectReply {
         let ProjectCommand { project, change, by, unix_ms } = command;
-        let subject = || Subject::change(&format!("project/{project}"));
+        let action = action_of(&change);
+        let subject = || Subject::change(&format!("project/{project}{action}"));
         let mut counted = None;
-        if let (Some(client), ProjectChange::Deploy(new)) = (by.client.as_deref(), &change) {
-            let images: Vec<&ImageReference> = new.services.iter().map(|it| &it.container.image).collect();
+        if let (Some(client), Some(images)) =
+            (by.client.as_deref(), started_images(&change, self.projects.get(&project)))
+        {
+            let images = Vec::from_iter(&images);
             counted = self.check_client(at.time, unix_ms, client, &project, &images, subject)?;
         }
         let event = by.client.as_deref().map(|client| events::changed(client, &project, subject()));
@@ -71,7 +111,9 @@ impl PartitionState {
         let Some((project, session)) = deployed.zip(self.sessions.get_mut(name)) else { return };
         let is_new =
             |run: &Kept| matches!(run.copies[0].state, CopyState::Up { since, .. } if since >= project.began);
-        let has_run_a_job = project.continuity.completed_at.values().any(|at| *at >= project.began);
+        let hooks = project.daily.hooks.values().map(|progress| &progress.at);
+        let has_run_a_job =
+            project.continuity.completed_at.values().chain(hooks).any(|at| *at >= project.began);
         if has_run_a_job || self.operations.stateful(name).any(is_new) {
             session.last_attempt = None;
         }

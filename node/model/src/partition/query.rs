@@ -7,8 +7,10 @@ use longshore_core::machine::{LogTime, Queries};
 use super::{PartitionId, PartitionState, PartitionStatus};
 use crate::audit::{AuditAnswer, AuditRead};
 use crate::keys::{KeyError, Page, Scan, StoredValue, VersionPage, VersionScan};
-use crate::operations::{Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, Verdict};
-use crate::projects::{ProjectInfo, ProjectRead};
+use crate::operations::{
+    Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, SessionId, Verdict,
+};
+use crate::projects::{ProjectInfo, ProjectRead, Release};
 use crate::sessions::{SessionAnswer, SessionRead};
 
 /// A query with the epoch and partition that its sender assumed.
@@ -53,6 +55,11 @@ pub enum Read {
     Sessions(SessionRead),
     /// Since release 0.14.0.
     Project(ProjectRead),
+    /// What a deploy of a project has run. Since release 0.18.0.
+    Release {
+        project: SessionId,
+        revision: u64,
+    },
 }
 
 /// Most containers in one query.
@@ -85,6 +92,7 @@ pub enum Answer {
     },
     Sessions(SessionAnswer),
     Project(Option<Box<ProjectInfo>>),
+    Release(Option<Box<Release>>),
 }
 
 impl Queries for PartitionState {
@@ -125,6 +133,9 @@ impl Queries for PartitionState {
             },
             Read::Sessions(read) => Answer::Sessions(self.sessions.answer(now, &self.operations, read)),
             Read::Project(read) => Answer::Project(self.project(now, &read).map(Box::new)),
+            Read::Release { project, revision } => {
+                Answer::Release(self.projects.release(&project, revision).cloned().map(Box::new))
+            }
             Read::Audit(read) => Answer::Audit(self.audit().answer(&read)),
             Read::Operations(filter) => Answer::Operations(self.operations().list(&filter)),
         }

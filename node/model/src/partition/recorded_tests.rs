@@ -194,6 +194,7 @@ fn reads() -> Vec<(&'static str, Read)> {
         ("read.project", Read::Project(ProjectRead::After(None))),
         ("read.sessions", Read::Sessions(SessionRead::Page { after: None, concerning: None })),
         ("read.namespace-size", Read::NamespaceSize { namespace: "app".into() }),
+        ("read.release", Read::Release { project: "shop".parse().unwrap(), revision: 801 }),
     ]
 }
 
@@ -222,6 +223,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("answer.project", Answer::Project(None)),
         ("answer.sessions", Answer::Sessions(Vec::new())),
         ("answer.namespace-size", Answer::NamespaceSize { keys: 356, bytes: 358 }),
+        ("answer.release", Answer::Release(None)),
     ]
 }
 

@@ -4,6 +4,9 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 
+use super::daily::DailyChange;
+use super::history::Provenance;
+use super::one_offs::OneOffStep;
 use super::record::{Failure, Project, Standby, Trial};
 use super::restoring::Patience;
 use super::service::{Pin, Service, Walls};
@@ -42,6 +45,8 @@ pub enum ProjectChange {
         node: NodeId,
         reports: Vec<SpotReport>,
     },
+    /// Since release 0.18.0.
+    Daily(Box<DailyChange>),
 }
 
 /// What a project should become.
@@ -57,6 +62,8 @@ pub struct Deployment {
     pub take_over: Added<Option<NodeId>, 3>,
     /// `None`: it stays as it is. Since release 0.16.0.
     pub patience: Added<Option<Patience>, 4>,
+    /// Since release 0.18.0.
+    pub provenance: Added<Option<Provenance>, 5>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
     /// Volumes that exist on these hosts.
@@ -103,12 +110,17 @@ pub enum Step {
     Standby(Standby),
     /// The deploy, its rollback, or the removal has ended.
     Finish,
+    /// Stops the runs of this service. Since release 0.18.0, like the next one.
+    Stop(String),
+    OneOff(OneOffStep),
 }
 
 impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Daily(_) => FormatLevel::V0_18,
+            Self::Deploy(new) if new.provenance.is_some() => FormatLevel::V0_18,
             Self::Deploy(new) if new.services.iter().any(is_of_0_17) => FormatLevel::V0_17,
             Self::Deploy(deployment) if deployment.patience.is_some() => FormatLevel::V0_16,
             Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
@@ -135,6 +147,7 @@ impl Step {
             | Self::Fail { .. }
             | Self::Standby(_)
             | Self::Finish => FormatLevel::V0_14,
+            Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
         }
     }
 }
@@ -174,6 +187,8 @@ pub struct ProjectInfo {
     pub runs: Vec<Kept>,
     /// The nodes that have its newest recovery point. Since release 0.16.0.
     pub holders: Added<Vec<NodeId>, 2>,
+    /// The runs of its one-off containers. Since release 0.18.0.
+    pub one_offs: Added<Vec<Kept>, 3>,
     /// A job of the session works on the runs with volumes; and it keeps them stopped.
     pub has_job: bool,
     pub is_held: bool,
@@ -183,7 +198,12 @@ pub struct ProjectInfo {
 impl ProjectInfo {
     /// The runs of a service, oldest first.
     pub fn runs_of<'a>(&'a self, service: &'a str) -> impl DoubleEndedIterator<Item = &'a Kept> {
-        self.runs.iter().filter(move |run| run.service().is_some_and(|setup| setup.service == service))
+        self.runs.iter().filter(move |run| run.is_of(service))
+    }
+
+    /// Those of its services, and of its one-off containers.
+    pub fn all_runs(&self) -> impl Iterator<Item = &Kept> {
+        self.runs.iter().chain(&*self.one_offs)
     }
 }
 

@@ -7,15 +7,20 @@
 //!
 //! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
 
+mod automation;
 mod command;
+mod daily;
+mod history;
 mod jobs;
 mod neighbours;
+mod one_offs;
 mod plan;
 mod record;
 #[cfg(test)]
 mod recorded_tests;
 mod restoring;
 mod routes;
+mod schedule;
 mod service;
 mod steps;
 mod stores;
@@ -25,13 +30,18 @@ mod tests;
 
 pub(crate) use self::restoring::Switched;
 pub use self::restoring::{Continuity, Patience};
+pub use automation::*;
 pub use command::*;
+pub use daily::*;
+pub use history::*;
 pub use neighbours::{Hold, Neighbour, Site};
+pub use one_offs::*;
 pub use plan::{
     Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, plan,
 };
 pub use record::*;
 pub use routes::{ProjectRoutes, ServiceRoutes};
+pub use schedule::*;
 pub use service::*;
 pub use stores::{Handover, ProjectSpot, SpotReport, Stores, spot_of};
 pub use table::Projects;

@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
+use super::daily::Daily;
 use super::restoring::Continuity;
 use super::service::{Copies, Pin, Service, set_versions};
 use super::stores::Stores;
@@ -127,6 +128,8 @@ pub struct Project {
     pub continuity: Added<Continuity, 5>,
     /// The label of the user who has first deployed it; empty for root. Since release 0.17.0.
     pub owner: Added<String, 6>,
+    /// Since release 0.18.0.
+    pub daily: Added<Daily, 7>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -163,6 +166,7 @@ impl Project {
             completed: Added::default(),
             continuity: Added::default(),
             owner: Added::default(),
+            daily: Added::default(),
             refusal: None,
             home: None,
             standby: None,
@@ -176,6 +180,11 @@ impl Project {
     /// Whether none of its services may run twice, not even for a moment.
     pub fn is_exclusive(&self) -> bool {
         self.continuity.patience == super::Patience::Endless
+    }
+
+    /// Whether a removed project needs no record.
+    pub(super) fn can_be_forgotten(&self) -> bool {
+        self.data.is_empty() && self.daily.automation.git.is_none()
     }
 
     /// The service with this name, as it should run.
@@ -213,6 +222,7 @@ impl Project {
                 && !self.is_job(&service.name)
         };
         let settled = self.services.iter().filter(|_| self.phase == Phase::Deployed);
+        let settled = settled.filter(|it| !it.is_on_demand() && !self.is_stopped(it, runs.iter().copied()));
         settled.filter(is_outdated).map(|service| service.name.as_str()).collect()
     }
 
@@ -230,7 +240,10 @@ impl Project {
                 runs.map(|run| run.wanted().filter(|(_, copy)| counts(run, copy)).count()).sum();
             there < if let Copies::Replicas(wanted) = service.copies { wanted as usize } else { 1 }
         };
-        let settled = self.services.iter().filter(|_| !self.phase.is_rolling());
+        let settled = self
+            .services
+            .iter()
+            .filter(|it| !self.phase.is_rolling() && !self.daily.stopping.contains(&it.name));
         let has_work = |it: &&Service| !self.has_completed(it, operations.of_project(&self.name));
         settled.filter(has_work).filter(is_short).map(|service| service.name.as_str()).collect()
     }

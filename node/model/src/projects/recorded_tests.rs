@@ -1,5 +1,8 @@
 //! The bytes of projects, their commands and their replies, in releases 0.14.0 and 0.15.0.
 
+#[path = "daily_values_tests.rs"]
+mod daily_values;
+
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionId;
@@ -158,7 +161,10 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("fail", Step::Fail { failure: failure(), rolls_back: true }),
         ("standby", Step::Standby(STANDBY)),
         ("finish", Step::Finish),
+        ("step.stop", Step::Stop("web".into())),
+        ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
     ];
+
     let deployment = Deployment {
         after: 727,
         origin: "host:/shop".into(),
@@ -176,9 +182,20 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("change.remove", ProjectChange::Remove { forgets_data: true }),
         (
             "change.steps",
-            ProjectChange::Steps { edits: 729, steps: steps.into_iter().map(|(_, step)| step).collect() }
+            ProjectChange::Steps {
+                edits: 729,
+                steps: steps[..9].iter().map(|(_, step)| step.clone()).collect()
+            }
+        ),
+        (
+            "change.daily_steps",
+            ProjectChange::Steps {
+                edits: 729,
+                steps: steps[9..].iter().map(|(_, step)| step.clone()).collect()
+            }
         ),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
+        ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]
 }
 
@@ -215,6 +232,7 @@ fn stores() -> Stores {
 fn projects_are_encoded_as_recorded() {
     let mut records = Records::beside(file!());
     let info = ProjectInfo {
+        one_offs: Default::default(),
         project: project(),
         runs: Vec::new(),
         holders: Vec::new().into(),
@@ -283,5 +301,13 @@ fn projects_are_encoded_as_recorded() {
     let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
     let (services, owner) = (vec![Service { walls, ..service() }], "ci".to_owned().into());
     records.check_stored(vec![("project.walls", Project { services, owner, ..project() })]);
+    let (daily, changes) = (daily_values::daily().into(), daily_values::changes());
+    let mut job = Service { routine: daily_values::routine().into(), ..service() };
+    job.container = job.one_off(&Overrides::default());
+    let release = Release { services: vec![job], completed: ["init".to_owned()].into(), patience };
+    records.check_stored(vec![("project.daily", (Project { daily, ..project() }, release))]);
+    let from_git =
+        Deployment { provenance: Some(daily_values::provenance()).into(), ..Deployment::default() };
+    records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
     records.finish();
 }

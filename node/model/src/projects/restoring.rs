@@ -61,7 +61,9 @@ fn as_restored<'a>(
         let own =
             || runs.clone().filter(|run| run.service().is_some_and(|setup| setup.service == service.name));
         let is_current = own().filter_map(Kept::service).any(|setup| setup.version == service.version());
-        let Some(run) = own().last().filter(|_| !is_current) else { return service.clone() };
+        let Some(run) = own().last().filter(|_| !is_current && !service.is_on_demand()) else {
+            return service.clone();
+        };
         let mut container = run.spec.container.clone();
         run.volumes()
             .into_iter()
@@ -98,6 +100,9 @@ impl Project {
         if switched == Switched::Restored && !self.phase.is_rolling() && restored != self.services {
             self.previous.iter_mut().for_each(|previous| previous.clone_from(&restored));
             (self.services, self.revision, self.unix_ms) = (restored, self.revision + 1, unix_ms);
+        }
+        if switched == Switched::Restored && !self.phase.is_rolling() {
+            self.forget_other_hooks();
         }
     }
 
@@ -144,7 +149,10 @@ impl Project {
         let undone: Vec<u64> = self.services.iter().map(Service::version).filter(is_undone).collect();
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
-        if restored == self.services && undone.is_empty() {
+        // The data of the point has not seen these migrations.
+        let lost_hooks =
+            self.daily.hooks.values_mut().filter(|it| is_lost(&it.at)).map(std::mem::take).count();
+        if restored == self.services && undone.is_empty() && lost_hooks == 0 {
             return;
         }
         self.completed.retain(|version| !undone.contains(version));

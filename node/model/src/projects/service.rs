@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 
+use super::daily::Routine;
 use crate::added::Added;
 use crate::codec;
 use crate::container::{ContainerSpec, MountSource, ServiceSetup, Spot, volume_folder};
@@ -28,6 +29,8 @@ pub struct Service {
     pub ties: Added<Ties, 4>,
     /// Since release 0.17.0.
     pub walls: Added<Walls, 6>,
+    /// Since release 0.18.0.
+    pub routine: Added<Routine, 7>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -176,6 +179,15 @@ impl Service {
         self.setup().version
     }
 
+    pub fn has_replicas(&self) -> bool {
+        self.copies != Copies::Replicas(0)
+    }
+
+    /// Whether it runs, or may at any time.
+    pub(super) fn needs_image(&self) -> bool {
+        self.has_replicas() || self.is_on_demand()
+    }
+
     /// The data that ties it to one host. Each container of a global service has data of its own.
     pub fn pins(&self) -> Vec<Pin> {
         longshore_core::mutant!("move-a-project-without-its-data" => return Vec::new());
@@ -296,6 +308,7 @@ pub fn set_versions(services: &mut [Service]) {
         let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
         let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
         codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);
+        service.routine.pre_start.iter().for_each(|hook| codec::encode_into(hook, &mut bytes));
         let version = blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it));
         service.container.service.iter_mut().for_each(|setup| setup.version = version);
     }

@@ -7,7 +7,6 @@ use super::record::*;
 use super::service::{Copies, Pin, Service};
 use super::table::Surroundings;
 use crate::operations::{CopyId, Occasion, OperationId, POSITION_SHIFT, RunSpec, Upkeep};
-use crate::sessions::rename_volume;
 
 /// Most bytes of the reason of a failure.
 const WHY_BYTES_MAX: usize = 2_560;
@@ -62,7 +61,13 @@ impl Project {
                 ports.truncate(EXPOSED_MAX);
                 self.exposed.extend(self.service(&service).is_some().then_some((service, ports)));
             }
-            Step::Fail { failure, rolls_back } => self.fail(failure, rolls_back),
+            Step::Fail { failure, rolls_back } => {
+                let old = self.services.clone();
+                self.fail(failure, rolls_back);
+                self.note_jobs(&old, around.occasion.unix_ms);
+            }
+            Step::Stop(service) => self.stop(around, &service),
+            Step::OneOff(step) => self.take_one_off_step(around, step)?,
             Step::Standby(standby) => self.standby = Some(standby),
             Step::Finish => self.finish(),
         }
@@ -83,7 +88,7 @@ impl Project {
     }
 
     /// Records that the data of a service is on `node`, unless it is elsewhere.
-    fn claim_data(&mut self, service: &Service, node: NodeId) -> Result<(), ProjectError> {
+    pub(super) fn claim_data(&mut self, service: &Service, node: NodeId) -> Result<(), ProjectError> {
         if self.data_of(service).iter().any(|(_, place)| *place != node) {
             return Err(invalid(format!("the data of {} is on another node", service.name)));
         }
@@ -103,10 +108,8 @@ impl Project {
         }
         self.claim_data(service, place.0)?;
         let run = current_run(self, service, around.operations.of_project(&self.name)).map(|run| run.run);
-        let renamed = around.sessions.get(&self.name).into_iter().flat_map(|session| &session.volumes);
+        let container = around.with_present_volumes(&self.name, service.container.clone());
         let new = || {
-            let mut container = service.container.clone();
-            renamed.for_each(|(given, on_engine)| rename_volume(&mut container, given, on_engine));
             // It only decides whether the first container has a number.
             let copies = if let Copies::Replicas(count) = service.copies { count } else { 2 };
             let spec = RunSpec {
@@ -170,6 +173,7 @@ impl Project {
             }
             self.previous = (!proven.is_empty()).then_some(proven);
             self.forget_replaced_jobs();
+            self.forget_other_hooks();
         }
         self.phase = match self.phase {
             phase if phase.is_rolling() && !is_complete => Phase::Incomplete,

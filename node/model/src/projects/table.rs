@@ -7,14 +7,18 @@ use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionRange;
 
+use super::automation::AutomationChange;
 use super::command::*;
+use super::daily::{Daily, DailyChange};
+use super::history::{Cause, Provenance, Release, Releases};
 use super::record::*;
 use super::restoring::Continuity;
 use super::service::{Copies, Pin, Service};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::codec;
+use crate::container::ContainerSpec;
 use crate::operations::{CopyId, CopyState, KEPT_MAX, Kept, Occasion, Operations, SessionId, SubmitError};
-use crate::sessions::Sessions;
+use crate::sessions::{Sessions, rename_volume};
 
 /// The addresses of a partition that services can get. The others end with 0 or 255, or are that of
 /// the name server.
@@ -37,6 +41,17 @@ impl Surroundings<'_> {
     pub(super) fn has_job(&self, name: &SessionId) -> bool {
         self.sessions.get(name).is_some_and(|session| session.job.is_some())
     }
+
+    /// A container with the names that restores have given to the project's volumes.
+    pub(super) fn with_present_volumes(
+        &self,
+        name: &SessionId,
+        mut container: ContainerSpec,
+    ) -> ContainerSpec {
+        let renamed = self.sessions.get(name).into_iter().flat_map(|session| &session.volumes);
+        renamed.for_each(|(given, on_engine)| rename_volume(&mut container, given, on_engine));
+        container
+    }
 }
 
 /// The records of a group's projects.
@@ -45,6 +60,8 @@ pub struct Projects {
     records: BTreeMap<SessionId, Project>,
     /// The group has had a project, so that nodes may have routes of it.
     was_used: bool,
+    /// Encoded since release 0.18.0. None is empty.
+    releases: BTreeMap<SessionId, Releases>,
 }
 
 fn is_name(text: &str) -> bool {
@@ -67,6 +84,12 @@ fn check_services(name: &SessionId, services: &[Service]) -> Result<(), ProjectE
             return Err(of(&"its container belongs to another service"));
         }
         service.container.check().map_err(|error| of(&error))?;
+        service
+            .routine
+            .pre_start
+            .iter()
+            .try_for_each(|hook| service.one_off(hook).check())
+            .map_err(|error| of(&error))?;
         if ![&service.name, &service.container_name].into_iter().all(|name| is_name(name)) {
             return Err(of(&"its name, and that of its container, have 1 to 200 of A-Z a-z 0-9 . _ -"));
         }
@@ -116,21 +139,32 @@ impl Projects {
                 project.trials.clear();
                 project.begin_anew(around);
                 project.completed.clear();
+                project.cancel_one_offs(around, |_| true);
+                *project.daily =
+                    Daily { one_offs: std::mem::take(&mut project.daily.one_offs), ..Daily::default() };
+                project.note_jobs(&[], around.occasion.unix_ms);
+                self.releases.remove(&name);
                 project.data.retain(|_, _| !forgets_data);
                 (project.revision, false)
             }
             ProjectChange::Steps { edits, steps } => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
                 let ends = project.phase == Phase::Removed && steps.contains(&Step::Finish);
+                let was_rolling = project.phase.is_rolling();
                 project.take_steps(around, edits, steps)?;
-                (project.revision, ends && project.data.is_empty())
+                if was_rolling && !project.phase.is_rolling() {
+                    project.close_entry(self.releases.entry(name.clone()).or_default());
+                }
+                (project.revision, ends && project.can_be_forgotten())
             }
+            ProjectChange::Daily(change) => (self.change_daily(around, &name, *change)?, false),
             ProjectChange::Spots { node, reports } => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
                 project.note_reports(around, node, reports)?;
                 (project.revision, false)
             }
         };
+        self.releases.retain(|_, releases| !releases.is_empty());
         if is_forgotten {
             self.records.remove(&name);
         }
@@ -164,7 +198,10 @@ impl Projects {
     ) -> ProjectReply {
         new.check(name)?;
         let mut project = self.records.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
-        if project.revision != new.after {
+        let from = new.provenance.take().unwrap_or_default();
+        if project.revision != new.after
+            || !project.allows(&from.cause, &Vec::from_iter(around.operations.of_project(name)))
+        {
             return Err(ProjectError::Outdated);
         }
         // A host may have reported a write since the deploy was prepared.
@@ -186,7 +223,12 @@ impl Projects {
         if is_repeated {
             project.edits += 1;
         } else {
-            project.begin(Phase::Deploying, new.services, around.occasion);
+            match around.level >= FormatLevel::V0_18 {
+                true => {
+                    self.begin_with_history(&mut project, around, (new.services, new.abandons_data), &from)
+                }
+                false => project.begin(Phase::Deploying, new.services, around.occasion),
+            }
             if around.level >= FormatLevel::V0_15 {
                 project.review_copies(around.operations);
             }
@@ -213,15 +255,58 @@ impl Projects {
         Ok(revision)
     }
 
+    fn begin_with_history(
+        &mut self,
+        project: &mut Project,
+        around: &Surroundings<'_>,
+        (services, is_afresh): (Vec<Service>, bool),
+        from: &Provenance,
+    ) {
+        let (releases, old) =
+            (self.releases.entry(project.name.clone()).or_default(), project.services.clone());
+        project.begin_history(releases);
+        project.keep_stopped(&services, &from.cause, around.operations);
+        project.owe_hooks(&services, &from.cause, is_afresh);
+        project.begin(Phase::Deploying, services, around.occasion);
+        if let Cause::Rollback { to } = from.cause
+            && let Some(release) = project.deploy_entry(to).and_then(|entry| releases.get(&entry.content))
+        {
+            project.count_as_completed(release);
+        }
+        project.open_entry(&old, from);
+        project.note_cause(from);
+        project.note_jobs(&old, around.occasion.unix_ms);
+    }
+
+    /// A project that follows a repository has a record before its first deploy.
+    fn change_daily(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        name: &SessionId,
+        change: DailyChange,
+    ) -> ProjectReply {
+        if matches!(change, DailyChange::Automation(AutomationChange::Follow(..))) {
+            self.check_count(name)?;
+            self.records.entry(name.clone()).or_insert_with(|| Project::named(name.clone()));
+            self.was_used = true;
+        }
+        self.records.get_mut(name).ok_or(ProjectError::Unknown)?.change_daily(around, change)
+    }
+
+    fn check_count(&self, name: &SessionId) -> Result<(), ProjectError> {
+        match self.records.contains_key(name) || self.records.len() < PROJECTS_MAX {
+            true => Ok(()),
+            false => Err(invalid("the project's group has 64 projects, its limit: choose another name")),
+        }
+    }
+
     fn check_room(
         &self,
         operations: &Operations,
         project: &Project,
         new: &Deployment,
     ) -> Result<(), ProjectError> {
-        if project.revision == 0 && self.records.len() >= PROJECTS_MAX {
-            return Err(invalid("the project's group has 64 projects, its limit: choose another name"));
-        }
+        self.check_count(&project.name)?;
         let pins =
             new.services.iter().flat_map(Service::pins).chain(new.found.iter().map(|(pin, _)| pin.clone()));
         let pins: BTreeSet<Pin> = pins.chain(project.data.keys().cloned()).collect();
@@ -270,6 +355,11 @@ impl Projects {
         self.records.get(name)
     }
 
+    /// What a good deploy of a project has run, if that is kept.
+    pub fn release(&self, name: &SessionId, revision: u64) -> Option<&Release> {
+        self.releases.get(name)?.get(&self.get(name)?.deploy_entry(revision)?.content)
+    }
+
     pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Project> {
         self.records.get_mut(name)
     }
@@ -294,6 +384,7 @@ impl Projects {
         }
         project.addresses.extend(moved.into_iter().filter_map(|(name, number)| Some((name, number?))));
         (project.began, project.changed, self.was_used) = (now, now, true);
+        project.daily.deploys.iter_mut().for_each(|entry| entry.archives = None);
         self.records.insert(project.name.clone(), project);
         true
     }
@@ -330,6 +421,7 @@ impl Projects {
             runs: operations.of_project(&project.name).cloned().collect(),
             holders: newest.iter().flat_map(|point| point.complete()).collect::<Vec<_>>().into(),
             has_job: job.is_some(),
+            one_offs: operations.one_offs_of(&project.name).cloned().collect::<Vec<_>>().into(),
             is_held: job.is_some_and(|job| job.holds_runs),
             now,
         })
@@ -339,6 +431,7 @@ impl Projects {
     pub(crate) fn part(&self, range: PartitionRange) -> Self {
         let mut part = self.clone();
         part.records.retain(|name, _| range.contains(name.partition()));
+        part.releases.retain(|name, _| range.contains(name.partition()));
         part
     }
 
@@ -364,7 +457,26 @@ impl Projects {
                 )));
             }
         }
-        Ok(Self { records, was_used })
+        Ok(Self { records, was_used, releases: BTreeMap::new() })
+    }
+
+    pub(crate) fn write_releases(&self, out: &mut BlockWriter) {
+        out.record(&(self.releases.values().map(Releases::len).sum::<usize>() as u32));
+        for (name, releases) in &self.releases {
+            releases.iter().for_each(|(content, release)| out.record(&(name, content, release)));
+        }
+    }
+
+    pub(crate) fn read_releases(&mut self, from: &mut BlockReader<'_>) -> Result<(), BlockError> {
+        let damaged = || BlockError::Invalid("the history of a project is truncated or damaged".to_owned());
+        for _ in 0..from.record::<u32>()?.ok_or_else(damaged)? {
+            let (name, content, release): (SessionId, u64, Release) = from.record()?.ok_or_else(damaged)?;
+            if release.services.iter().any(|service| service.container.service.is_none()) {
+                return Err(damaged());
+            }
+            self.releases.entry(name).or_default().insert(content, release);
+        }
+        Ok(())
     }
 }
 

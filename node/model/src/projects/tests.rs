@@ -1,6 +1,7 @@
 //! Projects on hosts that do at once what the log says.
 
 mod continuity;
+mod daily;
 mod jobs;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
         stays_home: Default::default(),
         ties: Default::default(),
         walls: Default::default(),
+        routine: Default::default(),
         copies: Copies::Replicas(replicas),
         places: Default::default(),
         needs: Vec::new(),
@@ -56,6 +58,7 @@ struct Fleet {
     state: PartitionState,
     name: SessionId,
     at: ApplyContext,
+    unix_ms: u64,
     states: BTreeMap<NodeId, HostState>,
     neighbours: Vec<Neighbour>,
     /// Changes what the plan knows of the hosts.
@@ -77,6 +80,7 @@ impl Fleet {
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
             adjust: |_| {},
+            unix_ms: 0,
             handed_over: Vec::new(),
             restarts: Vec::new(),
             history: Vec::new(),
@@ -92,7 +96,12 @@ impl Fleet {
     }
 
     fn change(&mut self, change: ProjectChange) -> ProjectReply {
-        let command = ProjectCommand { project: self.name.clone(), change, by: NodeId(1).into(), unix_ms: 0 };
+        let command = ProjectCommand {
+            project: self.name.clone(),
+            change,
+            by: NodeId(1).into(),
+            unix_ms: self.unix_ms,
+        };
         let Reply::Project(reply) = self.apply(PartitionCommand::Project(Box::new(command))) else {
             panic!()
         };
@@ -140,6 +149,7 @@ impl Fleet {
             candidates,
             states: self.states.clone(),
             know_0_15: true,
+            unix_ms: Some(self.unix_ms),
             projects: self.neighbours.clone(),
             ..Hosts::default()
         };
@@ -164,6 +174,8 @@ impl Fleet {
             all.entry(copy.node).or_default().containers.push(SeenContainer {
                 origin: Origin { sub: copy.part, token, kept: None },
                 id,
+                created_unix_s: 0.into(),
+                restarts: 0.into(),
                 awaits_name: false,
                 running_ms: (!is_bad).then(|| self.at.time.0 - since.0),
                 has_exited: is_bad,

@@ -40,7 +40,7 @@ use self::running::is_unhealthy;
 use super::expected_containers::ExpectedContainers;
 use super::lifecycle::{Lifecycle, is_of_a_project};
 use super::restarts::Restarts;
-use crate::containers::hosting::{Hosting, Namespaces};
+use crate::containers::hosting::{Hosting, Namespaces, is_one_off};
 use crate::containers::leases::Leases;
 use crate::core::Core;
 use crate::docker::{BoxFuture, Container, ContainerEngine, ContainerState, EngineError};
@@ -177,11 +177,12 @@ impl ContainerReconciler {
         self.restarts.lock().retain(|id| ids.contains(id));
         self.healthy.lock().retain(|id| ids.contains(id.as_str()));
         if self.is_new.swap(false, Ordering::Relaxed) {
+            self.hosting.load_exits().await;
             self.lifecycle.keep_marks_of(ids.iter().map(|id| (*id).to_owned()).collect()).await;
         }
         self.expected.retain(|id| ids.contains(id));
         self.keep_notes_of(&ids).await;
-        self.lifecycle.failures.lock().retain(|id, _| ids.contains(id.as_str()));
+        self.hosting.keep_exits_of(&ids).await;
         for managed in managed.iter().filter(|managed| managed.container.state.is_up()) {
             self.expected.is_up(&managed.container.id);
         }
@@ -346,8 +347,13 @@ impl ContainerReconciler {
                 self.lifecycle.stop(container).await.map(|()| None)
             }
             (Verdict::Keep, state) if state.is_up() => self.keep_running(container, origin).await,
+            // Its client starts it.
+            (Verdict::Keep, ContainerState::Created) if is_one_off(container) => Ok(None),
             (Verdict::Keep, _) => {
                 let info = self.lifecycle.project_of(container).await?;
+                if info.as_ref().is_some_and(|it| it.project.phase.is_rolling()) {
+                    self.hosting.excuse_crashes(&container.id);
+                }
                 match self.report_end(container, origin, info.as_ref()).await? {
                     Some(is_recorded) => Ok((!is_recorded).then_some(RETRY_PAUSE)),
                     None => self.restart_stopped(container, origin, info.map(|it| it.project.revision)).await,
@@ -374,8 +380,11 @@ impl ContainerReconciler {
     /// Its labels still have the token of the earlier one.
     async fn remove_unless_adopted(&self, container: &Container, origin: Origin) -> Step {
         let info = self.lifecycle.project_of(container).await?;
-        let copies =
-            info.iter().flat_map(|info| &info.runs).filter(|run| !run.stopped).flat_map(|run| &run.copies);
+        let copies = info
+            .iter()
+            .flat_map(ProjectInfo::all_runs)
+            .filter(|run| !run.stopped)
+            .flat_map(|run| &run.copies);
         let mut copies = copies.filter(|copy| copy.part == origin.sub && copy.node == self.core.me);
         match copies.next().map(|copy| &copy.state) {
             Some(CopyState::Starting) if self.lifecycle.is_irreplaceable(container).await? => {
@@ -406,7 +415,7 @@ impl ContainerReconciler {
         if ended == Some(false) {
             return Ok(Some(RETRY_PAUSE));
         }
-        if ended.is_none() && !container.state.is_up() {
+        if ended.is_none() && !container.state.is_up() && !is_one_off(container) {
             if !self.is_leased(origin).await {
                 return Ok(Some(RETRY_PAUSE));
             }

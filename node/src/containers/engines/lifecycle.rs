@@ -4,7 +4,7 @@
 //! former must never start again, and the latter must. So an empty file marks each container of a
 //! project that this node has stopped, and the engine tells whether it has restarted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use longshore_model::container::{ACTOR_LABEL, Hook, Hooks, Restart};
 use longshore_model::operations::CopyNews;
 use longshore_model::projects::ProjectInfo;
 use longshore_storage::Disk;
-use parking_lot::Mutex;
 
 use super::expected_containers::ExpectedContainers;
-use crate::containers::hosting::{Hosting, PROJECT_LABEL, SERVICE_LABEL, restart_of};
+use crate::containers::hosting::{Hosting, PROJECT_LABEL, SERVICE_LABEL, is_one_off, restart_of};
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, ContainerState, EngineError, ExecSpec};
 use crate::fleet::ring::PartitionRouter;
@@ -39,8 +38,6 @@ pub(crate) struct Lifecycle {
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) disk: Arc<dyn Disk>,
-    /// By container: how often this process has started it again after a failure.
-    pub(crate) failures: Mutex<BTreeMap<String, u32>>,
 }
 
 /// Every container of a project needs it, or it would have that of its image.
@@ -61,9 +58,12 @@ pub(super) fn is_of_a_project(container: &Container) -> bool {
     container.labels.contains_key(PROJECT_LABEL)
 }
 
-/// Whether other services wait for the container to complete.
+/// Whether the container runs once, or other services wait for it to complete.
 pub(super) fn is_job(container: &Container, info: Option<&ProjectInfo>) -> bool {
-    info.zip(container.labels.get(SERVICE_LABEL)).is_some_and(|(info, service)| info.project.is_job(service))
+    is_one_off(container)
+        || info
+            .zip(container.labels.get(SERVICE_LABEL))
+            .is_some_and(|(info, service)| info.project.is_job(service))
 }
 
 fn news(code: i64) -> CopyNews {
@@ -101,10 +101,10 @@ impl Lifecycle {
         self.hosting.check_start(container).await?;
         let has_failed = is_of_a_project(container) && self.has_failed(container).await;
         self.engine()?.start(&container.id).await?;
-        if has_failed {
-            *self.failures.lock().entry(container.id.clone()).or_default() += 1;
-        }
         self.expected.is_up(&container.id);
+        if is_of_a_project(container) {
+            self.hosting.count_restart(&container.id, has_failed).await;
+        }
         self.unmark(container).await;
         match self.run_hooks(&container.id, "post_start", &hooks_of(container).post_start).await {
             // Its restart policy deals with an exit.
@@ -213,7 +213,7 @@ impl Lifecycle {
 
     /// The policy of a container, which ends once it has used up the restarts of `on-failure:N`.
     fn policy_of(&self, container: &Container, limit: Option<u32>) -> Restart {
-        let failures = self.failures.lock().get(&container.id).copied().unwrap_or_default();
+        let failures = self.hosting.exit_counts(&container.id).failures;
         match restart_of(container) {
             Restart::OnFailure if limit.is_some_and(|limit| failures >= limit) => Restart::No,
             policy => policy,
@@ -245,6 +245,10 @@ impl Lifecycle {
             return Ok((was_watched && restart.leaves_down(code)).then(|| news(code)));
         }
         let was_stopped = self.was_stopped(container, code).await;
+        // A stop signal may end it with any code.
+        if is_one_off(container) && !was_watched && !self.hosting.has_engine_outlived(&container.id).await? {
+            return Ok(Some(CopyNews::Lost { why: "its engine has restarted".to_owned() }));
+        }
         if is_job {
             let code = if was_stopped && code == 0 { TERMINATED } else { code };
             return Ok((restart == Restart::No || code == 0).then(|| news(code)));

@@ -21,7 +21,7 @@ impl Hosting {
         new.labels.extend(labels([
             ("config-hash", &hash),
             ("container-number", &number.to_string()),
-            ("oneoff", "False"),
+            ("oneoff", if *setup.is_one_off { "True" } else { "False" }),
         ]));
         new.labels.extend(compose.labels.clone());
         for port in &compose.published {

@@ -6,12 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{Instant, Runtime};
+use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, SeenContainer};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::exits::ExitCounts;
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL};
 use crate::docker::{
     Changed, Container, ContainerDetails, ContainerState, EngineError, EngineEvent, ExecSpec, LogQuery,
@@ -52,8 +53,6 @@ pub(super) struct Local {
     reading: tokio::sync::Mutex<()>,
     /// See [`proxy::Routes::default_ip`]. As of the last complete reading.
     pub(super) default_ip: Mutex<Option<IpAddr>>,
-    /// The last exit codes of restarted containers. The engine forgets them at a start.
-    exits: Mutex<BTreeMap<String, i64>>,
 }
 
 impl Hosted {
@@ -94,11 +93,20 @@ impl Hosted {
         Origin::awaited_name(&self.container.labels, &self.container.name)
     }
 
-    fn seen(&self, last_exit: Option<i64>) -> SeenContainer {
+    /// `knows_0_18`: all nodes can read the fields of that release.
+    fn seen(
+        &self,
+        ExitCounts { restarts, last_code: last_exit, .. }: ExitCounts,
+        knows_0_18: bool,
+    ) -> SeenContainer {
+        let (created_unix_s, restarts) =
+            if knows_0_18 { (self.container.created_unix_s, restarts) } else { (0, 0) };
         let Self { container, details, .. } = self;
         SeenContainer {
             origin: self.origin,
             id: container.id.clone(),
+            created_unix_s: created_unix_s.into(),
+            restarts: restarts.into(),
             awaits_name: self.awaited_name().is_some(),
             running_ms: details.running_ms.map(|ms| ms.saturating_sub(self.start_ms)),
             has_exited: details.has_exited,
@@ -127,7 +135,10 @@ impl Hosting {
     /// Handles an event of the engine.
     pub(crate) fn hear(&self, event: &EngineEvent) {
         match event {
-            EngineEvent::Changed(Changed::Everything) => self.doubt_volume(None),
+            EngineEvent::Changed(Changed::Everything) => {
+                self.doubt_volume(None);
+                self.logs.forget_engine();
+            }
             EngineEvent::Changed(Changed::Volume(name)) => self.doubt_volume(Some(name)),
             _ => {}
         }
@@ -218,7 +229,7 @@ impl Hosting {
         all.sort_by_key(|it| std::cmp::Reverse(it.container.created_unix_s));
         let exists = |id: &str| all.iter().any(|it| it.container.id == id);
         self.checks.retain(exists);
-        self.local.exits.lock().retain(|id, _| exists(id));
+
         Ok(Arc::new(all))
     }
 
@@ -233,17 +244,8 @@ impl Hosting {
 
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
         let hosted = self.look_at(project).await?;
-        let exits = self.local.exits.lock();
-        Ok(hosted.iter().map(|it| it.seen(exits.get(&it.container.id).copied())).collect())
-    }
-
-    /// Remembers how a container of a project has exited, before it starts again.
-    pub(crate) fn note_exit(&self, container: &Container) {
-        if let ContainerState::Exited { code } = container.state
-            && container.labels.contains_key(PROJECT_LABEL)
-        {
-            self.local.exits.lock().insert(container.id.clone(), code);
-        }
+        let knows_0_18 = self.parts.core.formats.agreed() >= FormatLevel::V0_18;
+        Ok(hosted.iter().map(|it| it.seen(self.exit_counts(&it.container.id), knows_0_18)).collect())
     }
 
     /// Whether the engine has run ever since the container's last start. Then neither a reboot nor

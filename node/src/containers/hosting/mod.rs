@@ -9,6 +9,8 @@
 //! | [`data`] | anonymous volumes, relative paths, and the take-over from Compose |
 //! | [`health`] | early health checks, and which containers get connections |
 //! | [`failed`] | which services lack a working container here |
+//! | [`exits`] | how often containers were restarted, and which keep failing |
+//! | [`logs`] | the last output of containers that are gone |
 //! | [`namespaces`] | whether the owner of a shared namespace has restarted |
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
@@ -22,8 +24,10 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
+mod exits;
 mod failed;
 mod health;
+mod logs;
 mod namespaces;
 mod options;
 mod preparation;
@@ -49,6 +53,7 @@ pub(crate) use longshore_model::container::PROJECT_LABEL;
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::{Survey, VolumeOwner};
 pub(crate) use self::failed::ServiceNames;
+pub(crate) use self::logs::{ContainerLog, LogFilter, newest_within};
 pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::table::GroupRoutes;
@@ -61,6 +66,8 @@ use crate::ports::{InUse, ProjectHost};
 
 /// Labels of the containers of projects.
 pub(crate) const SERVICE_LABEL: &str = "dev.longshore.service";
+/// Has a value for a container that runs once.
+const ONE_OFF_LABEL: &str = "dev.longshore.one-off";
 const VERSION_LABEL: &str = "dev.longshore.version";
 const RESTART_LABEL: &str = "dev.longshore.restart";
 /// The proxy reaches this container on ports of the loopback address.
@@ -95,6 +102,8 @@ pub(crate) struct Hosting {
     local: containers::Local,
     data: data::DataState,
     checks: health::Checks,
+    exits: exits::Exits,
+    logs: logs::Logs,
     failures: Mutex<failed::Failures>,
     /// Containers that get no connections, because they are about to be stopped.
     withdrawn: Mutex<BTreeSet<String>>,
@@ -125,6 +134,8 @@ impl Hosting {
             local: Default::default(),
             data: Default::default(),
             checks: Default::default(),
+            exits: Default::default(),
+            logs: Default::default(),
             failures: Mutex::default(),
             withdrawn: Mutex::default(),
             routing: Default::default(),
@@ -153,4 +164,9 @@ pub(crate) fn restart_of(container: &Container) -> Restart {
         .iter()
         .find(|(_, word)| label.is_some_and(|it| it == word))
         .map_or(Restart::OnFailure, |(restart, _)| *restart)
+}
+
+/// Whether a container is a job's, a hook's, or that of `run`.
+pub(crate) fn is_one_off(container: &Container) -> bool {
+    container.labels.get(ONE_OFF_LABEL).is_some_and(|it| !it.is_empty())
 }

@@ -186,4 +186,18 @@ impl Hosting {
             None => Ok(()),
         }
     }
+
+    /// Lets a container use the image that its deploy has found on this host, if the tag has moved since.
+    pub(crate) async fn use_recorded_image(&self, spec: &mut ContainerSpec) -> Result<(), EngineError> {
+        let Some(id) = spec.service.as_ref().and_then(|setup| setup.image_id.as_ref()) else { return Ok(()) };
+        let has_moved =
+            self.engine()?.inspect_image(&spec.image).await?.is_none_or(|tagged| tagged.id != *id);
+        if has_moved
+            && let Ok(recorded) = id.parse()
+            && self.engine()?.inspect_image(&recorded).await?.is_some()
+        {
+            spec.image = recorded;
+        }
+        Ok(())
+    }
 }

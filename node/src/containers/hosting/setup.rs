@@ -38,6 +38,7 @@ impl Hosting {
             (SERVICE_LABEL, &setup.service),
             (VERSION_LABEL, &version),
             (RESTART_LABEL, restart),
+            (super::ONE_OFF_LABEL, if *setup.is_one_off { "yes" } else { "" }),
         ];
         labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }

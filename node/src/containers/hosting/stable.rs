@@ -231,7 +231,8 @@ impl Hosting {
                     forwarding.leaving.insert(it.address, it.hosted.container.id.clone());
                 }
                 // A server that connects back should reach the same container.
-                let is_service = it.hosted.label(SERVICE_LABEL).eq_ignore_ascii_case(&name.1);
+                let is_service = !super::is_one_off(&it.hosted.container)
+                    && it.hosted.label(SERVICE_LABEL).eq_ignore_ascii_case(&name.1);
                 let choice = (targets.len(), !is_service, *address);
                 sources.entry(it.address).and_modify(|best| *best = choice.min(*best)).or_insert(choice);
             }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use longshore_core::{FormatLevel, Instant};
 use longshore_model::operations::{OperationId, SessionId};
+use longshore_model::projects::is_one_off_name;
 use longshore_model::sessions::{AutoFailover, SessionChange, SessionInfo, SessionRead};
 
 use super::{LeaseError, Leases, RENEWAL_TIMEOUT};
@@ -92,8 +93,10 @@ impl Leases {
         let (name, me) = (&info.session.name, self.core.me);
         // First, so that a node without an engine opens no lease and stops no failover.
         let users = self.host()?.users(&info.volumes()).await?;
+        let is_own =
+            |container: &str| info.has_container(container) || is_one_off_name(name.as_str(), container);
         let ids: Vec<String> =
-            users.into_iter().filter(|user| info.has_container(&user.name)).map(|user| user.id).collect();
+            users.into_iter().filter(|user| is_own(&user.name)).map(|user| user.id).collect();
         self.unleased.suspended.lock().remove(name);
         self.forget_wanted(|id| ids.contains(id)).await?;
         let bind = |epoch| LeaseOrder::Bind { session: name.to_string(), epoch, containers: ids.clone() };

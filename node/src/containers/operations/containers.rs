@@ -133,6 +133,7 @@ impl RunAttempt<'_> {
         self.confirm().await;
         if new.spec.more.option("attach").is_some() {
             // The client that attaches to it starts it, so that it misses no output.
+            self.expected.is_up(&id);
             return Ok(id);
         }
         if let Err(error) = self.engine.start(&id).await {
@@ -242,10 +243,12 @@ impl RunAttempt<'_> {
         if is_confined {
             self.hosting.confine_folders(setup).await?;
         }
+        self.hosting.use_recorded_image(&mut new.spec).await?;
         self.hosting.set_up(&mut new.spec, setup).await?;
         self.own_volumes(&new.spec).await;
         let handed = self.hosting.hand_volumes(new, setup).await?;
-        let id = match self.create(new).await {
+        self.hosting.limit_log(&mut new.spec);
+        let mut id = match self.create(new).await {
             // A container may have been created or renamed since.
             Err(EngineError::NameTaken { .. }) => {
                 // The removal of that container needs the volumes' turn.
@@ -256,6 +259,10 @@ impl RunAttempt<'_> {
             }
             made => self.hosting.note_created(handed).await.and(made)?,
         };
+        if self.hosting.learn_log_limit(&id, &mut new.spec).await? {
+            self.engine.remove(&id, true).await?;
+            id = self.create(new).await?;
+        }
         self.hosting.connect(&id, setup).await.map(|()| id)
     }
 

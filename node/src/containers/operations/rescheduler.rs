@@ -413,7 +413,8 @@ fn needs_replacement(
     };
     let is_able = !is_up && matches!(outage, None | Some(NodeOutage::Leaves));
     // The controller of a project replaces its copies.
-    is_wanted && kept.service().is_none() && (is_able || !operations.copy_stays(kept, copy))
+    let is_of_a_project = kept.service().is_some() || kept.is_one_off();
+    is_wanted && !is_of_a_project && (is_able || !operations.copy_stays(kept, copy))
 }
 
 /// Whether a group has anything to move or replace. Most passes find nothing.

@@ -407,6 +407,14 @@ impl BollardEngine {
             self.routing(endpoints.into_iter().flatten().collect()).await?;
         Ok(Some(ContainerDetails { address: address.or(details.address), way_back, default_ip, ..details }))
     }
+
+    /// `docker info` lacks the default `log-opts`. The engine merges them into each new container.
+    pub(crate) async fn has_endless_log(&self, container: &str) -> Result<bool, EngineError> {
+        let found = self.find(&self.connect().await?, container).await?;
+        let log = found.and_then(|it| it.host_config?.log_config).unwrap_or_default();
+        Ok(log.typ.as_deref() == Some("json-file")
+            && log.config.is_none_or(|options| !options.contains_key("max-size")))
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use longshore_core::GroupId;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::operations::{Requester, SessionId};
 use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
+use longshore_model::projects::Release;
 use longshore_model::projects::*;
 
 use super::partition_router::{GROUPS_LISTED_AT_ONCE, first_of_each};
@@ -44,6 +45,18 @@ impl PartitionRouter {
         name: &SessionId,
     ) -> Result<Option<ProjectInfo>, PartitionRouterError> {
         self.read_project(name.partition(), ProjectRead::One(name.clone())).await
+    }
+
+    /// What a deploy has run, if that is kept.
+    pub(crate) async fn release(
+        &self,
+        name: &SessionId,
+        revision: u64,
+    ) -> Result<Option<Box<Release>>, PartitionRouterError> {
+        match self.read(name.partition(), Read::Release { project: name.clone(), revision }).await? {
+            (_, Answer::Release(found)) => Ok(found),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
     }
 
     /// The projects of the partition's group.

@@ -98,6 +98,7 @@ impl PartitionRouter {
         }
         // Only the nodes that have received them, the hosts and the standby have them at all.
         for info in self.projects().await? {
+            open.held.extend(info.project.kept_archives());
             let wanted = info.project.all_services().map(|service| service.setup());
             let setups = wanted.chain(info.runs.iter().filter_map(Kept::service));
             open.held.extend(setups.flat_map(|setup| setup.archives()).map(|archive| archive.digest));

@@ -19,7 +19,7 @@ use crate::gateway::{Gateway, NodeGuard};
 use crate::metrics::{MetricsClient, Sources};
 use crate::node::secure_api::{SecureApiServer, Served};
 use crate::ports::{ApiEndpoint, CachePort, GatewayHost, SecureApi, TraceCollector};
-use crate::service::{Exposure, LastHour, NodeGate, Service, ServiceDependencies};
+use crate::service::{Exposure, LastHour, NodeGate, Notifier, Outside, Service, ServiceDependencies};
 use crate::telemetry::traces::{Exporter, Resource};
 
 /// The address of the API without TLS, if other hosts can reach it.
@@ -38,6 +38,7 @@ impl Base<'_> {
         last_hour: Arc<LastHour>,
         cache: Arc<CacheRunner>,
         exposure: Exposure,
+        outside: Outside,
     ) -> ServiceDependencies {
         let (Self { transport, intake, .. }, me) = (self, self.core.me);
         ServiceDependencies {
@@ -60,6 +61,7 @@ impl Base<'_> {
             host: self.host.clone(),
             consensus: intake.router.clone(),
             exposure,
+            outside,
         }
     }
 
@@ -86,6 +88,10 @@ impl Base<'_> {
             Runtime::run_loop("trace exporter", exporter.run());
             Runtime::run_loop("traces of former leaders", service.clone().take_over_traces(tasks.clone()));
         }
+        run_until_stopped("automatic deploys", tasks, service.clone().automate());
+        let notifier = Notifier::new(service.clone());
+        intake.responders.open(&notifier);
+        run_until_stopped("notifications", tasks, notifier.run());
         run_until_stopped("troubles", tasks, service.clone().publish_troubles());
         Runtime::run_loop("events", service.clone().note_events(tasks.clone()));
         service

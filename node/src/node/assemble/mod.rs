@@ -93,7 +93,9 @@ pub(super) async fn assemble(
     let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
-    let dependencies = base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure);
+    let outside = crate::service::Outside { git: ports.git, webhooks: ports.webhooks };
+    let dependencies =
+        base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure, outside);
     let service = base.start_service(dependencies, Arc::clone(&left), ports.collector);
     base.serve_metrics(work, &service);
     let doors = Doors::new(&base, &service, api.clone());

@@ -95,7 +95,6 @@ impl Base<'_> {
         let projects = self.projects(hosting.clone());
         let asked = projects.clone();
         let lifecycle = Arc::new(Lifecycle {
-            failures: Default::default(),
             core: core.clone(),
             router: self.router(),
             hosting: hosting.clone(),
@@ -116,6 +115,7 @@ impl Base<'_> {
         self.keep_contexts(&points);
         let pools = self.start_operations(leases, lifecycle);
         intake.responders.open(&projects);
+        run_until_stopped("copies of logs", tasks, projects.clone().copy_logs());
         run_until_stopped("project controller", tasks, projects.clone().run());
         Work { usage, points, scaler, pools, projects }
     }

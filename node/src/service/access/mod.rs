@@ -4,6 +4,7 @@
 
 pub(super) mod caller;
 pub(super) mod control_contact;
+mod delegation;
 pub(super) mod gate;
 mod key_access;
 mod owners;

@@ -14,6 +14,7 @@ use longshore_model::operations::{self as model, Kept, OperationKind, SessionId}
 use longshore_model::projects::Project;
 
 use crate::containers::engines::{EngineCall, EngineReply};
+use crate::containers::hosting::ContainerLog;
 use crate::docker::Container;
 use crate::docker::gateway::{Refusal, check_run};
 use crate::service::Service;
@@ -125,6 +126,18 @@ impl<'a> Existing<'a> {
             ),
             Denial::Node { user } => format!("{user} may not use the node {node}, which has {kind} {name}"),
             Denial::Permission { .. } | Denial::Session { .. } => denial.to_string(),
+        }
+    }
+
+    /// A container of which only the log may be left.
+    pub(in crate::service) fn logged(log: &'a ContainerLog, state: &ControlState) -> Self {
+        let owner = state.access.owner(&log.owner).to_owned();
+        Self {
+            kind: "container",
+            name: log.name.clone(),
+            session: Some(&log.project),
+            owner,
+            nodes: vec![log.node],
         }
     }
 }

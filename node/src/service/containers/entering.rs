@@ -27,7 +27,10 @@ pub(super) fn entry_of(container: &str, process: &Process) -> (EventKind, Subjec
 impl Service {
     /// Records that the client enters a container. Root does not wait for that, so that it can help
     /// a fleet without a quorum.
-    pub(super) async fn record_entry(&self, (kind, subject): (EventKind, Subject)) -> Result<(), ApiError> {
+    pub(in crate::service) async fn record_entry(
+        &self,
+        (kind, subject): (EventKind, Subject),
+    ) -> Result<(), ApiError> {
         if self.core.formats.agreed() < FormatLevel::V0_5 {
             return Ok(());
         }

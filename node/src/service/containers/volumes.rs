@@ -162,12 +162,15 @@ impl Service {
     }
 }
 
+const REMEDY_OF_A_WAIT: &str =
+    "bring the host back; `longshore status` says whether a recovery point allows a failover";
+
 fn problem(((held_up, node), containers): (&(HeldUp, NodeId), &Vec<String>)) -> Problem {
     let names: Vec<&str> = containers.iter().map(String::as_str).collect();
     let are = if names.len() == 1 { "is" } else { "are" };
     let problem = match held_up {
         HeldUp::Waits { why, .. } => {
-            Problem::new(Code::VolumeAway, format!("{} {are} {why}", list_names(&names)), "")
+            Problem::new(Code::VolumeAway, format!("{} {are} {why}", list_names(&names)), REMEDY_OF_A_WAIT)
         }
         HeldUp::Lost { why } => {
             let what = format!("{} {are} permanently down: {why}", list_names(&names));
@@ -202,9 +205,14 @@ mod tests {
             ),
         ];
         for (host, words) in cases {
-            assert_eq!(why(host, &["data"]).as_deref(), Some(words));
+            let whole = if words.contains("waiting") {
+                format!("{words}; {REMEDY_OF_A_WAIT}")
+            } else {
+                words.to_owned()
+            };
+            assert_eq!(why(host, &["data"]), Some(whole));
         }
         let both = why(Host::Silent, &["a", "b"]).unwrap();
-        assert!(both.ends_with("which has volumes \"a\", \"b\""), "{both}");
+        assert!(both.contains("which has volumes \"a\", \"b\""), "{both}");
     }
 }

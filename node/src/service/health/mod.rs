@@ -30,8 +30,14 @@ pub(super) struct Member {
 
 /// The score of each component that has a problem which is not muted.
 pub(crate) fn scores<'a>(problems: impl Iterator<Item = &'a Problem>) -> BTreeMap<Component, u8> {
-    let mut scores = BTreeMap::new();
+    let (mut scores, mut has_counted_one) = (BTreeMap::new(), false);
     for problem in problems.filter(|problem| !problem.is_muted) {
+        // Three failed jobs of three teams do not make the fleet unhealthy.
+        let is_of_an_application =
+            problem.code.is_of_a_project() || problem.code == problems::Code::ServiceRestarts;
+        if is_of_an_application && std::mem::replace(&mut has_counted_one, true) {
+            continue;
+        }
         let score = scores.entry(problem.code.component()).or_insert(100_u8);
         *score = score.saturating_sub(problem.code.severity().cost());
     }

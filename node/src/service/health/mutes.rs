@@ -88,7 +88,7 @@ impl Service {
     }
 
     /// Marks problems that are muted.
-    pub(super) fn with_mutes(&self, mut problems: Vec<Problem>) -> Vec<Problem> {
+    pub(in crate::service) fn with_mutes(&self, mut problems: Vec<Problem>) -> Vec<Problem> {
         let now = self.core.group.log_time();
         self.core.group.with_state(|state| {
             for problem in &mut problems {
@@ -110,7 +110,7 @@ fn of_fleet(code: Code) -> ApiError {
 
 fn parse_code(text: &str) -> Result<Code, ApiError> {
     let text = normal(text);
-    Code::ALL.iter().copied().find(|code| code.name() == text).ok_or_else(|| {
+    Code::named(&text).ok_or_else(|| {
         let names = || Code::ALL.iter().map(|code| code.name());
         let error = ApiError::new(ErrorCode::NotFound, format!("{text:?} is not the code of a problem"));
         match nearest(&text, names()) {

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use longshore_api::overview::{Answers, Page, PageAnswers};
 use longshore_api::service::{
-    EngineService, EventService, NodeService, OperationService, OverviewService, RingService, RunService,
+    EngineService, EventService, NodeService, OperationService, OverviewService, ProjectService, RingService,
+    RunService, SessionService,
 };
 use longshore_api::types::*;
 use longshore_core::runtime::JoinHandle;
@@ -43,6 +44,17 @@ struct SlowAnswers {
     /// Problems of volumes: those of other groups are known only to other nodes.
     volumes: Vec<Problem>,
     events: Vec<FleetEventView>,
+    projects: Vec<ProjectView>,
+    sessions: Vec<SessionView>,
+}
+
+/// The page with the projects, and with their recovery points.
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    page: Page,
+    projects: &'a [ProjectView],
+    sessions: &'a [SessionView],
 }
 
 /// The last document, shared by all viewers of this node.
@@ -89,7 +101,10 @@ impl Service {
         };
         let (health, plots) = (Some(self.health_with(problems)), self.work.last_hour.plots());
         let page = Page::of(PageAnswers { answers, containers, runs, health, plots, events });
-        let json = serde_json::to_vec(&page).expect("the page encodes as JSON");
+        let known = self.overviews.slow.lock();
+        let json =
+            serde_json::to_vec(&Document { page, projects: &known.projects, sessions: &known.sessions })
+                .expect("the page encodes as JSON");
         let tag = format!("\"{}\"", &blake3::hash(&json).to_hex()[..16]);
         Ok(OverviewDocument { tag, json: Bytes::from(json) })
     }
@@ -124,8 +139,18 @@ impl Service {
                 known.lock().events = list.events;
             }
         });
+        let projects = self.refresh(|this, known| async move {
+            let Ok(mut all) = this.list_projects().await else { return };
+            // All viewers share the document, whatever their rights.
+            all.iter_mut().filter_map(|it| it.failure.as_mut()).for_each(|failure| failure.output.clear());
+            let has_data = all.iter().any(|it| !it.data.is_empty());
+            known.lock().projects = all;
+            if has_data && let Ok(sessions) = this.list_sessions().await {
+                known.lock().sessions = sessions;
+            }
+        });
         if is_outdated {
-            let all = async { tokio::join!(containers, runs, volumes, events) };
+            let all = async { tokio::join!(containers, runs, volumes, events, projects) };
             let _ = Runtime::timeout(ENGINES_TIMEOUT, all).await;
         }
     }

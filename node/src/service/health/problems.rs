@@ -51,6 +51,12 @@ codes! {
     ContainersDown "containers-down" Work Warning "Containers of projects are down or unhealthy.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
+    ServiceRestarts "service-restarts" Work Warning "A container has failed 3 times within 10 minutes.";
+    DeployFailed "deploy-failed" Work Warning "The last deploy of a project has failed.";
+    JobFailed "job-failed" Work Warning "The last run of a job has failed.";
+    PointFailed "point-failed" Work Warning "The last recovery point of a project has failed.";
+    SourceFails "source-fails" Work Warning "Automatic deploys cannot use their repository or registry.";
+    NotifyFails "notify-fails" Work Warning "A receiver has accepted no notification for an hour.";
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";
     PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
     PortClosed "port-closed" Work Warning "The firewall of a host drops connections to a published port.";
@@ -75,7 +81,17 @@ impl Code {
                 | Self::NotProtected
                 | Self::ServicesShort
                 | Self::ProjectsApart
-        )
+                | Self::NotifyFails
+        ) || self.is_of_a_project()
+    }
+
+    /// Whether each project has a problem of its own.
+    pub(crate) fn is_of_a_project(self) -> bool {
+        matches!(self, Self::DeployFailed | Self::JobFailed | Self::PointFailed | Self::SourceFails)
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
     }
 }
 
@@ -85,6 +101,8 @@ pub(crate) struct Problem {
     pub(crate) code: Code,
     /// The nodes that have it. Empty: it concerns the whole fleet.
     pub(crate) nodes: Vec<NodeId>,
+    /// The projects, or services as `PROJECT/SERVICE`, that it is about.
+    pub(crate) subjects: Vec<String>,
     pub(crate) what: String,
     /// Empty: `what` says it.
     pub(crate) remedy: String,
@@ -94,12 +112,23 @@ pub(crate) struct Problem {
 
 impl Problem {
     pub(crate) fn new(code: Code, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { code, nodes: Vec::new(), what: what.into(), remedy: remedy.into(), is_muted: false }
+        Self {
+            code,
+            nodes: Vec::new(),
+            subjects: Vec::new(),
+            what: what.into(),
+            remedy: remedy.into(),
+            is_muted: false,
+        }
     }
 
     /// The problem of these nodes.
     pub(crate) fn of(self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         Self { nodes: nodes.into_iter().collect(), ..self }
+    }
+
+    pub(crate) fn about(self, subjects: impl IntoIterator<Item = impl ToString>) -> Self {
+        Self { subjects: subjects.into_iter().map(|it| it.to_string()).collect(), ..self }
     }
 
     /// All in one sentence.

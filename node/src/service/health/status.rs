@@ -33,6 +33,10 @@ const MEMORY_LOW_PART: u64 = 20;
 
 #[service]
 impl StatusService for Service {
+    async fn fleet_identity(&self) -> Result<FleetIdentity, ApiError> {
+        Ok(FleetIdentity { fleet: self.core.fleet.to_string() })
+    }
+
     async fn status(&self) -> Result<StatusView, ApiError> {
         let (problems, mut gaps) = (self.problems_without_far_gaps().await, self.work.points.gaps_here());
         gaps.extend(self.work.points.gaps_afar().await);
@@ -182,6 +186,7 @@ impl Service {
         });
         problems.extend(self.project_problems());
         problems.extend(self.broken_links());
+        problems.extend(self.receiver_problems());
         let afar = self.troubles_afar(&problems);
         problems.extend(afar);
         let waiting = self.waiting_work();

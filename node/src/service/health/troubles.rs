@@ -47,12 +47,14 @@ impl Service {
             for (node, trouble) in
                 others.flat_map(|it| state.troubles.of(it.id).iter().map(move |own| (it, own)))
             {
-                let Some(code) = Code::ALL.iter().copied().find(|it| it.name() == trouble.code) else {
+                let Some(code) = Code::named(&trouble.code) else {
                     continue;
                 };
                 let is_like = |other: &&Problem| other.code == code;
-                let limit = if code.is_of_fleet() { 1 } else { SAME_KIND_MAX };
-                if known.iter().chain(&found).filter(is_like).count() < limit {
+                let is_known =
+                    code.is_of_a_project() && known.iter().chain(&found).any(|it| it.what == trouble.what);
+                let limit = if code.is_of_fleet() && !code.is_of_a_project() { 1 } else { SAME_KIND_MAX };
+                if known.iter().chain(&found).filter(is_like).count() < limit && !is_known {
                     let is_named = code.is_of_fleet() || trouble.what.contains(&node.profile.name);
                     let place = if is_named { String::new() } else { format!("on {}, ", node.profile.name) };
                     let problem = Problem::new(code, place + &trouble.what, &trouble.remedy);
@@ -70,6 +72,7 @@ impl Service {
             self.work.projects.note_absences();
             let (core, mut problems) = (&self.core, self.host_problems());
             problems.extend(self.broken_links().into_iter().chain(self.short_services(self.replicas.led())));
+            problems.extend(self.project_failures(self.replicas.led()));
             problems.sort_by_key(|problem| std::cmp::Reverse(problem.code.severity()));
             let trouble =
                 |Problem { code, what, remedy, .. }| Trouble { code: code.name().to_owned(), what, remedy };

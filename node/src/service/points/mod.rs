@@ -103,7 +103,9 @@ impl PointService for Service {
 
 /// The gaps that are failures.
 pub(super) fn point_problems(gaps: &[Gap]) -> impl Iterator<Item = Problem> {
-    let problem = |gap: &Gap| Problem::new(Code::NotProtected, &gap.what, format!("run `{}`", gap.hint));
+    let problem = |gap: &Gap| {
+        Problem::new(Code::NotProtected, &gap.what, format!("run `{}`", gap.hint)).about([&gap.session])
+    };
     gaps.iter().filter(|gap| gap.is_failure).take(PROBLEMS_MAX).map(problem)
 }
 

@@ -168,7 +168,11 @@ pub(super) fn changes_of<'a>(
 /// the record has.
 fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
     let before = known.and_then(|info| info.project.service(&new.name));
-    let mut runs = known.into_iter().flat_map(|info| info.runs_of(&new.name)).map(|run| &run.spec.container);
+    let mut runs = known
+        .into_iter()
+        .filter(|_| !new.is_on_demand())
+        .flat_map(|info| info.runs_of(&new.name))
+        .map(|run| &run.spec.container);
     let outdated = runs.rfind(|it| it.service.as_ref().is_some_and(|setup| setup.version != new.version()));
     let outdated = outdated.or(before.filter(|it| it.version() != new.version()).map(|it| &it.container));
     let mut details = outdated.map(|old| differences(old, new)).unwrap_or_default();
@@ -176,6 +180,14 @@ fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
         details.extend(
             (before.copies != new.copies).then(|| format!("replicas {} -> {}", copies(before), copies(new))),
         );
+        let (old, routine) = (&before.routine, &new.routine);
+        let parts = [
+            ("schedule", old.job != routine.job),
+            ("pre_start", old.pre_start != routine.pre_start),
+            ("timeout", old.timeout_ms != routine.timeout_ms),
+            ("updates", old.update != routine.update),
+        ];
+        details.extend(parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned()));
         details.extend((before.published != new.published).then(|| "ports".to_owned()));
         details.extend((before.walls != new.walls).then(|| "allowed projects".to_owned()));
         details.extend((before.places != new.places).then(|| "placement".to_owned()));

@@ -78,6 +78,12 @@ fn check_reach(
         let reason = format!("the container {name} is not part of the project");
         return Err((key.replace('-', "_"), Refusal::confined(reason, "name a service instead")));
     }
+    if service.routine.pre_start.iter().any(|hook| hook.is_privileged) {
+        return Err((
+            "pre_start".to_owned(),
+            Refusal::confined("a privileged hook has full control of the host", "omit `privileged`"),
+        ));
+    }
     check_folders(service, all).map(|()| used)
 }
 
@@ -114,12 +120,15 @@ impl Service {
         let owner = known.map_or_else(|| self.owner_label(), |project| project.owner.0.clone());
         let has_owner = !owner.is_empty() && self.core.formats.agreed() >= FormatLevel::V0_17;
         for service in services {
-            let labels = deployer.labels.clone().into_iter();
-            service
-                .places
-                .requirements
+            let required = &mut service.places.requirements.labels;
+            for label in deployer
                 .labels
-                .extend(labels.map(|(key, value)| LabelRequirement { key, value: Some(value) }));
+                .clone()
+                .into_iter()
+                .map(|(key, value)| LabelRequirement { key, value: Some(value) })
+            {
+                required.extend((!required.contains(&label)).then_some(label));
+            }
             service.container.labels.extend(has_owner.then(|| (ACTOR_LABEL.to_owned(), owner.clone())));
             let Some(limits) = deployer.limits else { continue };
             service.container.confine(limits);

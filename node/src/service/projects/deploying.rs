@@ -24,7 +24,11 @@ use crate::service::{Service, group_error};
 const TRIES: usize = 4;
 
 /// Refuses a port or the name of a container that two services want.
-fn check_unique(name: &SessionId, services: &[model::Service], all: &[ProjectInfo]) -> Result<(), ApiError> {
+pub(super) fn check_unique(
+    name: &SessionId,
+    services: &[model::Service],
+    all: &[ProjectInfo],
+) -> Result<(), ApiError> {
     let others = all.iter().map(|info| &info.project).filter(|project| project.name != *name);
     let others =
         others.flat_map(|project| project.services.iter().map(move |service| (&project.name, service)));
@@ -49,6 +53,24 @@ fn check_unique(name: &SessionId, services: &[model::Service], all: &[ProjectInf
     Ok(())
 }
 
+/// `must_pin`: the services whose tags the policy wants pinned.
+pub(super) fn check_pinned(services: &[model::Service], must_pin: &BTreeSet<String>) -> Result<(), ApiError> {
+    let Some(it) =
+        services.iter().find(|it| must_pin.contains(&it.name) && it.container.image.digest().is_none())
+    else {
+        return Ok(());
+    };
+    let why = if it.container.is_one_off() {
+        "so write it in `pre_start`"
+    } else {
+        "and its registry does not tell it"
+    };
+    Err(ApiError::new(
+        ErrorCode::Denied,
+        format!("the policy wants the digest of {}, {why}", it.container.image),
+    ))
+}
+
 impl Service {
     pub(super) async fn begin_deploy(
         &self,
@@ -58,6 +80,7 @@ impl Service {
         let name: SessionId = name.parse().map_err(invalid)?;
         self.permit_in(Permission::Run, &name).await?;
         let deployer = self.deployer(&name)?;
+        self.commit.iter().try_for_each(|commit| commit.complete(&name, &mut request))?;
         if deployer.limits.is_some() {
             // It could name any folder of the host.
             request.checkout = None;
@@ -73,10 +96,14 @@ impl Service {
         if deployer.limits.is_some() || request.services.iter().any(|it| it.allow.is_some()) {
             has_walls.map_err(group_error)?;
         }
+        if request.services.iter().any(|it| it.routine != ServiceRoutine::default()) {
+            self.until_daily_is_known().await?;
+        }
         self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {
-            let (deployment, policy, view) = self.prepare_deploy(&name, &request, &deployer).await?;
+            let (deployment, policy, view) =
+                Box::pin(self.prepare_deploy(&name, &request, &deployer)).await?;
             if request.dry_run {
                 return Ok(view);
             }
@@ -103,9 +130,12 @@ impl Service {
         let all = self.router.projects().await.map_err(router_error)?;
         let info = all.iter().find(|info| info.project.name == *name);
         let known = info.map(|info| &info.project);
-        if let Some(other) =
-            known.filter(|it| it.origin != request.origin && !it.services.is_empty() && !request.take_over)
-        {
+        let from = self.provenance_of(request)?;
+        let is_same = |it: &Project| {
+            it.origin == request.origin || from.repository.is_some() && it.daily.repository == from.repository
+        };
+        let may_replace = request.take_over || self.commit.is_some();
+        if let Some(other) = known.filter(|it| !is_same(it) && !it.services.is_empty() && !may_replace) {
             let message = format!(
                 "the project {name} was deployed from {}, and this is {}",
                 other.origin, request.origin
@@ -122,6 +152,7 @@ impl Service {
         let is_of_0_15 = true.into();
         let mut deployment =
             Deployment { after, origin, secrets_revision, is_of_0_15, ..Deployment::default() };
+        *deployment.provenance = (self.core.formats.agreed() >= FormatLevel::V0_18).then_some(from);
         *deployment.patience = self.patience_of(request).await?;
         let mut data = self.plan_data((name, request), known, &mut services).await?;
         let node = self.place_project(&mut deployment, (request, &data), &services, known).await?;
@@ -137,14 +168,14 @@ impl Service {
         self.permit_host_of(name, deployer, &deployment, &services).await?;
         let mut notes = self.pin_images(&mut services, known, node).await;
         notes.extend(self.compose_notes(request, &services, node).await);
-        if let Some(it) =
-            services.iter().find(|it| must_pin.contains(&it.name) && it.container.image.digest().is_none())
-        {
-            let message = format!(
-                "the policy wants the digest of {}, and its registry does not tell it",
-                it.container.image
-            );
-            return Err(ApiError::new(ErrorCode::Denied, message));
+        check_pinned(&services, &must_pin)?;
+        let hooks: Vec<model::Service> =
+            services.iter().flat_map(super::routines::with_other_images).collect();
+        check_pinned(&hooks, &self.authorize_services(name, &hooks).await?.1)?;
+        if self.commit.is_none() && known.is_some_and(|it| it.daily.automation.git.is_some()) {
+            notes.insert(format!(
+                "{name} follows a repository; after this deploy, that waits for `longshore resume {name}`"
+            ));
         }
         if known.is_none_or(|it| it.home.is_none())
             && services.iter().any(|it| it.setup().needs_local_image())
@@ -182,6 +213,22 @@ impl Service {
                 folders: data.folders,
             },
         ))
+    }
+
+    fn provenance_of(&self, request: &DeployRequest) -> Result<Provenance, ApiError> {
+        let GitCheckout { repository, commit } = request.git.clone().unwrap_or_default();
+        let is_commit =
+            commit.len() <= 65 && commit.trim_end_matches('+').bytes().all(|it| it.is_ascii_hexdigit());
+        if !is_commit || repository.as_ref().is_some_and(|it| it.len() > 4_096) {
+            return Err(invalid("`git` needs the hash of a commit, and a repository of at most 4 KiB"));
+        }
+        let cause = self.commit.as_ref().map_or(Cause::File, |it| Cause::Git { stamp: it.stamp });
+        Ok(Provenance {
+            cause,
+            by: Some(self.principal()),
+            repository,
+            commit: Some(commit).filter(|it| !it.is_empty()),
+        })
     }
 
     /// The services of a request, with their walls and the limits of the client.
@@ -223,7 +270,7 @@ impl Service {
     }
 
     /// Returns the services whose tags the policy wants pinned, too.
-    async fn authorize_services(
+    pub(super) async fn authorize_services(
         &self,
         name: &SessionId,
         services: &[model::Service],
@@ -309,7 +356,7 @@ impl Service {
 
     /// The data of a service stays behind if the project moves while the service is not in its
     /// file. A deploy that needs it again would wait without end.
-    fn refuse_scattered_data(
+    pub(super) fn refuse_scattered_data(
         &self,
         project: &Project,
         pins: &BTreeSet<Pin>,

@@ -19,6 +19,7 @@ fn info_of(CatalogEntry { project, runs, age: (_, now), .. }: CatalogEntry) -> O
         runs,
         holders: Vec::new().into(),
         has_job: false,
+        one_offs: Vec::new().into(),
         is_held: false,
         now,
     })
@@ -42,6 +43,8 @@ fn unknown(name: String) -> ProjectView {
         problems: Vec::new(),
         unserved_ports: Vec::new(),
         stale: true,
+        jobs: Vec::new(),
+        repository: None,
     }
 }
 

@@ -2,10 +2,13 @@
 //!
 //! Must never: return or log the value of a secret or a variable.
 
+mod activity;
+mod automation;
 mod builds;
 mod changes;
 mod compose;
 mod confining;
+mod daily;
 mod data;
 mod deploying;
 mod images;
@@ -14,6 +17,9 @@ mod neighbours;
 mod networks;
 mod ports;
 mod problems;
+mod redeploying;
+mod routines;
+mod saved_logs;
 mod secrets;
 mod services;
 mod stores;
@@ -22,14 +28,19 @@ mod walls;
 
 use longshore_api::service::ProjectService;
 use longshore_api::types::*;
+use longshore_core::FormatLevel;
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::operations::{PolicyResult, SessionId};
-use longshore_model::projects::{ProjectChange, ProjectError, ProjectInfo, ProjectReply};
+use longshore_model::projects::{
+    self as model, Cause, DailyChange, Project, ProjectChange, ProjectError, ProjectInfo, ProjectReply,
+};
 
-use super::Service;
+pub(super) use self::automation::FollowedCommit;
 use super::keys::router_error;
 use super::operations::refused;
+use super::{Service, group_error};
+use crate::fleet::membership::formats::until_agreed;
 
 fn invalid(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
@@ -82,8 +93,10 @@ impl ProjectService for Service {
         self.permit_in(Permission::Stop, &name).await?;
         let before = self.inspect_project(name.to_string()).await?;
         let policy = PolicyResult { may_lack_event: true, ..PolicyResult::default() };
+        let info = self.project_named(name.as_str()).await?;
         let change = ProjectChange::Remove { forgets_data: removal.forget_data };
         self.change_project(&name, change, policy).await?.map_err(|error| project_error(&name, error))?;
+        self.tell_hosts_of_one_offs(&info);
         Ok(before)
     }
 
@@ -117,15 +130,83 @@ impl Service {
         change: ProjectChange,
         policy: PolicyResult,
     ) -> Result<ProjectReply, ApiError> {
+        let hint = match &change {
+            ProjectChange::Daily(change) if matches!(**change, DailyChange::Run { .. }) => {
+                format!("see `longshore jobs {name}` before you try again")
+            }
+            ProjectChange::Deploy(new)
+                if new.provenance.as_ref().is_some_and(|it| it.cause != Cause::File) =>
+            {
+                format!("see `longshore history {name}` before you try again")
+            }
+            _ => "run the command again: that does no harm".to_owned(),
+        };
         let by = self.requester(policy);
         self.open_session(name, &by).await?;
         self.router.change_project(name, change, by).await.map_err(|error| {
             match self.with_full_disks(router_error(error)) {
-                error if error.code == ErrorCode::OutcomeUnknown => {
-                    error.hint("run the command again: that does no harm")
-                }
+                error if error.code == ErrorCode::OutcomeUnknown => error.hint(hint),
                 error => error,
             }
         })
+    }
+
+    async fn until_daily_is_known(&self) -> Result<(), ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_18).await.map_err(group_error)
+    }
+
+    /// The service with the client's present rights, and a project to which these allow a change.
+    async fn to_change(&self, name: &str, needs: &[Permission]) -> Result<(Self, ProjectInfo), ApiError> {
+        let this = self.confirmed().await?.unwrap_or_else(|| self.clone());
+        let session: SessionId = name.parse().map_err(|_| no_project(name))?;
+        for need in needs {
+            this.permit_in(*need, &session).await?;
+        }
+        this.until_daily_is_known().await?;
+        let info = this.project_named(name).await?;
+        if needs.contains(&Permission::Run) {
+            this.linearize().await?;
+            if this.deployer(&session)?.limits.is_some() {
+                this.permit_takeover(&info.project).await?;
+            }
+        }
+        Ok((this, info))
+    }
+
+    /// `policy`: `None` if the change starts nothing.
+    async fn change_daily(
+        &self,
+        name: &SessionId,
+        change: DailyChange,
+        policy: Option<PolicyResult>,
+    ) -> Result<u64, ApiError> {
+        let policy = policy.unwrap_or(PolicyResult { may_lack_event: true, ..PolicyResult::default() });
+        self.change_project(name, ProjectChange::Daily(Box::new(change)), policy)
+            .await?
+            .map_err(|error| project_error(name, error))
+    }
+}
+
+/// The services and jobs with these names, or else all.
+fn chosen<'a>(project: &'a Project, names: &[String]) -> Result<Vec<&'a model::Service>, ApiError> {
+    let name = &project.name;
+    if project.services.is_empty() {
+        return Err(conflict(format!("{name} has no services"), "deploy it with `longshore up`"));
+    }
+    if let Some(unknown) = names.iter().find(|it| project.service(it).is_none()) {
+        let known = Vec::from_iter(project.services.iter().map(|it| it.name.as_str())).join(", ");
+        return Err(ApiError::new(ErrorCode::NotFound, format!("{name} has no service {unknown:?}"))
+            .hint(format!("it has {known}")));
+    }
+    Ok(project.services.iter().filter(|it| names.is_empty() || names.contains(&it.name)).collect())
+}
+
+fn check_settled(Project { name, revision, phase, .. }: &Project) -> Result<(), ApiError> {
+    match phase.is_rolling() {
+        true => Err(conflict(
+            format!("deploy {revision} of {name} is under way"),
+            format!("`longshore ls {name}` shows what it waits for"),
+        )),
+        false => Ok(()),
     }
 }

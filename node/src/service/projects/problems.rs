@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use longshore_core::{GroupId, NodeId};
+use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::operations::Kept;
+use longshore_model::projects::{Cause, Outcome, Phase, Project};
 
 use crate::containers::hosting::{PortRemark, RemarkKind, ServiceNames};
 use crate::fleet::ring::PartitionReplica;
@@ -11,11 +12,69 @@ use crate::service::Service;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
 
+/// The texts leave the fleet in notifications, so they quote no error: it may have output in it.
+fn failures_of(project: &Project) -> Vec<Problem> {
+    let (name, daily, mut all) = (&project.name, &project.daily, Vec::new());
+    let last = daily.deploys.iter().rfind(|entry| entry.ended.is_some());
+    if let Some(entry) = last.filter(|entry| entry.ended != Some(Phase::Deployed)) {
+        let end = if entry.ended == Some(Phase::RolledBack) { "was rolled back" } else { "is incomplete" };
+        let mut remedy = format!("see `longshore ls {name}`, and deploy again");
+        if let Cause::Update { point: Some(point), .. } = &entry.cause {
+            remedy += &format!(
+                "; if the update has damaged data, `longshore point restore {point}` brings back that from before"
+            );
+        }
+        all.push(
+            Problem::new(
+                Code::DeployFailed,
+                format!("deploy {} of {name} has failed, and {end}", entry.revision),
+                remedy,
+            )
+            .about([name]),
+        );
+    }
+    let failed = daily.one_offs.failed.iter().map(|(job, outcome)| match outcome {
+        Outcome::NotStarted(_) => (job, "cannot start".to_owned(), format!("see `longshore jobs {name}`")),
+        _ => (job, outcome.to_string(), format!("see `longshore logs {name} {job}`")),
+    });
+    let ahead = daily.one_offs.ahead_of(Runtime::unix_time_ms());
+    let ahead = ahead.map(|job| {
+        (
+            job,
+            "has last run at a time in the future".to_owned(),
+            "set the clocks, and deploy again".to_owned(),
+        )
+    });
+    for (job, how, remedy) in failed.chain(ahead) {
+        all.push(
+            Problem::new(Code::JobFailed, format!("the job {name}/{job} {how}"), remedy)
+                .about([format!("{name}/{job}")]),
+        );
+    }
+    let git =
+        daily.automation.git.as_ref().filter(|it| it.state.failure.is_some() || it.state.refusal.is_some());
+    let source =
+        git.map(|_| "newest commit").or(daily.automation.update_failure.as_ref().map(|_| "newest images"));
+    all.extend(source.map(|what| {
+        Problem::new(
+            Code::SourceFails,
+            format!("{name} cannot deploy its {what}"),
+            format!("see `longshore history {name}`"),
+        )
+        .about([name])
+    }));
+    all
+}
+
 impl Service {
     /// Those of this host's proxy, and of the projects in groups with a replica here.
     pub(in crate::service) fn project_problems(&self) -> Vec<Problem> {
         let of_fleet = self.short_services(self.replicas.all()).into_iter().chain(self.projects_apart());
-        self.host_problems().into_iter().chain(of_fleet).collect()
+        self.host_problems()
+            .into_iter()
+            .chain(of_fleet)
+            .chain(self.project_failures(self.replicas.all()))
+            .collect()
     }
 
     /// Those that only this host sees.
@@ -54,17 +113,25 @@ impl Service {
     fn container_problems(&self) -> Vec<Problem> {
         let hosting = self.work.projects.hosting();
         let down = self.containers_down(self.core.me, &hosting.failed_services());
+        let loops = hosting.looping_services().into_iter().map(|(project, service)| {
+            let what = format!("{project}/{service} keeps crashing on {}", self.node_name(self.core.me));
+            Problem::new(Code::ServiceRestarts, what, format!("see `longshore logs {project} {service}`"))
+                .about([format!("{project}/{service}")])
+        });
         let gone = hosting.vanished_volumes().into_iter();
-        gone.map(|(what, remedy)| Problem::new(Code::VolumeGone, what, remedy)).chain(down).collect()
+        gone.map(|(what, remedy)| Problem::new(Code::VolumeGone, what, remedy))
+            .chain(down)
+            .chain(loops)
+            .collect()
     }
 
     fn containers_down(&self, node: NodeId, down: &ServiceNames) -> Option<Problem> {
         let remedy = format!("see `longshore ls {}`", down.first()?.0);
         let names: Vec<String> =
             down.iter().map(|(project, service)| format!("{project}/{service}")).collect();
-        let names = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
-        let what = format!("containers on {} are down or unhealthy: {names}", self.node_name(node));
-        Some(Problem::new(Code::ContainersDown, what, remedy).of([node]))
+        let listed = list_names(&Vec::from_iter(names.iter().map(String::as_str)));
+        let what = format!("containers on {} are down or unhealthy: {listed}", self.node_name(node));
+        Some(Problem::new(Code::ContainersDown, what, remedy).of([node]).about(names))
     }
 
     /// Asks the hosts that have just returned for what is not among `known`.
@@ -79,6 +146,38 @@ impl Service {
             }
         };
         Box::pin(self.work.projects.down_after_returns()).await.into_iter().filter_map(problem).collect()
+    }
+
+    /// The deploys, jobs and points of these groups that have failed.
+    pub(in crate::service) fn project_failures(
+        &self,
+        replicas: Vec<(GroupId, PartitionReplica)>,
+    ) -> Vec<Problem> {
+        let mut all = Vec::new();
+        for (_, replica) in replicas {
+            replica.with_state(|state| {
+                all.extend(state.projects().all().flat_map(failures_of));
+                let failed = state
+                    .sessions()
+                    .all()
+                    .filter(|it| it.last_attempt.as_ref().is_some_and(|last| last.error.is_some()));
+                for name in failed
+                    .map(|session| &session.name)
+                    .filter(|name| state.operations().stateful(name).next().is_some())
+                {
+                    let what = format!("the last recovery point of {name} has failed");
+                    all.push(
+                        Problem::new(
+                            Code::PointFailed,
+                            what,
+                            format!("see `longshore project inspect {name}`"),
+                        )
+                        .about([name]),
+                    );
+                }
+            });
+        }
+        all
     }
 
     fn projects_apart(&self) -> Option<Problem> {
@@ -110,7 +209,7 @@ impl Service {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| {
             let what = format!("services lack containers: {}", list_names(&names));
-            Problem::new(Code::ServicesShort, what, "`longshore ls` says why")
+            Problem::new(Code::ServicesShort, what, "`longshore ls` says why").about(&names)
         })
     }
 }

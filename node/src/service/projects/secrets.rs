@@ -6,7 +6,7 @@ use longshore_core::{FormatLevel, Runtime};
 use longshore_model::access::{check_patterns, matches_any};
 use longshore_model::container::SecretMount;
 use longshore_model::control::{Command, ControlState, SECRET_BYTES_MAX, SecretCommand};
-use longshore_model::projects::ProjectInfo;
+use longshore_model::projects::{GitSource, ProjectInfo};
 use zeroize::Zeroizing;
 
 use super::invalid;
@@ -78,7 +78,17 @@ pub(super) fn secret_mount(
 fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
     let services = all.iter().flat_map(|info| info.project.services.iter().map(|service| service.setup()));
     let users = services.filter(|setup| setup.secrets.iter().any(|it| it.is_external && it.name == name));
-    users.map(|setup| format!("{}/{}", setup.project, setup.service)).collect()
+    let is_named = |it: &GitSource| {
+        [&it.repository.key_secret, &it.repository.env_secret].iter().any(|it| it.as_deref() == Some(name))
+    };
+    let followers = all
+        .iter()
+        .map(|info| &info.project)
+        .filter(|it| it.daily.automation.git.as_ref().is_some_and(is_named));
+    users
+        .map(|setup| format!("{}/{}", setup.project, setup.service))
+        .chain(followers.map(|it| format!("{}/(git)", it.name)))
+        .collect()
 }
 
 impl Service {
@@ -146,7 +156,9 @@ impl Service {
                 ErrorCode::Conflict,
                 format!("the secret {name} is used by {}", view.used_by.join(", ")),
             );
-            return Err(error.hint("deploy these services without it first"));
+            let follower = view.used_by.iter().find_map(|user| user.strip_suffix("/(git)"));
+            let hint = follower.map(|project| format!("run `longshore unfollow {project}` first"));
+            return Err(error.hint(hint.as_deref().unwrap_or("deploy these services without it first")));
         }
         self.propose(Command::Secret(Box::new(SecretCommand {
             name,

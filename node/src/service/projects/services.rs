@@ -247,6 +247,7 @@ impl Service {
             container: container(state, project, request, &container_name)?,
             stays_home: Default::default(),
             walls: Default::default(),
+            routine: super::routines::read(request)?.into(),
             ties: ties(request)?.into(),
             copies: if request.global {
                 Copies::Global

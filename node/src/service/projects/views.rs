@@ -37,6 +37,7 @@ fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<
     let word = match (&copy.state, container) {
         _ if project.is_completed(run, copy) => "completed",
         (CopyState::Exited { code }, _) => return format!("exited ({code})"),
+        (_, Some(Some(SeenContainer { running_ms: Some(_), .. }))) if run.stopped => "stopping",
         _ if run.stopped => "stopped",
         (CopyState::Down { why, .. }, _) => return format!("down: {why}"),
         (CopyState::Starting, _) => "starting",
@@ -105,6 +106,8 @@ impl Service {
             let ready = if outdated.contains(&&*service.name) { 0 } else { view.ready };
             ServiceView { waiting: plan.waits.remove(&service.name), ready, ..view }
         });
+        let (jobs, services) =
+            services.partition(|it| project.service(&it.name).is_some_and(model::Service::is_on_demand));
         ProjectView {
             name: project.name.to_string(),
             state: state_of(info),
@@ -120,7 +123,9 @@ impl Service {
             .into_iter()
             .map(|(pin, node)| (pin.to_string(), self.node_name(node)))
             .collect(),
-            services: services.collect(),
+            services,
+            jobs,
+            repository: project.daily.repository.clone(),
             stores: self.store_views(info, hosts).await,
             failure: project.failure.clone().map(|it| DeployFailure {
                 service: it.service,
@@ -140,14 +145,20 @@ impl Service {
         service: &model::Service,
         seen: &BTreeMap<NodeId, Seen>,
     ) -> ServiceView {
+        let found =
+            |copy: &KeptCopy| seen.get(&copy.node)?.containers.iter().rfind(|it| it.origin.sub == copy.part);
         let copies = info
             .runs_of(&service.name)
+            .filter(|_| !service.is_on_demand())
             .flat_map(|run| run.wanted().map(move |(index, copy)| (run, index, copy)));
         let container = |(run, index, copy): (&Kept, usize, &KeptCopy)| ServiceContainerView {
             name: run.spec.container_name(run.run, index as u32),
             node: if copy.is_placed() { self.node_name(copy.node) } else { String::new() },
             state: container_state(&info.project, run, copy, seen.get(&copy.node)),
             current: run.service().is_some_and(|setup| setup.version == service.version()),
+            created_at_ms: found(copy).map(|it| *it.created_unix_s * 1_000).filter(|ms| *ms > 0),
+            restarts: found(copy).map(|it| *it.restarts),
+            exit_code: found(copy).and_then(|it| it.exit_code),
         };
         let containers: Vec<ServiceContainerView> = copies.map(container).collect();
         let wanted = match service.copies {
@@ -165,6 +176,7 @@ impl Service {
             ports: ports::describe(service),
             containers,
             waiting: None,
+            stopped: info.project.is_stopped(service, &info.runs),
         }
     }
 

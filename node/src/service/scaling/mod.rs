@@ -156,7 +156,9 @@ impl Service {
 
     /// `may_add`: further copies may follow, so the checks of a start apply.
     async fn scale(&self, kept: &Kept, change: ScaleChange, may_add: bool) -> Result<(), ApiError> {
-        if let Some(setup) = kept.service() {
+        if let Some(setup) =
+            kept.service().or(kept.spec.container.service.as_deref().filter(|_| kept.is_one_off()))
+        {
             let message =
                 format!("{} is the service {} of the project {}", kept.name(), setup.service, setup.project);
             return Err(ApiError::new(ErrorCode::Conflict, message)

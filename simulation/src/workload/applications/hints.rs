@@ -14,7 +14,8 @@ use crate::runtime::sleep_global;
 /// What an operator types without a hint.
 const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore ls"];
 /// Words of commands that change nothing.
-const READING: [&str; 7] = ["status", "health", "ls", "inspect", "plan", "runs", "show"];
+const READING: [&str; 10] =
+    ["logs", "history", "jobs", "status", "health", "ls", "inspect", "plan", "runs", "show"];
 /// Hints about protection. They bring nothing back.
 const PRECAUTIONS: [&str; 3] = ["longshore project set ", "longshore point pin ", "longshore token create"];
 /// Options that an error may ask for, as a question on a terminal would.

@@ -21,6 +21,10 @@ endpoints! {
         GET "/v1/status", READ, tag = "fleet";
         fn status() -> Json<StatusView>;
 
+        /// Tells which fleet this node belongs to. It asks no other node.
+        GET "/v1/fleet", KNOWN;
+        fn fleet_identity() -> Json<FleetIdentity>;
+
         /// Rates the fleet and its nodes, and lists what an operator must know or do.
         ///
         /// Works without a quorum: it shows what the answering node knows. Probes use `/livez` and

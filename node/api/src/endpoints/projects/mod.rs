@@ -42,6 +42,68 @@ endpoints! {
         DELETE "/v1/secrets/{secret}", ADMIN;
         fn remove_secret(secret: Path) -> Json<SecretView>;
     }
+
+    /// What users do with a project between its deploys.
+    trait DailyService, tag "projects" {
+        /// Returns the deploys of a project, its jobs with their results, and its automatic deploys.
+        GET "/v1/projects/{project}/activity", READ;
+        fn project_activity(project: Path) -> Json<ActivityView>;
+
+        /// Returns the last output of a project's containers by time, also of those that are gone.
+        GET "/v1/projects/{project}/logs", LOGS;
+        fn saved_logs(project: Path, query: Query<SavedLogsQuery>) -> Watch<OutputView>;
+
+        /// Begins a deploy that replaces containers by equal ones.
+        POST "/v1/projects/{project}/restart", RUN;
+        fn restart_project(project: Path, choice: Json<ServiceChoice>) -> Json<DeployView>;
+
+        /// Begins a deploy of the services of an earlier one. Data stays.
+        POST "/v1/projects/{project}/rollback", RUN;
+        fn roll_back(project: Path, request: Json<RollbackRequest>) -> Json<DeployView>;
+
+        /// Begins to stop services, each after those that depend on it.
+        POST "/v1/projects/{project}/stop", STOP;
+        fn stop_project(project: Path, choice: Json<ServiceChoice>) -> Json<ProjectView>;
+
+        /// Begins to start services, and those that they depend on.
+        POST "/v1/projects/{project}/start", RUN;
+        fn start_project(project: Path, choice: Json<ServiceChoice>) -> Json<ProjectView>;
+
+        /// Runs a job now, or a command in a new container of a service. It also needs `exec`.
+        POST "/v1/projects/{project}/run", RUN;
+        fn run_one_off(project: Path, request: Json<OneOffRequest>) -> Json<OneOffView>;
+
+        /// Ends a one-off container.
+        POST "/v1/projects/{project}/cancel", STOP;
+        fn cancel_one_off(project: Path, choice: Json<OneOffChoice>) -> Json<OneOffView>;
+    }
+
+    /// Deploys that the fleet begins: of newer images, and of the commits of a repository.
+    trait AutomationService, tag "projects" {
+        /// Asks the registries for the digests of a project's tags. Pulls nothing.
+        GET "/v1/projects/{project}/images", RUN;
+        fn project_images(project: Path) -> Vec<ImageStatusView>;
+
+        /// Lets the fleet take a recovery point, and then deploy newer images. Returns those.
+        POST "/v1/projects/{project}/update", RUN;
+        fn update_project(project: Path, request: Json<UpdateRequest>) -> Vec<ImageStatusView>;
+
+        /// Deploys each new commit of a repository, with the client's rights. It also needs `host`.
+        PUT "/v1/projects/{project}/source", RUN;
+        fn follow_source(project: Path, request: Json<FollowRequest>) -> Json<ActivityView>;
+
+        /// Ends that, and returns the project as it was. What runs stays.
+        DELETE "/v1/projects/{project}/source", RUN;
+        fn unfollow_source(project: Path) -> Json<ActivityView>;
+
+        /// Lets the fleet deploy the newest commit now, also if that has failed before.
+        POST "/v1/projects/{project}/sync", RUN;
+        fn sync_source(project: Path) -> Json<ActivityView>;
+
+        /// Lets automatic deploys go on after a rollback, or a deploy by hand.
+        POST "/v1/projects/{project}/resume", RUN;
+        fn resume_project(project: Path) -> Json<ActivityView>;
+    }
 }
 
 impl Client {

@@ -153,7 +153,7 @@ pub(super) async fn bench(session: &mut Session<'_>, args: BenchArgs) -> Result<
         DistributionArg::Hot => Distribution::Hot,
     };
     let setup = Setup {
-        nodes: session.clients().map(|client| client.target().to_string()).collect(),
+        nodes: session.clients().map(Client::place).collect(),
         protocol: if args.redis.is_empty() { "http" } else { "redis" },
         clients: args.clients,
         value_bytes: args.value_size as u64,

@@ -9,6 +9,7 @@ use super::find;
 use super::show::printable;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
+use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -25,17 +26,34 @@ const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthch
                            to run it without a check, set `healthcheck: {disable: true}`";
 
 /// The project after a moment. `None`: it is gone.
-async fn look_again(
+pub(super) async fn look_again(
     session: &mut Session<'_>,
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
+    ask_again(session, (name, what), async |session| find(session, name).await).await
+}
+
+/// Its activity after a moment.
+pub(super) async fn activity_again(
+    session: &mut Session<'_>,
+    name: &str,
+    what: &str,
+) -> Result<ActivityView, CliError> {
+    ask_again(session, (name, what), async |session| session.client.project_activity(name).await).await
+}
+
+async fn ask_again<T>(
+    session: &mut Session<'_>,
+    (name, what): (&str, &str),
+    ask: impl AsyncFn(&Session<'_>) -> Result<T, ClientError>,
+) -> Result<T, CliError> {
     let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore ls {name}`"));
     let mut interrupt = std::mem::replace(&mut session.interrupt, Box::pin(std::future::pending()));
     let look = async {
         loop {
             Runtime::sleep(POLL).await;
-            match find(session, name).await {
+            match ask(session).await {
                 Err(error) if error.is_transient() && begun.elapsed() < SILENCE_MAX => {}
                 found => return found.map_err(|error| CliError::from(error).hint(&goes_on)),
             }
@@ -57,7 +75,7 @@ struct Progress(BTreeMap<String, (String, Instant)>);
 impl Progress {
     fn news(&mut self, view: &ProjectView) -> String {
         let mut text = String::new();
-        for service in &view.services {
+        for service in view.services.iter().chain(&view.jobs) {
             let is_done = service.containers.iter().all(|it| it.current) && service.ready >= service.wanted;
             let line = match &service.waiting {
                 Some(waiting) => waiting.clone(),
@@ -157,6 +175,9 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
             let logs = match why.contains(" cannot start: ") {
                 // It has left no container, and so no log.
                 true => "remove the cause, and deploy again".to_owned(),
+                false if why.contains(" of pre_start ") => {
+                    format!("see `longshore logs {name} --previous`, and deploy again")
+                }
                 false => format!("see `longshore deploy logs {name}`, and deploy again"),
             };
             Err(error.hint(if is_unhealthy { format!("{logs}; {HEALTH_HINT}") } else { logs }))
@@ -187,4 +208,28 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         }
         (_, None) => Ok(()),
     }
+}
+
+/// Returns when no service lags, or the project has been stuck for too long.
+pub(super) async fn until_none_lags(
+    session: &mut Session<'_>,
+    mut view: ProjectView,
+    what: &str,
+    lags: impl Fn(&ServiceView) -> bool,
+) -> Result<ProjectView, CliError> {
+    let (mut progress, mut moving) = (Progress::default(), Instant::now());
+    while view.services.iter().any(&lags)
+        && moving.elapsed() < if view.blocked { BLOCKED_MAX } else { SILENCE_MAX }
+    {
+        let Some(next) = look_again(session, &view.name, what).await? else { break };
+        view = next;
+        session.terminal.report(&progress.news(&view));
+        let is_moving = |it: &ServiceContainerView| {
+            it.state == "stopping" || it.state == "starting" && it.exit_code.is_none()
+        };
+        if view.services.iter().flat_map(|it| &it.containers).any(is_moving) {
+            moving = Instant::now();
+        }
+    }
+    Ok(view)
 }

@@ -2,12 +2,12 @@
 
 use clap::Args;
 
-use super::source::SourceArgs;
+use super::source::{SourceArgs, has_service, of_folder};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
 use crate::cli::streams::{self, LogOptions};
 use longshore_api::client::ClientError;
-use longshore_api::types::ErrorCode;
+use longshore_api::types::{ErrorCode, LogsQuery, SavedLogsQuery};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct LogsArgs {
@@ -16,11 +16,26 @@ pub(in crate::cli) struct LogsArgs {
     /// Only this service of the project
     service: Option<String>,
     #[command(flatten)]
-    options: LogOptions,
+    options: ProjectLogOptions,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ProjectLogOptions {
+    /// Also the containers of a project that are gone, or whose host is; merged by time
+    #[arg(long, conflicts_with = "follow")]
+    previous: bool,
+    #[command(flatten)]
+    shown: LogOptions,
 }
 
 pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
     let LogsArgs { name, service, options } = args;
+    if let (Some(word), None) = (&name, &service)
+        && let Some((own, _)) = of_folder(session).await
+        && has_service(&own, word)
+    {
+        return of_project(session, own.name, name, options).await;
+    }
     let project = match name {
         None => {
             // The loader's error would advise `-f`, which means "follow" here.
@@ -28,9 +43,9 @@ pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> R
                 .hint("name a container or a project; `longshore ps` and `longshore ls` list them");
             SourceArgs::default().locate(session.terminal).map_err(|_| unnamed)?.0
         }
-        Some(name) if service.is_some() => name,
-        Some(name) => match session.client.logs(&name, &options.query()).await {
-            Ok(watch) => return streams::print_logs(session, name, &options, watch).await,
+        Some(name) if service.is_some() || options.previous => name,
+        Some(name) => match session.client.logs(&name, &options.shown.query()).await {
+            Ok(watch) => return streams::print_logs(session, name, &options.shown, watch).await,
             Err(error) if is_missing(&error) && session.client.inspect_project(&name).await.is_ok() => name,
             Err(error) => return Err(streams::with_list_hint(error)),
         },
@@ -46,13 +61,35 @@ pub(super) async fn of_project(
     session: &mut Session<'_>,
     project: String,
     service: Option<String>,
-    options: LogOptions,
+    options: ProjectLogOptions,
 ) -> Result<(), CliError> {
+    if options.previous {
+        return saved(session, &project, service, &options.shown).await;
+    }
     let view = session.client.inspect_project(&project).await?;
-    if let Some(name) = service.as_ref().filter(|name| view.services.iter().all(|it| it.name != **name)) {
+    if view.jobs.iter().any(|job| Some(&job.name) == service.as_ref()) && !options.shown.query().follow {
+        return saved(session, &project, service, &options.shown).await;
+    }
+    if let Some(name) = service.as_ref().filter(|name| !has_service(&view, name)) {
         let error = CliError::new(Exit::Failed, format!("{project} has no service {name:?}"));
         return Err(error.hint(format!("longshore ls {project}")));
     }
+    let hint =
+        format!("`longshore logs {project} --previous` also has containers that are gone, or whose host is");
     let name = ["project".to_owned(), project].into_iter().chain(service).collect::<Vec<_>>().join(":");
-    streams::logs_of(session, name, options).await
+    streams::logs_of(session, name, options.shown)
+        .await
+        .map_err(|error| if error.exit == Exit::Failed { error.hint(hint) } else { error })
+}
+
+async fn saved(
+    session: &mut Session<'_>,
+    project: &str,
+    service: Option<String>,
+    options: &LogOptions,
+) -> Result<(), CliError> {
+    let LogsQuery { tail, last_s, timestamps, on, .. } = options.query();
+    let watch =
+        session.client.saved_logs(project, &SavedLogsQuery { service, tail, last_s, timestamps, on }).await?;
+    streams::print_logs(session, String::new(), options, watch).await
 }

@@ -1,13 +1,19 @@
 //! `longshore up` and `deploy`: runs a compose file on the fleet.
 
+mod automation;
 mod builds;
+mod config;
+mod daily;
 mod folders;
 mod follow;
+mod history;
 mod logs;
 mod mounts;
+mod one_off;
 mod remove;
 mod request;
 mod secrets;
+mod short_forms;
 mod show;
 mod source;
 
@@ -15,15 +21,18 @@ use clap::{Args, Subcommand};
 use longshore_compose::Failover;
 use longshore_compose::{Input, Project};
 
+pub(super) use self::config::{ConfigArgs, config};
+pub(super) use self::daily::ProjectVerb;
+use self::daily::{Change, ChangeArgs};
 pub(super) use self::logs::{LogsArgs, logs};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
+pub(super) use self::short_forms::{exec, ps, restart, start, stop};
 pub(super) use self::show::{LsArgs, ls, whereabouts};
 use self::source::SourceArgs;
 use super::args::{Format, FormatArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
-use super::streams::LogOptions;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -80,6 +89,9 @@ pub(super) struct UpArgs {
     /// If the host with the project's data is away, start on another one with empty volumes
     #[arg(long)]
     move_without_data: bool,
+    /// The checkout that no path may leave, when the fleet deploys a commit
+    #[arg(long, hide = true)]
+    within: Option<std::path::PathBuf>,
     /// Return when the deploy is on record, without waiting for its end
     #[arg(long, short)]
     detach: bool,
@@ -91,7 +103,7 @@ pub(super) struct UpArgs {
 enum DeployCommand {
     /// List the projects, or the containers of one
     #[command(
-        alias = "list",
+        aliases = ["list", "ps"],
         after_help = "\
 Examples:
   longshore deploy ls
@@ -109,11 +121,11 @@ Examples:
         /// Only this service
         service: Option<String>,
         #[command(flatten)]
-        options: LogOptions,
+        options: logs::ProjectLogOptions,
     },
     /// Remove the containers of a project; its volumes and folders stay
     #[command(
-        alias = "remove",
+        aliases = ["remove", "down"],
         after_help = "\
 Examples:
   longshore deploy rm shop"
@@ -124,6 +136,47 @@ Examples:
         #[command(flatten)]
         options: RemoveOptions,
     },
+    /// The same as `longshore up`
+    #[command(after_help = "\
+Examples:
+  longshore deploy up --build")]
+    Up(Box<UpArgs>),
+    /// Print the merged compose files; needs no fleet
+    #[command(after_help = "\
+Examples:
+  longshore deploy config --show-values")]
+    Config(ConfigArgs),
+    /// Replace containers by equal ones, one after the other
+    #[command(after_help = "\
+Examples:
+  longshore deploy restart shop web")]
+    Restart(ChangeArgs),
+    /// Stop services, each after those that depend on it
+    #[command(after_help = "\
+Examples:
+  longshore deploy stop shop")]
+    Stop(ChangeArgs),
+    /// Start stopped services, and those that they depend on
+    #[command(after_help = "\
+Examples:
+  longshore deploy start shop")]
+    Start(ChangeArgs),
+    /// Run a command in a running container of a service
+    #[command(after_help = "\
+Examples:
+  longshore deploy exec -it shop web sh
+  longshore deploy exec --index 2 shop web hostname")]
+    Exec(super::streams::ExecArgs),
+    /// Run a job now, or a command in a new container of a service
+    ///
+    /// Exits with the command's exit code.
+    #[command(after_help = "\
+Examples:
+  longshore deploy run shop report
+  longshore deploy run -it shop web -- rake console")]
+    Run(one_off::RunArgs),
+    #[command(flatten)]
+    Verb(ProjectVerb),
 }
 
 fn scale(text: &str) -> Result<(String, u32), &'static str> {
@@ -134,6 +187,14 @@ fn scale(text: &str) -> Result<(String, u32), &'static str> {
 pub(super) async fn deploy(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliError> {
     match args.command {
         None => up(session, args.up).await,
+        Some(DeployCommand::Up(args)) => up(session, *args).await,
+        Some(DeployCommand::Config(args)) => config(&args, session.terminal),
+        Some(DeployCommand::Restart(args)) => args.run(session, Change::Restart).await,
+        Some(DeployCommand::Stop(args)) => args.run(session, Change::Stop).await,
+        Some(DeployCommand::Start(args)) => args.run(session, Change::Start).await,
+        Some(DeployCommand::Exec(args)) => short_forms::exec_in_service(session, args).await,
+        Some(DeployCommand::Run(args)) => one_off::run(session, args).await,
+        Some(DeployCommand::Verb(verb)) => verb.run(session).await,
         Some(DeployCommand::Ls(args)) => ls(session, args).await,
         Some(DeployCommand::Logs { project, service, options }) => {
             logs::of_project(session, project, service, options).await
@@ -149,9 +210,12 @@ fn load(session: &mut Session<'_>, args: &UpArgs) -> Result<Project, CliError> {
         replicas: args.scale.iter().cloned().collect(),
         profiles: args.profiles.clone(),
         ignore: args.ignore.clone(),
+        root: args.within.clone(),
         ..args.source.input(session.terminal)?
     };
-    longshore_compose::load(&input).map_err(|error| CliError::new(Exit::Usage, error.to_string()))
+    let project =
+        longshore_compose::load(&input).map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
+    config::check_schedules(&project).map(|()| project)
 }
 
 /// The project as the fleet has it.
@@ -173,6 +237,11 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
         request::drop_absent_needs(service, &project, known.as_ref());
     }
     let detach = args.detach && !args.wait;
+    let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
+    // Nodes before release 0.18.0 know neither this endpoint nor that field.
+    if git.is_some() && session.client.fleet_identity().await.is_err() {
+        git = None;
+    }
     let UpArgs { take_over, prune, dry_run, on, move_without_data, format: FormatArgs { format }, .. } = args;
     let mut request = DeployRequest {
         origin: source::origin(&project.folder),
@@ -189,6 +258,7 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
         dry_run,
         on,
         move_without_data,
+        git,
         ..DeployRequest::default()
     };
     let of_folders = folders::add(session, (&project, known.as_ref()), &mut request)
@@ -200,6 +270,16 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
         .await
         .map_err(|error| request::located(error, &project))?;
     begun.notes.splice(..0, project.notes.into_iter().chain(notes).chain(of_folders));
+    conclude(session, &begun, format, (dry_run, detach)).await
+}
+
+/// Shows what a deploy changes, and waits for its end.
+async fn conclude(
+    session: &mut Session<'_>,
+    begun: &DeployView,
+    format: Format,
+    (dry_run, detach): (bool, bool),
+) -> Result<(), CliError> {
     if format == Format::Table || !(dry_run || detach) {
         begun
             .notes
@@ -207,12 +287,14 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
             .for_each(|note| session.terminal.report(&format!("note: {}\n", show::printable(note))));
     }
     if dry_run || detach {
-        return session.show(format, &begun, |begun, colour| {
+        return session.show(format, begun, |begun, colour| {
             show::changes(begun, colour) + &show::not_waited(begun, dry_run)
         });
     }
-    session.terminal.report(&show::changes(&begun, session.terminal.stderr_colour));
-    let ended = follow::until_ended(session, &begun).await?;
+    if !begun.changes.is_empty() {
+        session.terminal.report(&show::changes(begun, session.terminal.stderr_colour));
+    }
+    let ended = follow::until_ended(session, begun).await?;
     session.show(format, &ended, show::services)?;
     follow::verdict(&ended, &mut |text| session.terminal.report(text))
 }

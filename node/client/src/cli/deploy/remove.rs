@@ -38,14 +38,10 @@ pub(in crate::cli) async fn down(session: &mut Session<'_>, args: DownArgs) -> R
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
         return remove(session, name, args.options).await;
     }
-    let (name, origin) = args.source.locate(session.terminal)?;
+    let (name, folder) = args.source.locate(session.terminal)?;
     let known = session.client.inspect_project(&name).await?;
-    // On a shared fleet, two folders named `app` are rarely the same application.
-    if known.origin != origin && !known.services.is_empty() {
-        let message = format!("{name} was deployed from {}, not from {origin}", known.origin);
-        return Err(CliError::new(Exit::Failed, show::printable(&message))
-            .hint(format!("to remove it anyway, run `longshore down {name}`")));
-    }
+    super::source::check_origin(&known, &folder)
+        .map_err(|error| error.hint(format!("to remove it anyway, run `longshore down {name}`")))?;
     remove(session, &name, args.options).await
 }
 

@@ -116,6 +116,7 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
         shares: service.shares.iter().map(share).collect(),
         exposed: service.exposed.clone(),
         allow: service.allow.clone(),
+        routine: routine(&service.routine),
         update: ServiceUpdate { parallelism, delay_ms, monitor_ms, stops_first },
         node: service.placement.node.clone(),
         node_labels: service.placement.labels.clone(),
@@ -219,5 +220,31 @@ fn network(network: &compose::Network, attachment: &compose::Attachment) -> Serv
         ipv6,
         mac,
         interface,
+    }
+}
+
+fn routine(given: &compose::Routine) -> ServiceRoutine {
+    let schedule = |it: &compose::Schedule| CronSchedule {
+        cron: it.cron.clone(),
+        timezone: it.timezone.clone(),
+        queues: it.queues,
+        skips_missed: it.skips_missed,
+    };
+    ServiceRoutine {
+        job: given.job.as_ref().map(|it| JobTriggers {
+            schedules: it.schedules.iter().map(schedule).collect(),
+            refuses_manual: it.refuses_manual,
+        }),
+        pre_start: given
+            .pre_start
+            .iter()
+            .map(|(image, it)| PreStartHook { image: image.clone(), process: hook(it) })
+            .collect(),
+        timeout_ms: given.timeout_ms,
+        update: given.update.as_ref().map(|it| ImageUpdates {
+            schedule: it.schedule.as_ref().map(schedule),
+            min_age_ms: it.min_age_ms,
+            skips_point: it.skips_point,
+        }),
     }
 }

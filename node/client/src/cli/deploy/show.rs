@@ -15,7 +15,7 @@ pub(super) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect()
 }
 
-fn or_none(text: String) -> Text {
+pub(super) fn or_none(text: String) -> Text {
     if text.is_empty() { NONE.into() } else { printable(&text).into() }
 }
 
@@ -44,11 +44,21 @@ pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
 
 /// A project is only as well as its containers are now, however its last deploy has ended.
 fn state(view: &ProjectView) -> Text {
-    let is_whole = view.services.iter().all(|it| it.ready >= it.wanted) && view.unserved_ports.is_empty();
+    let is_stopped = view.services.iter().any(|it| it.stopped);
+    let some_run = view
+        .services
+        .iter()
+        .filter(|it| !it.stopped)
+        .flat_map(|it| &it.containers)
+        .any(|it| it.state != "completed");
+    let is_whole =
+        view.services.iter().all(|it| it.stopped || it.ready >= it.wanted) && view.unserved_ports.is_empty();
     let (word, color) = match view.state {
         _ if view.stale && view.revision == 0 => ("unknown", Color::Yellow),
         ProjectState::Deploying => ("deploying", Color::Yellow),
         ProjectState::RollingBack => ("rolling back", Color::Yellow),
+        _ if is_stopped && is_whole => (if some_run { "partly stopped" } else { "stopped" }, Color::DarkGrey),
+        ProjectState::Removed if view.revision == 0 => ("not deployed", Color::Yellow),
         ProjectState::Deployed | ProjectState::Incomplete if is_whole => ("running", Color::Green),
         ProjectState::Deployed => ("degraded", Color::Red),
         ProjectState::RolledBack if is_whole => ("rolled back", Color::Yellow),
@@ -91,8 +101,7 @@ fn warnings(view: &ProjectView) -> String {
     view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
 }
 
-/// The result of a deploy.
-pub(super) fn services(view: &ProjectView, colour: bool) -> String {
+pub(super) fn readiness(view: &ProjectView, colour: bool) -> String {
     let row = |it: &ServiceView| {
         let nodes: std::collections::BTreeSet<&str> =
             it.containers.iter().map(|it| it.node.as_str()).collect();
@@ -101,17 +110,22 @@ pub(super) fn services(view: &ProjectView, colour: bool) -> String {
         let ready = Text(format!("{}/{}", it.ready, it.wanted), (it.ready < it.wanted).then_some(Color::Red));
         vec![
             it.name.as_str().into(),
-            ready,
+            if it.stopped { "stopped".into() } else { ready },
             or_none(hosts),
             or_none(it.ports.join(", ")),
             it.image.as_str().into(),
         ]
     };
-    let table = output::table(
+    output::table(
         &["SERVICE", "READY", "ON", "PORTS", "IMAGE"],
         view.services.iter().map(row).collect(),
         colour,
-    );
+    )
+}
+
+/// The result of a deploy.
+pub(super) fn services(view: &ProjectView, colour: bool) -> String {
+    let table = readiness(view, colour);
     let end = format!("deploy {} of {} is done\n", view.revision, view.name);
     table
         + &whereabouts(view)
@@ -131,10 +145,15 @@ pub(super) fn removed(view: &ProjectView, forgets_data: bool) -> String {
 
 /// What a project waits for, and why its last deploy has failed.
 fn remarks(view: &ProjectView) -> String {
-    let waits = view.services.iter().filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
+    let waits = view
+        .services
+        .iter()
+        .chain(&view.jobs)
+        .filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
     let verb = if view.state == ProjectState::Deployed { "lacks an optional service" } else { "failed" };
     let failure = view.failure.iter().map(|it| format!("deploy {} {verb}: {}", view.revision, it.why));
-    let data = (view.state == ProjectState::Removed).then(|| format!("its data stays: {}", data(view)));
+    let data = (view.state == ProjectState::Removed && view.revision > 0)
+        .then(|| format!("its data stays: {}", data(view)));
     let all = waits.chain(failure).chain(view.problems.iter().cloned()).chain(data);
     all.map(|remark| format!("{}: {}\n", view.name, printable(&remark))).collect()
 }
@@ -180,16 +199,44 @@ fn containers(view: &ProjectView, colour: bool) -> String {
         ("Standby", or_none(view.standby.clone().unwrap_or_default()).0),
         ("Data", or_none(data(view)).0),
     ];
+    format!(
+        "{}\n{}{}{}",
+        output::fields(&fields),
+        container_table(view, colour),
+        whereabouts(view),
+        remarks(view)
+    )
+}
+
+pub(super) fn container_table(view: &ProjectView, colour: bool) -> String {
     let rows = view.services.iter().flat_map(|service| {
         service.containers.iter().map(|it| {
             let image = if it.current { &service.image } else { "another version" };
-            let texts = [&service.name, &it.name, &it.node, &it.state, image, &service.ports.join(", ")];
+            let age = it
+                .created_at_ms
+                .map(|ms| output::ago(Runtime::unix_time_ms().saturating_sub(ms)))
+                .unwrap_or_default();
+            let [restarts, exit] = [it.restarts.map(i64::from), it.exit_code]
+                .map(|it| it.map(|it| it.to_string()).unwrap_or_default());
+            let texts = [
+                &service.name,
+                &it.name,
+                &it.node,
+                &it.state,
+                &age,
+                &restarts,
+                &exit,
+                image,
+                &service.ports.join(", "),
+            ];
             texts.map(|text| or_none(text.to_owned())).to_vec()
         })
     });
-    let table =
-        output::table(&["SERVICE", "CONTAINER", "ON", "STATE", "IMAGE", "PORTS"], rows.collect(), colour);
-    format!("{}\n{table}{}{}", output::fields(&fields), whereabouts(view), remarks(view))
+    output::table(
+        &["SERVICE", "CONTAINER", "ON", "STATE", "CREATED", "RESTARTS", "EXIT", "IMAGE", "PORTS"],
+        rows.collect(),
+        colour,
+    )
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,11 +1,16 @@
 //! Finds the compose file and the project that a command means.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::Args;
+use longshore_api::types::{GitCheckout, ProjectView};
 use longshore_compose::Input;
+use longshore_model::projects::remote_name;
 
+use super::show::printable;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 
 #[derive(Debug, Default, Args)]
@@ -47,12 +52,11 @@ impl SourceArgs {
         })
     }
 
-    /// The project's name, and the [`origin`] that a deploy from here would have.
-    pub(super) fn locate(&self, terminal: &mut Terminal) -> Result<(String, String), CliError> {
-        let (name, folder) = longshore_compose::locate(&self.input(terminal)?).map_err(|error| {
+    /// The project's name and folder.
+    pub(super) fn locate(&self, terminal: &mut Terminal) -> Result<(String, PathBuf), CliError> {
+        longshore_compose::locate(&self.input(terminal)?).map_err(|error| {
             CliError::new(Exit::Usage, error.to_string()).hint("or name a project; `longshore ls` lists them")
-        })?;
-        Ok((name, origin(&folder)))
+        })
     }
 }
 
@@ -60,4 +64,74 @@ impl SourceArgs {
 pub(super) fn origin(folder: &Path) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{host}:{}", folder.canonicalize().as_deref().unwrap_or(folder).display())
+}
+
+/// `None`: the folder is in no Git checkout, or `git` is missing.
+pub(super) fn checkout(folder: &Path) -> Option<GitCheckout> {
+    folder.ancestors().find(|above| above.join(".git").exists())?;
+    let git = |arguments: &[&str]| {
+        let ended = Command::new("git")
+            .args(["--no-optional-locks", "-C"])
+            .arg(folder)
+            .args(arguments)
+            .output()
+            .ok()?;
+        ended.status.success().then(|| String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+    };
+    let (commit, path) = (git(&["rev-parse", "HEAD"])?, git(&["rev-parse", "--show-prefix"])?);
+    let is_changed = !git(&["status", "--porcelain", "--untracked-files=no", "."])?.is_empty();
+    let repository = git(&["remote", "get-url", "origin"])
+        .map(|url| format!("{}#{}", remote_name(&url), path.trim_end_matches('/')));
+    Some(GitCheckout { repository, commit: commit + if is_changed { "+" } else { "" } })
+}
+
+/// On a shared fleet, two folders named `app` are rarely the same application.
+pub(super) fn check_origin(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
+    let (origin, is_clone) =
+        (origin(folder), || checkout(folder).is_some_and(|it| it.repository == known.repository));
+    if known.origin == origin || known.services.is_empty() || known.repository.is_some() && is_clone() {
+        return Ok(());
+    }
+    let message = format!("{} was deployed from {}, not from {origin}", known.name, known.origin);
+    Err(CliError::new(Exit::Failed, printable(&message))
+        .hint(format!("if you mean it, name it in the command: {}", known.name)))
+}
+
+pub(super) fn has_service(project: &ProjectView, name: &str) -> bool {
+    project.services.iter().chain(&project.jobs).any(|service| service.name == name)
+}
+
+/// The project of the working folder with that folder, if the fleet has one of its name.
+pub(super) async fn of_folder(session: &mut Session<'_>) -> Option<(ProjectView, PathBuf)> {
+    let (name, folder) = SourceArgs::default().locate(session.terminal).ok()?;
+    Some((super::find(session, &name).await.ok()??, folder))
+}
+
+/// The project with this name, or else that of the working folder.
+pub(super) async fn project_or_own(
+    session: &mut Session<'_>,
+    name: Option<String>,
+) -> Result<String, CliError> {
+    if let Some(name) = name {
+        return Ok(name);
+    }
+    let unnamed = CliError::new(Exit::Usage, "this folder has no compose file that can be read")
+        .hint("name a project; `longshore ls` lists them");
+    let (name, folder) = SourceArgs::default().locate(session.terminal).map_err(|_| unnamed)?;
+    check_origin(&session.client.inspect_project(&name).await?, &folder).map(|()| name)
+}
+
+/// Takes the project from `[PROJECT] [SERVICE]...`. Without one, the services are this folder's.
+pub(super) async fn take_project(
+    session: &mut Session<'_>,
+    words: &mut Vec<String>,
+) -> Result<String, CliError> {
+    let Some(first) = words.first() else { return project_or_own(session, None).await };
+    // A service often has the name of its project.
+    let is_project =
+        |own: &ProjectView| own.name == *first && words.get(1).is_some_and(|it| has_service(own, it));
+    match of_folder(session).await.filter(|(own, _)| has_service(own, first) && !is_project(own)) {
+        Some((own, folder)) => check_origin(&own, &folder).map(|()| own.name),
+        None => Ok(words.remove(0)),
+    }
 }

@@ -52,6 +52,7 @@ fn words(command: &str) -> Vec<String> {
         words.extend(pieces.into_iter().map(str::to_owned));
     }
     words.retain(|word| !word.is_empty());
+    words.truncate(words.iter().position(|word| word == "<").unwrap_or(words.len()));
     words
 }
 

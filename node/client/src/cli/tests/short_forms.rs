@@ -38,7 +38,14 @@ fn short_forms_make_the_calls_of_the_long_ones() {
         "scale shop 5 -d",
         "scale -d shop 5",
     ] {
-        assert_eq!(effect(line), effect(&format!("op {line}")), "{line}");
+        let (mut short, long) = (effect(line), effect(&format!("op {line}")));
+        // It first finds out whether the name is that of a project.
+        let lookups = Vec::from_iter(short.0.drain(..short.0.len() - long.0.len()));
+        assert!(
+            lookups.iter().all(|it| it == "list_containers" || it.starts_with("inspect_project")),
+            "{lookups:?}"
+        );
+        assert_eq!(short, long, "{line}");
     }
     for (short, long) in [
         ("ls", "deploy ls"),

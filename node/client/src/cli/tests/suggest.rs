@@ -28,7 +28,7 @@ fn unknown_commands_get_suggestions() {
         (&["compose", "up"], "did you mean `longshore up`?"),
         (&["dashboard"], "did you mean `longshore ui`?"),
         (&["backup"], "did you mean `longshore point`?"),
-        (&["rollback"], "did you mean `longshore up --file EARLIER_FILE`?"),
+        (&["cron"], "did you mean `longshore jobs`?"),
         // Subcommands with the same or a similar name.
         (&["drain", "a"], "did you mean `longshore node drain`?"),
         (&["project", "ls"], "did you mean `longshore ls`?"),

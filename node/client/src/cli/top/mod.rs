@@ -51,7 +51,7 @@ pub(super) struct TopArgs {
 
 pub(super) async fn top(session: &mut Session<'_>, args: TopArgs) -> Result<(), CliError> {
     let client = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
-    let mut state = State::new(client.target().to_string(), session.terminal.stdout_colour);
+    let mut state = State::new(client.place(), session.terminal.stdout_colour);
     if args.once {
         return once(session, &client, state).await;
     }

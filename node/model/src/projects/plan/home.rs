@@ -9,7 +9,7 @@ use crate::operations::placement::lot;
 use crate::projects::command::{Step, current_run, node_of_volumes};
 use crate::projects::neighbours::Neighbour;
 use crate::projects::record::{Phase, Standby};
-use crate::projects::service::{Copies, Service};
+use crate::projects::service::Service;
 
 impl<'a> Planner<'a> {
     /// The ready hosts that could run all services that are not spread.
@@ -128,7 +128,7 @@ impl<'a> Planner<'a> {
         let (project, mut are_prepared) = (self.project, true);
         for service in project.services.iter().filter(|_| project.phase == Phase::Deploying) {
             let is_new = current_run(project, service, self.info.runs.iter()).is_none();
-            if !is_new || service.copies == Copies::Replicas(0) || project.unready.contains(&service.name) {
+            if !is_new || !service.needs_image() || project.unready.contains(&service.name) {
                 continue;
             }
             let able = service
@@ -150,8 +150,7 @@ impl<'a> Planner<'a> {
         let is_pinned =
             self.info.holders.is_empty() && project.services.iter().any(|it| !it.pins().is_empty());
         let is_needed = |service: &&Service| {
-            service.copies != Copies::Replicas(0)
-                && (!is_pinned || service.setup().archives().next().is_some())
+            service.needs_image() && (!is_pinned || service.setup().archives().next().is_some())
         };
         let needed: Vec<&Service> = project.services.iter().filter(is_needed).collect();
         let of_guide = self

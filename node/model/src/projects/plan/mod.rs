@@ -5,8 +5,10 @@
 mod gate;
 mod handover;
 mod home;
+mod one_offs;
 mod renewal;
 mod rollout;
+mod stopping;
 mod upkeep;
 mod world;
 
@@ -47,6 +49,8 @@ pub struct Plan {
     pub is_blocked: bool,
     /// Nothing will be due until the log or a host changes.
     pub is_idle: bool,
+    /// But something may be after so many ms.
+    pub wake_in_ms: Option<u64>,
 }
 
 /// A copy of one of a service's runs.
@@ -91,9 +95,13 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
     let is_waiting = patient.is_some() && project.continuity.patience != Patience::Endless;
     planner.plan.is_idle = !project.phase.is_rolling() && !is_waiting;
     planner.choose_home();
+    planner.plan_one_offs();
     let may_change = planner.prepare_changes() && planner.is_handed_over();
     for service in &project.services {
         let mut lineup = planner.lineup(service);
+        if planner.rests(&lineup) {
+            continue;
+        }
         if !planner.has_failed() {
             planner.roll(&mut lineup, may_change);
         }
@@ -190,7 +198,8 @@ impl<'a> Planner<'a> {
         }
         let is_due = project.phase.is_rolling()
             || project.is_exclusive() && !project.vacated.is_empty()
-            || project.phase == Phase::Removed && (project.data.is_empty() || !project.addresses.is_empty());
+            || project.phase == Phase::Removed
+                && (project.can_be_forgotten() || !project.addresses.is_empty());
         if is_due && left.is_empty() && self.plan.steps.is_empty() && is_standby_ready && self.is_over() {
             self.plan.steps.push(Step::Finish);
         }
@@ -200,7 +209,7 @@ impl<'a> Planner<'a> {
     /// the log has released.
     fn unvacated(&mut self, besides: Option<NodeId>) -> Option<NodeId> {
         let parts: BTreeSet<_> =
-            self.info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy.part).collect();
+            self.info.all_runs().flat_map(|run| run.wanted()).map(|(_, copy)| copy.part).collect();
         let is_left = |seen: &Seen| seen.containers.iter().all(|it| parts.contains(&it.origin.sub));
         let (project, hosts) = (self.project, self.hosts);
         let members =
@@ -216,12 +225,13 @@ impl<'a> Planner<'a> {
         if let Some((service, host)) = self.project.services.first().zip(unvacated) {
             self.wait_until_vacated(service, host);
         }
-        unvacated.is_none() && self.is_tidy() && self.is_handed_back()
+        let is_at_work = self.project.phase == Phase::Removed && !self.info.one_offs.is_empty();
+        unvacated.is_none() && !is_at_work && self.is_tidy() && self.is_handed_back()
     }
 
     /// Whether the old containers are gone, and the new ones have their names.
     fn is_tidy(&mut self) -> bool {
-        let copies = self.info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy);
+        let copies = self.info.all_runs().flat_map(|run| run.wanted()).map(|(_, copy)| copy);
         let (parts, mut nodes): (BTreeSet<_>, BTreeSet<NodeId>) =
             copies.map(|copy| (copy.part, copy.node)).unzip();
         nodes.extend(self.project.home.iter().chain(&self.project.vacated));

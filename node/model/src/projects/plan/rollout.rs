@@ -39,7 +39,7 @@ impl<'a> Planner<'a> {
         dropped.extend(lineup.old.extract_if(.., |old| may_change && self.is_on_an_outdated_network(old)));
         self.plan.steps.extend(ended.iter().chain(&dropped).map(|placed| Step::Release(placed.id)));
         self.judge_trials(lineup);
-        if self.has_failed() {
+        if self.has_failed() || self.awaits_hook(lineup, may_change) {
             return;
         }
         let able = if lineup.is_spread { self.hosts.able([&service.places]) } else { Ok(Vec::new()) };
@@ -247,7 +247,7 @@ impl<'a> Planner<'a> {
         let is_hidden = lineup.new.iter().chain(&lineup.old).any(serves);
         let kind = if replaces { TrialKind::Replacing } else { TrialKind::Added };
         let why = match project.phase {
-            Phase::Deploying => format!("deploy {} of {}", project.revision, project.name),
+            Phase::Deploying => format!("it is part of deploy {} of {}", project.revision, project.name),
             Phase::RollingBack => format!("deploy {} of {} is rolled back", project.revision, project.name),
             _ => format!("{service} of {} lacks a container", project.name),
         };

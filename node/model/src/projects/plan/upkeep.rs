@@ -55,7 +55,9 @@ impl<'a> Planner<'a> {
                 Err(_) if placed.is_up() && self.hosts.state(placed.copy.node).can_start() => {}
                 // Its successor is added once its host has removed it.
                 Ok(node) if self.must_vacate(placed, node) => self.plan.steps.push(Step::Release(placed.id)),
-                Ok(node) if lineup.is_spread || self.are_needs_running(service) => {
+                Ok(node)
+                    if lineup.is_spread && !placed.copy.was_started() || self.are_needs_running(service) =>
+                {
                     self.plan.steps.push(Step::Replace {
                         copy: placed.id,
                         part: placed.copy.part,
@@ -245,7 +247,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether the services that it needs run, in any version.
-    fn are_needs_running(&mut self, service: &Service) -> bool {
+    pub(super) fn are_needs_running(&mut self, service: &Service) -> bool {
         service.needs.iter().all(|(name, condition)| {
             let Some(needed) = self.project.service(name) else { return true };
             let Some(condition) = self.awaited(service, name, *condition) else { return true };

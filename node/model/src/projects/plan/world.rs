@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 
+use crate::added::Added;
 use crate::operations::Origin;
 use crate::operations::placement::{Candidate, PlacementConstraints, eligible};
 use crate::projects::Patience;
@@ -40,6 +41,8 @@ pub struct Hosts {
     pub lack_a_quorum: bool,
     /// The names of nodes that have left.
     pub former: BTreeMap<NodeId, String>,
+    /// The wall clock of most of them. `None`: that of this one has just jumped.
+    pub unix_ms: Option<u64>,
 }
 
 /// The result of a container's health check.
@@ -57,6 +60,9 @@ pub enum Health {
 pub struct SeenContainer {
     pub origin: Origin,
     pub id: String,
+    /// When it was created, since 1970, and how often it was restarted. Since release 0.18.0.
+    pub created_unix_s: Added<u64, 2>,
+    pub restarts: Added<u32, 3>,
     /// It still has the name under which it started beside its predecessor.
     pub awaits_name: bool,
     /// Since its last start. `None`: it does not run.

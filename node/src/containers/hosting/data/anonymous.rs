@@ -154,6 +154,7 @@ impl Hosting {
     pub(crate) async fn remove_container(&self, container: &Container) -> Result<(), EngineError> {
         let (engine, host, id) = (self.engine()?, self.data_host(), &container.id);
         let Some(project) = container.labels.get(PROJECT_LABEL) else { return engine.remove(id, true).await };
+        Box::pin(self.save_log(container)).await;
         let users = host.mount_users_with(PROJECT_LABEL, project).await?;
         let Some(user) = users.into_iter().find(|user| user.id == *id) else {
             return Ok(());

@@ -43,7 +43,7 @@ fn own<'a>(
     users: &'a [MountUser],
 ) -> Vec<(&'a MountUser, &'a ContainerSpec)> {
     let with_spec = |it: &Hosted| {
-        let run = info.runs.iter().find(|run| it.origin.kept.is_some_and(|copy| copy.run == run.run))?;
+        let run = info.all_runs().find(|run| it.origin.kept.is_some_and(|copy| copy.run == run.run))?;
         run.wanted().find(|(_, copy)| copy.part == it.origin.sub)?;
         Some((users.iter().find(|user| user.id == it.container.id)?, &run.spec.container))
     };

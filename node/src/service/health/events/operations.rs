@@ -33,13 +33,26 @@ fn failure(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Option<Str
     Some(format!("{} failed on {}: {error}{of}", subject(operation, first), name(first.node)))
 }
 
+/// Continues a sentence with the reason on record, which is a clause or begins with a verb.
+fn reason(why: &str) -> String {
+    match why.split(' ').collect::<Vec<_>>()[..] {
+        ["replaces" | "adds", "copy", ..] => format!("; it {why}"),
+        // As releases before 0.18.0 wrote it.
+        ["deploy", _, "of", _] => format!("; it is part of {why}"),
+        ["it", ..] => format!("; {why}"),
+        _ => format!(" because {why}"),
+    }
+}
+
 /// What the fleet moved to another host, and why.
 fn move_of_work(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Option<String> {
     if let OperationKind::Run(run) = &operation.kind
         && matches!(run.upkeep, Upkeep::Replaces(_))
     {
         let (sub, subject) = (operation.subs.first()?, operation.kind.subject(operation.id, 0));
-        return Some(format!("{subject} runs on {}; it {}", name(sub.node), sub.why.as_deref()?));
+        // `longshore jobs` lists these, and a frequent job would displace all other events.
+        let why = sub.why.as_deref().filter(|_| !run.container.is_one_off())?;
+        return Some(format!("{subject} runs on {}{}", name(sub.node), reason(why)));
     }
     let moved = |sub: &&SubOperation| sub.why.as_ref().is_some_and(|why| why.starts_with("moved from "));
     let sub = operation.subs.iter().find(moved)?;
@@ -106,6 +119,19 @@ mod tests {
             ),
         ] {
             assert_eq!(told(results, why).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn reasons_continue_the_sentence() {
+        for (why, read) in [
+            ("it is started again", "; it is started again"),
+            ("ash is unavailable", " because ash is unavailable"),
+            ("deploy 1 of shop", "; it is part of deploy 1 of shop"),
+            ("deploy 2 of shop is rolled back", " because deploy 2 of shop is rolled back"),
+            ("adds copy 2: idle", "; it adds copy 2: idle"),
+        ] {
+            assert_eq!(reason(why), read);
         }
     }
 }

@@ -109,3 +109,9 @@ pub enum EngineView {
     /// The node has not reported its engine yet.
     Unknown,
 }
+
+/// What tells one fleet from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FleetIdentity {
+    pub fleet: String,
+}

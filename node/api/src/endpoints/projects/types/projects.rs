@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::{GitCheckout, ServiceRoutine};
 use crate::types::{BuildRequest, Checkout, DeployFolder, FolderPlan, RunRequest, StoreView};
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -42,6 +43,8 @@ pub struct DeployRequest {
     pub folders: Vec<DeployFolder>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkout: Option<Checkout>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git: Option<GitCheckout>,
 }
 
 /// When the containers without data leave a host that does not respond.
@@ -141,6 +144,8 @@ pub struct ServiceRequest {
     pub node: Option<String>,
     pub node_labels: BTreeMap<String, String>,
     pub arch: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub routine: ServiceRoutine,
 }
 
 /// How hosts build the image of a service.
@@ -411,6 +416,12 @@ pub struct ProjectView {
     /// its name.
     #[serde(default)]
     pub stale: bool,
+    /// Its jobs, without containers.
+    #[serde(default)]
+    pub jobs: Vec<ServiceView>,
+    /// See `GitCheckout`.
+    #[serde(default)]
+    pub repository: Option<String>,
 }
 
 /// The first failure of a deploy.
@@ -435,6 +446,9 @@ pub struct ServiceView {
     pub containers: Vec<ServiceContainerView>,
     /// What it waits for, as the rest of a sentence that begins with its name.
     pub waiting: Option<String>,
+    /// A user has stopped it.
+    #[serde(default)]
+    pub stopped: bool,
 }
 
 /// A container of a service.
@@ -443,10 +457,18 @@ pub struct ServiceContainerView {
     pub name: String,
     pub node: String,
     /// `starting`, `running`, `healthy`, `unhealthy`, `restarting`, `completed`, `exited (CODE)`,
-    /// `stopped`, `down: WHY`, or `unknown` if its host does not answer.
+    /// `stopping`, `stopped`, `down: WHY`, or `unknown` if its host does not answer.
     pub state: String,
     /// It has the version that the service should have.
     pub current: bool,
+    /// Since 1970. Unknown, like the next two, while its host does not answer.
+    #[serde(default)]
+    pub created_at_ms: Option<u64>,
+    #[serde(default)]
+    pub restarts: Option<u32>,
+    /// Of its last exit.
+    #[serde(default)]
+    pub exit_code: Option<i64>,
 }
 
 /// A secret of the fleet, without its value.

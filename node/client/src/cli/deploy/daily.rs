@@ -1,0 +1,188 @@
+//! The commands for a project between its deploys.
+
+use clap::Args;
+use longshore_api::types::*;
+
+use super::automation::{self, FollowArgs, UpdateArgs};
+use super::source::{project_or_own, take_project};
+use super::{conclude, follow, history, show};
+use crate::cli::args::{Format, FormatArgs};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+
+/// Those that are the same at the top level, and after `deploy`.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum ProjectVerb {
+    /// List the deploys of a project
+    #[command(after_help = "\
+Examples:
+  longshore history
+  longshore history shop")]
+    History(ProjectArgs),
+    /// Return to an earlier deploy; data stays as it is
+    #[command(after_help = "\
+Examples:
+  longshore rollback
+  longshore rollback shop 7")]
+    Rollback(RollbackArgs),
+    /// Show when the jobs of a project run, and their last results
+    #[command(after_help = "\
+Examples:
+  longshore jobs
+  longshore jobs shop")]
+    Jobs(ProjectArgs),
+    /// List the services whose tags have newer images; pulls nothing
+    #[command(after_help = "\
+Examples:
+  longshore outdated shop")]
+    Outdated(ProjectArgs),
+    /// Deploy the newest images of the same tags, after a recovery point
+    #[command(after_help = "\
+Examples:
+  longshore update
+  longshore update shop web")]
+    Update(UpdateArgs),
+    /// Deploy each new commit of a Git repository
+    ///
+    /// Anyone who can push to the branch can run anything on the hosts.
+    #[command(after_help = "\
+Examples:
+  longshore follow git@git.example:acme/apps.git --branch main -f shop/compose.yaml --key-secret deploy-key")]
+    Follow(FollowArgs),
+    /// Deploy the newest commit now, also if it has failed before
+    #[command(after_help = "\
+Examples:
+  longshore sync shop")]
+    Sync(ProjectArgs),
+    /// Stop deploying commits; what runs stays
+    #[command(after_help = "\
+Examples:
+  longshore unfollow shop")]
+    Unfollow(ProjectArgs),
+    /// Let automatic deploys go on after a rollback, or a deploy by hand
+    #[command(after_help = "\
+Examples:
+  longshore resume shop")]
+    Resume(ProjectArgs),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ProjectArgs {
+    /// Name of the project [default: the project of this folder]
+    project: Option<String>,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RollbackArgs {
+    /// Name of the project [default: the project of this folder]
+    project: Option<String>,
+    /// Number of the deploy [default: the last good one before the present one]
+    deploy: Option<u64>,
+    /// Return when the deploy is on record, without waiting for its end
+    #[arg(long, short)]
+    detach: bool,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ChangeArgs {
+    /// The project, unless it is that of this folder; then services [default: all]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Return when the change is on record, without waiting for its end
+    #[arg(long, short)]
+    detach: bool,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    Restart,
+    Stop,
+    Start,
+}
+
+impl ProjectArgs {
+    pub(super) async fn resolve(self, session: &mut Session<'_>) -> Result<(String, Format), CliError> {
+        Ok((project_or_own(session, self.project).await?, self.format.format))
+    }
+}
+
+impl ProjectVerb {
+    pub(in crate::cli) async fn run(self, session: &mut Session<'_>) -> Result<(), CliError> {
+        match self {
+            Self::History(args) => history::show(session, args, history::deploys).await,
+            Self::Jobs(args) => history::show(session, args, history::jobs).await,
+            Self::Rollback(args) => roll_back(session, args).await,
+            Self::Outdated(args) => automation::outdated(session, args).await,
+            Self::Update(args) => automation::update(session, args).await,
+            Self::Follow(args) => automation::follow(session, args).await,
+            Self::Sync(args) => automation::sync(session, args).await,
+            Self::Unfollow(args) => automation::unfollow(session, args).await,
+            Self::Resume(args) => automation::resume(session, args).await,
+        }
+    }
+}
+
+async fn roll_back(session: &mut Session<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
+    let to = args.deploy.or_else(|| args.project.take_if(|word| word.parse::<u64>().is_ok())?.parse().ok());
+    let project = project_or_own(session, args.project).await?;
+    let begun = session.client.roll_back(&project, &RollbackRequest { to }).await?;
+    conclude(session, &begun, args.format.format, (false, args.detach)).await
+}
+
+impl ChangeArgs {
+    pub(super) async fn run(mut self, session: &mut Session<'_>, change: Change) -> Result<(), CliError> {
+        let project = take_project(session, &mut self.names).await?;
+        change.run(session, (project, self.names), self.format.format, self.detach).await
+    }
+}
+
+impl Change {
+    pub(super) async fn run(
+        self,
+        session: &mut Session<'_>,
+        (project, services): (String, Vec<String>),
+        format: Format,
+        detach: bool,
+    ) -> Result<(), CliError> {
+        let choice = ServiceChoice { services };
+        let (mut view, what) = match self {
+            Self::Restart => {
+                let begun = session.client.restart_project(&project, &choice).await?;
+                return conclude(session, &begun, format, (false, detach)).await;
+            }
+            Self::Stop => (session.client.stop_project(&project, &choice).await?, "stop"),
+            Self::Start => (session.client.start_project(&project, &choice).await?, "start"),
+        };
+        let lags = |it: &ServiceView| {
+            (choice.services.is_empty() || choice.services.contains(&it.name)) && !self.is_done(it)
+        };
+        if !detach {
+            view = follow::until_none_lags(session, view, what, lags).await?;
+        }
+        session.show(format, &view, show::readiness)?;
+        match view.services.iter().find(|it| !detach && lags(it)) {
+            None => Ok(()),
+            Some(service) => {
+                Err(CliError::new(Exit::Partial, format!("the {what} of {} has not ended", service.name))
+                    .hint(format!("it goes on; see `longshore ls {project}`")))
+            }
+        }
+    }
+
+    fn is_done(self, service: &ServiceView) -> bool {
+        let has_ended = |it: &ServiceContainerView| {
+            ["stopped", "completed", "exited"].iter().any(|word| it.state.starts_with(word))
+        };
+        if self == Self::Stop {
+            service.containers.iter().all(has_ended)
+        } else {
+            service.ready >= service.wanted
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! `longshore deploy run`: a job now, or a command in a new container of a service.
+
+use clap::Args;
+use longshore_api::types::*;
+
+use super::follow::{activity_again, look_again};
+use super::show::printable;
+use super::source::take_project;
+use crate::cli::attach::{self, AttachOptions};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+use crate::cli::streams::{self, Printer, StreamEnd};
+
+#[derive(Debug, Args)]
+pub(super) struct RunArgs {
+    /// Set an environment variable; without a value, copy it from this environment; may be repeated
+    #[arg(long, short, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// User, or user:group, that the command runs as
+    #[arg(long, short)]
+    user: Option<String>,
+    /// Working directory in the container
+    #[arg(long, short, value_name = "PATH")]
+    workdir: Option<String>,
+    /// Program that runs in place of the entrypoint
+    #[arg(long, value_name = "PROGRAM")]
+    entrypoint: Option<String>,
+    /// Pass standard input to the command
+    #[arg(long, short)]
+    interactive: bool,
+    /// Allocate a terminal
+    #[arg(long, short)]
+    tty: bool,
+    /// Return at once; `longshore jobs` has the result
+    #[arg(long, short, conflicts_with_all = ["interactive", "tty"])]
+    detach: bool,
+    /// Has no effect: the container is always removed
+    #[arg(long)]
+    rm: bool,
+    /// The project, unless it is that of this folder; a service or job; and the command
+    #[arg(required = true, value_name = "WORD", trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+pub(super) async fn run(session: &mut Session<'_>, mut args: RunArgs) -> Result<(), CliError> {
+    let (project, attached) = (
+        take_project(session, &mut args.words).await?,
+        AttachOptions { input: args.interactive, terminal: args.tty },
+    );
+    attached.check(session)?;
+    let Some((service, command)) = args.words.split_first() else {
+        return Err(CliError::new(Exit::Usage, "the service is missing")
+            .hint("longshore deploy run PROJECT SERVICE [COMMAND]"));
+    };
+    let request = OneOffRequest {
+        service: service.clone(),
+        command: streams::without_dashes(command.to_vec()),
+        entrypoint: args.entrypoint.map(|program| vec![program]),
+        env: streams::with_values(session, args.env).into_iter().filter(|it| it.contains('=')).collect(),
+        user: args.user,
+        working_dir: args.workdir,
+        attach: !args.detach,
+        input: args.interactive,
+        terminal: args.tty,
+    };
+    let run = session.client.run_one_off(&project, &request).await?;
+    let number = run.number;
+    if args.detach {
+        return session.print(&format!("run {number} is on record; see `longshore jobs {project}`\n"));
+    }
+    match until_ended(session, &project, run, attached).await {
+        Ok(StreamEnd::Interrupted) | Err(CliError { exit: Exit::Interrupted, .. }) => {
+            session.client.cancel_one_off(&project, &OneOffChoice { number }).await?;
+            Err(CliError::new(Exit::Interrupted, format!("run {number} is cancelled")))
+        }
+        end => streams::ended(session, end?),
+    }
+}
+
+fn find_run(view: ActivityView, number: u64) -> Result<OneOffView, CliError> {
+    let run = view.runs.into_iter().find(|it| it.number == number);
+    let run =
+        run.ok_or_else(|| CliError::new(Exit::Failed, format!("run {number} is not on record any more")))?;
+    match run.result.as_ref().filter(|_| run.exit_code.is_none()) {
+        Some(result) => Err(CliError::new(Exit::Failed, printable(&format!("{} {result}", run.container)))),
+        None => Ok(run),
+    }
+}
+
+async fn until_ended(
+    session: &mut Session<'_>,
+    project: &str,
+    mut run: OneOffView,
+    attached: AttachOptions,
+) -> Result<StreamEnd, CliError> {
+    let mut said = None;
+    while matches!(run.state.as_str(), "waiting" | "starting") {
+        run = find_run(activity_again(session, project, "run").await?, run.number)?;
+        let view = if run.state == "waiting" { look_again(session, project, "run").await? } else { None };
+        let own =
+            view.and_then(|it| it.services.into_iter().chain(it.jobs).find(|it| it.name == run.service));
+        if let Some(why) = own.and_then(|it| it.waiting).filter(|why| said.as_ref() != Some(why)) {
+            session.terminal.report(&format!("{} {}\n", run.service, printable(said.insert(why).as_str())));
+        }
+    }
+    let exec = ExecRequest { on: run.node, ..ExecRequest::default() };
+    let end =
+        attach::run_interactive(session, &run.container, exec, attached, &mut Printer::only(None)).await?;
+    // A container that was stopped at its time limit may still exit with 0.
+    if let Ok(view) = session.client.project_activity(project).await {
+        find_run(view, run.number)?;
+    }
+    Ok(end)
+}

@@ -1,0 +1,150 @@
+//! Lets `restart`, `stop`, `start`, `exec` and `ps` mean a project, as they do in Compose.
+//!
+//! A name is first a service of this folder's project, then a container, and then a project.
+
+use longshore_api::types::*;
+
+use super::daily::Change;
+use super::source::{check_origin, has_service, of_folder, take_project};
+use super::{find, show};
+use crate::cli::args::Format;
+use crate::cli::containers::{self, ContainersArgs, StopArgs};
+use crate::cli::engines::{self, PsArgs};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+use crate::cli::streams::{self, ExecArgs};
+
+async fn means_a_project(session: &mut Session<'_>, first: Option<&String>) -> Result<bool, CliError> {
+    let Some(name) = first else { return Ok(true) };
+    if of_folder(session).await.is_some_and(|(own, _)| has_service(&own, name)) {
+        return Ok(true);
+    }
+    // A project's group may have no quorum, and containers must be reachable then.
+    let listed = session.client.list_containers(None).await.unwrap_or_default().containers;
+    let is_container = listed.iter().any(|it| it.name.split('.').next() == Some(name) || it.name == *name);
+    Ok(!is_container && matches!(find(session, name).await, Ok(Some(_))))
+}
+
+/// The project and the services that have containers with these names, such as `shop-web`.
+async fn of_containers(session: &Session<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
+    session.client.list_projects().await.ok()?.into_iter().find_map(|project| {
+        let service = |name: &String| {
+            let is_named = |it: &&ServiceView| {
+                *name == format!("{}-{}", project.name, it.name)
+                    || matches!(&it.containers[..], [only] if only.name == *name)
+            };
+            Some(project.services.iter().find(is_named)?.name.clone())
+        };
+        Some((project.name.clone(), names.iter().map(service).collect::<Option<_>>()?))
+    })
+}
+
+/// Returns whether the names have meant a project.
+async fn change(
+    session: &mut Session<'_>,
+    change: Change,
+    args: &ContainersArgs,
+    has_grace: bool,
+) -> Result<bool, CliError> {
+    let mut names = args.names.clone();
+    let meant = match means_a_project(session, names.first()).await? {
+        true => Some((take_project(session, &mut names).await?, names)),
+        false if change == Change::Restart && args.on.is_none() => of_containers(session, &names).await,
+        false => None,
+    };
+    let Some(meant) = meant else { return Ok(false) };
+    if has_grace || args.on.is_some() {
+        return Err(CliError::new(
+            Exit::Usage,
+            "--grace and --on are for containers, and not for the services of a project",
+        )
+        .hint("leave them out; `stop_grace_period` in the compose file sets the time"));
+    }
+    let changed = longshore_api::timer::within(
+        args.how.timeout(),
+        Box::pin(change.run(session, meant, args.how.format(), args.how.is_detached())),
+    )
+    .await;
+    changed
+        .ok_or_else(|| {
+            CliError::new(Exit::Failed, "it has not ended within --timeout")
+                .hint("it goes on; see `longshore ls`")
+        })?
+        .map(|()| true)
+}
+
+pub(in crate::cli) async fn restart(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+    if change(session, Change::Restart, &args.containers, args.grace.is_some()).await? {
+        Ok(())
+    } else {
+        containers::restart::restart(session, args).await
+    }
+}
+
+pub(in crate::cli) async fn stop(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+    if change(session, Change::Stop, &args.containers, args.grace.is_some()).await? {
+        Ok(())
+    } else {
+        containers::stop(session, args).await
+    }
+}
+
+pub(in crate::cli) async fn start(session: &mut Session<'_>, args: ContainersArgs) -> Result<(), CliError> {
+    if change(session, Change::Start, &args, false).await? {
+        Ok(())
+    } else {
+        containers::start(session, args).await
+    }
+}
+
+pub(in crate::cli) async fn exec(session: &mut Session<'_>, args: ExecArgs) -> Result<(), CliError> {
+    if args.index.is_some() || means_a_project(session, Some(&args.name)).await? {
+        exec_in_service(session, args).await
+    } else {
+        streams::exec(session, args).await
+    }
+}
+
+pub(super) async fn exec_in_service(session: &mut Session<'_>, mut args: ExecArgs) -> Result<(), CliError> {
+    args.command.insert(0, args.name.clone());
+    let project = take_project(session, &mut args.command).await?;
+    let (view, name) = (session.client.inspect_project(&project).await?, args.command.remove(0));
+    let failed = |why: String| CliError::new(Exit::Failed, why).hint(format!("longshore ls {project}"));
+    let service = view
+        .services
+        .iter()
+        .find(|it| it.name == name)
+        .ok_or_else(|| failed(format!("{project} has no service {name:?}")))?;
+    let is_meant = |(number, it): &(u32, &ServiceContainerView)| {
+        args.index.is_none_or(|index| index == *number) && args.on.as_ref().is_none_or(|on| *on == it.node)
+    };
+    let meant = (1..).zip(&service.containers).filter(is_meant).map(|(_, it)| it);
+    let running = meant.filter_map(|it| {
+        Some((["healthy", "running", "starting", "unhealthy"].iter().position(|word| *word == it.state)?, it))
+    });
+    let Some((_, container)) = running.min_by_key(|(rank, _)| *rank) else {
+        let which = args.index.map(|index| format!(" {index}")).unwrap_or_default();
+        let why =
+            service.waiting.as_ref().map(|why| format!(": it {}", show::printable(why))).unwrap_or_default();
+        return Err(failed(format!("{name} has no running container{which}{why}")));
+    };
+    (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
+    streams::exec(session, args).await
+}
+
+/// What a script reads does not depend on its folder.
+pub(in crate::cli) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), CliError> {
+    let is_plain = !args.all && args.engines.on.is_none() && !args.engines.list.quiet;
+    let own =
+        if is_plain && args.engines.list.format == Format::Table { of_folder(session).await } else { None };
+    let Some((view, _)) =
+        own.filter(|(view, folder)| !view.services.is_empty() && check_origin(view, folder).is_ok())
+    else {
+        return engines::ps(session, args).await;
+    };
+    session.show(Format::Table, &view, show::container_table)?;
+    session
+        .terminal
+        .report(&format!("only those of {}; `longshore ps --all` lists all containers\n", view.name));
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Keeps the paths of a project within the checkout of its repository.
+
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, Result};
+use crate::paths::{clean, relative};
+use crate::project::{Content, Dockerfile, NamedContext, Project, Service, Source};
+
+/// The files and folders that a deploy of a service reads, each with its key.
+fn paths<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'static str, &'a PathBuf)> {
+    let file =
+        |content: Option<&'a Content>| if let Content::File(path) = content? { Some(path) } else { None };
+    let mut all = Vec::new();
+    for mount in &service.mounts {
+        if let Source::Local { path, .. } = &mount.source {
+            all.push(("volumes", path));
+        }
+    }
+    for (key, grants, contents) in
+        [("secrets", &service.secrets, &project.secrets), ("configs", &service.configs, &project.configs)]
+    {
+        all.extend(grants.iter().filter_map(|it| Some((key, file(contents.get(&it.source))?))));
+    }
+    if let Some(build) = &service.build {
+        let dockerfile = if let Dockerfile::Path(path) = &build.dockerfile { Some(path) } else { None };
+        let folders = build
+            .contexts
+            .values()
+            .filter_map(|it| if let NamedContext::Folder(path) = it { Some(path) } else { None });
+        let secrets = build.secrets.values().filter_map(|key| file(project.secrets.get(key)));
+        all.extend(
+            folders.chain(secrets).chain(dockerfile).chain([&build.context]).map(|path| ("build", path)),
+        );
+    }
+    all
+}
+
+pub(crate) fn check(project: &Project, root: &Path) -> Result<()> {
+    for service in project.services.values().chain(project.builders.values()) {
+        if let Some((key, path)) =
+            paths(project, service).into_iter().find(|(_, path)| !clean(path).starts_with(root))
+        {
+            let path = relative(path, &project.folder);
+            let place = service.place_of(key, &path);
+            return Err(Error::new(format!(
+                "{place}: {key}: {path} is outside the repository; commit it, or use a volume or a secret of the fleet"
+            )));
+        }
+    }
+    Ok(())
+}

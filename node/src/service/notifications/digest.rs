@@ -1,0 +1,154 @@
+//! Decides which problems the next message begins and ends. One cause should give one message.
+
+use std::collections::BTreeMap;
+
+use longshore_model::control::{ANNOUNCED_MAX, Notice, Topic};
+
+use crate::service::health::problems::Code;
+
+/// How long a problem must last that is no failure. A host that reboots is back by then.
+const LASTING_MS: u64 = 60_000;
+/// How long one must be absent. It flickers during an election.
+const OVER_MS: u64 = 20_000;
+/// How long an end waits for those that will follow it.
+const OVER_MS_MAX: u64 = 60_000;
+
+/// Most beginnings, and most ends, that fit one entry of the log.
+const CHANGES_MAX: usize = 200;
+
+/// The problems of one moment.
+pub(super) type Present = BTreeMap<Topic, Notice>;
+
+/// Since when each problem has been present, or absent. Only the leader's memory has it.
+#[derive(Debug, Default)]
+pub(super) struct Digest {
+    present: BTreeMap<Topic, u64>,
+    absent: BTreeMap<Topic, u64>,
+}
+
+fn is(topic: &Topic, codes: &[Code]) -> bool {
+    codes.iter().any(|code| code.name() == topic.code)
+}
+
+fn is_failure(topic: &Topic) -> bool {
+    is(
+        topic,
+        &[Code::DeployFailed, Code::JobFailed, Code::PointFailed, Code::ServiceRestarts, Code::NotifyFails],
+    )
+}
+
+/// Whether a problem says nothing that a message about `cause` has not.
+fn follows_from(topic: &Topic, cause: &Topic) -> bool {
+    let is_down = is(topic, &[Code::ContainersDown, Code::ServicesShort]);
+    match Code::named(&cause.code) {
+        Some(Code::ServiceRestarts) => is_down && topic.subject == cause.subject,
+        Some(Code::PointFailed) => is(topic, &[Code::NotProtected]) && topic.subject == cause.subject,
+        _ => false,
+    }
+}
+
+impl Digest {
+    /// Returns the problems to begin and to end. `is_unknown`: nothing can tell whether it lasts.
+    pub(super) fn next(
+        &mut self,
+        mut present: Present,
+        announced: &Present,
+        is_unknown: impl Fn(&Topic) -> bool,
+        now_ms: u64,
+    ) -> (Vec<Notice>, Vec<Notice>) {
+        let causes = Vec::from_iter(present.keys().filter(|topic| is_failure(topic)).cloned());
+        present.retain(|topic, _| {
+            announced.contains_key(topic) || !causes.iter().any(|cause| follows_from(topic, cause))
+        });
+        let since = |known: &BTreeMap<Topic, u64>, topic: &Topic| {
+            (topic.clone(), known.get(topic).copied().unwrap_or(now_ms))
+        };
+        self.present = present.keys().map(|topic| since(&self.present, topic)).collect();
+        let absent = announced.keys().filter(|topic| !present.contains_key(topic) && !is_unknown(topic));
+        self.absent = absent.map(|topic| since(&self.absent, topic)).collect();
+
+        let is_another_deploy =
+            |new: &Notice, old: &Notice| is(&new.topic, &[Code::DeployFailed]) && new.what != old.what;
+        let news = present
+            .into_values()
+            .filter(|new| announced.get(&new.topic).is_none_or(|old| is_another_deploy(new, old)));
+        let mut begun =
+            Vec::from_iter(news.take(ANNOUNCED_MAX.saturating_sub(announced.len()).min(CHANGES_MAX)));
+        let age = |notice: &Notice| now_ms - self.present[&notice.topic];
+        // What a lasting problem has caused comes with it, however young. A point fails with its host.
+        if !begun.iter().any(|it| age(it) >= LASTING_MS && !is_failure(&it.topic)) {
+            let is_host_away = begun.iter().any(|it| is(&it.topic, &[Code::NodesAway]));
+            begun
+                .retain(|it| is_failure(&it.topic) && !(is_host_away && is(&it.topic, &[Code::PointFailed])));
+        }
+
+        let over = |ms: u64| {
+            self.absent.iter().filter(move |(_, since)| now_ms - **since >= ms).map(|(topic, _)| topic)
+        };
+        let is_due = !begun.is_empty()
+            || over(OVER_MS).count() == announced.len()
+            || over(OVER_MS_MAX).next().is_some();
+        (
+            begun,
+            over(OVER_MS)
+                .filter(|_| is_due)
+                .take(CHANGES_MAX)
+                .map(|topic| announced[topic].clone())
+                .collect(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The messages for problems that last from one second to another, as `SECOND +BEGUN -ENDED`.
+    fn messages(problems: &[(Code, &str, u64, u64)]) -> Vec<String> {
+        let (mut digest, mut announced, mut all) = (Digest::default(), Present::new(), Vec::new());
+        for s in (0..1_000).step_by(10) {
+            let present = problems.iter().filter(|(.., from, to)| (*from..*to).contains(&s)).map(
+                |(code, subject, ..)| {
+                    let topic = Topic { code: code.name().into(), node: None, subject: (*subject).into() };
+                    (topic.clone(), Notice { topic, what: String::new(), remedy: String::new() })
+                },
+            );
+            let (begun, ended) = digest.next(present.collect(), &announced, |_| false, s * 1_000);
+            all.extend(
+                (begun.len() + ended.len() > 0).then(|| format!("{s} +{} -{}", begun.len(), ended.len())),
+            );
+            announced.retain(|_, it| !ended.contains(it));
+            announced.extend(begun.into_iter().map(|it| (it.topic.clone(), it)));
+        }
+        all
+    }
+
+    #[test]
+    fn one_cause_gives_one_message_and_one_at_its_end() {
+        let dead_host = [
+            (Code::NodesAway, "", 10, 300),
+            (Code::VolumeAway, "", 20, 310),
+            (Code::PointFailed, "a", 40, 330),
+        ];
+        assert_eq!(messages(&dead_host), ["70 +3 -0", "350 +0 -3"]);
+        let crash_loop = [(Code::ServiceRestarts, "a/web", 10, 500), (Code::ContainersDown, "a/web", 0, 490)];
+        assert_eq!(messages(&crash_loop), ["10 +1 -0", "520 +0 -1"]);
+        let failed_point = [(Code::PointFailed, "a", 0, 400), (Code::NotProtected, "a", 100, 400)];
+        assert_eq!(messages(&failed_point), ["0 +1 -0", "420 +0 -1"]);
+    }
+
+    #[test]
+    fn short_absences_give_no_message() {
+        assert_eq!(messages(&[(Code::NodesAway, "", 10, 30), (Code::NodesAway, "", 60, 110)]), [""; 0]);
+        assert_eq!(
+            messages(&[(Code::JobFailed, "a/b", 0, 100), (Code::JobFailed, "a/b", 110, 1_000)]),
+            ["0 +1 -0"]
+        );
+    }
+
+    #[test]
+    fn each_project_is_news_and_ends_alone() {
+        let jobs = [(Code::JobFailed, "a/dump", 0, 1_000), (Code::JobFailed, "b/dump", 200, 400)];
+        assert_eq!(messages(&jobs), ["0 +1 -0", "200 +1 -0", "460 +0 -1"]);
+    }
+}

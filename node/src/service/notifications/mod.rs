@@ -1,0 +1,149 @@
+//! Tells people of the fleet's problems.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`notifier`] | gathers the problems of all nodes, on the control leader |
+//! | [`digest`] | decides what the next message says |
+//! | [`delivery`] | sends messages and heartbeats |
+//! | [`formats`] | their texts |
+//!
+//! Must never: show or log a receiver's URL.
+
+mod delivery;
+mod digest;
+mod formats;
+mod notifier;
+
+use hyper::Uri;
+use longshore_api::service::NotificationService;
+use longshore_api::types::*;
+use longshore_core::{FormatLevel, Runtime};
+use longshore_macros::service;
+use longshore_model::control::{Command, Notifications, NotifyCommand, Receiver, ReceiverKind};
+
+pub(crate) use self::notifier::Notifier;
+use super::health::problems::{Code, Problem};
+use super::{Service, group_error};
+use crate::core::credentials::seal_project_secret;
+use crate::fleet::membership::formats::until_agreed;
+
+/// The name under which URLs are encrypted. No secret can have it.
+const SEALED_AS: &str = "\0receiver";
+const FORMATS: [(ReceiverFormat, ReceiverKind); 4] = [
+    (ReceiverFormat::Json, ReceiverKind::Json),
+    (ReceiverFormat::Slack, ReceiverKind::Slack),
+    (ReceiverFormat::Ntfy, ReceiverKind::Ntfy),
+    (ReceiverFormat::Heartbeat, ReceiverKind::Heartbeat),
+];
+
+fn view(all: &Notifications, name: &str, receiver: &Receiver) -> ReceiverView {
+    let unsent = all
+        .outbox
+        .iter()
+        .filter(|(_, it)| it.number > receiver.settled && receiver.kind != ReceiverKind::Heartbeat);
+    ReceiverView {
+        name: name.to_owned(),
+        format: FORMATS
+            .iter()
+            .find(|(_, kind)| *kind == receiver.kind)
+            .map(|(format, _)| *format)
+            .unwrap_or_default(),
+        host: receiver.host.clone(),
+        waiting: unsent.count() as u32,
+        error: receiver.failure.clone(),
+    }
+}
+
+#[service]
+impl NotificationService for Service {
+    async fn list_receivers(&self) -> Result<Vec<ReceiverView>, ApiError> {
+        self.linearize().await?;
+        Ok(self.core.group.with_state(|state| {
+            state
+                .notifications
+                .receivers
+                .iter()
+                .map(|(name, it)| view(&state.notifications, name, it))
+                .collect()
+        }))
+    }
+
+    async fn set_receiver(&self, name: String, new: NewReceiver) -> Result<ReceiverView, ApiError> {
+        let uri =
+            new.url.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        let Some(host) = uri.as_ref().and_then(Uri::host).filter(|host| !host.is_empty()) else {
+            return Err(ApiError::new(
+                ErrorCode::Invalid,
+                "that is not one URL that begins with https:// or http://",
+            ));
+        };
+        until_agreed(&self.core, FormatLevel::V0_18).await.map_err(group_error)?;
+        self.linearize().await?;
+        let sealed = self.core.group.with_state(|state| {
+            Some(seal_project_secret(state.data_key()?.1, SEALED_AS, new.url.as_bytes()))
+        });
+        let sealed = sealed.ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
+        let kind = FORMATS
+            .iter()
+            .find(|(format, _)| *format == new.format)
+            .map_or(ReceiverKind::Json, |(_, kind)| *kind);
+        let receiver = Receiver { kind, sealed, host: host.to_owned(), settled: 0, failure: None };
+        let shown = view(&Notifications::default(), &name, &receiver);
+        self.change_notifications(NotifyCommand::Set { name, receiver }).await.map(|()| shown)
+    }
+
+    async fn remove_receiver(&self, name: String) -> Result<ReceiverView, ApiError> {
+        let (_, shown) = self.receiver_named(&name).await?;
+        self.change_notifications(NotifyCommand::Remove(name)).await.map(|()| shown)
+    }
+
+    async fn test_receiver(&self, name: String) -> Result<ReceiverView, ApiError> {
+        let (receiver, shown) = self.receiver_named(&name).await?;
+        let message =
+            longshore_model::control::Notification { unix_ms: Runtime::unix_time_ms(), ..Default::default() };
+        if let Err(why) = self.call_receiver(&receiver, &message).await {
+            let error = ApiError::new(
+                ErrorCode::Conflict,
+                format!("{} has not accepted the request: {why}", receiver.host),
+            );
+            return Err(error.hint(format!("`longshore notify add {name}` replaces its URL")));
+        }
+        if receiver.failure.is_some() {
+            self.change_notifications(NotifyCommand::Settle { name, number: 0, failure: None }).await?;
+        }
+        Ok(ReceiverView { error: None, ..shown })
+    }
+}
+
+impl Service {
+    async fn change_notifications(&self, command: NotifyCommand) -> Result<(), ApiError> {
+        self.propose(Command::Notify(Box::new(command))).await.map(drop)
+    }
+
+    async fn receiver_named(&self, name: &str) -> Result<(Receiver, ReceiverView), ApiError> {
+        self.linearize().await?;
+        let found = self.core.group.with_state(|state| {
+            state
+                .notifications
+                .receivers
+                .get(name)
+                .map(|it| (it.clone(), view(&state.notifications, name, it)))
+        });
+        found.ok_or_else(|| {
+            ApiError::new(ErrorCode::NotFound, format!("there is no receiver {name:?}"))
+                .hint("longshore notify ls")
+        })
+    }
+
+    pub(super) fn receiver_problems(&self) -> Vec<Problem> {
+        self.core.group.with_state(|state| {
+            let failing = state.notifications.receivers.iter().filter(|(_, it)| it.failure.is_some());
+            let problem = |name: &String| {
+                let what = format!("the receiver {name} has accepted no request for an hour");
+                Problem::new(Code::NotifyFails, what, format!("run `longshore notify test {name}`"))
+                    .about([name])
+            };
+            failing.map(|(name, _)| problem(name)).collect()
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! Automatic deploys: what users ask for, and the loop in which the leader of a group does it.
+
+mod git;
+mod requests;
+mod updates;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use longshore_api::types::ApiError;
+use longshore_core::{Instant, Runtime};
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{AutomationChange, DailyChange, ProjectChange};
+
+pub(in crate::service) use self::git::FollowedCommit;
+use super::project_error;
+use crate::service::Service;
+use crate::service::keys::router_error;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Between two looks at a repository. It leaves a push 45 s for its deploy, to serve within 75 s.
+const GIT_INTERVAL: Duration = Duration::from_secs(30);
+/// Projects for which a node works at a time.
+const AT_ONCE: usize = 8;
+const WHY_BYTES_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Chore {
+    Update,
+    CheckTags,
+    /// With the time of the last look, so that the longest wait comes first.
+    Look(Option<Instant>),
+}
+
+/// An error as the record keeps it.
+fn sentence(error: ApiError) -> String {
+    clipped(Vec::from_iter([error.message].into_iter().chain(error.hint)).join("; "))
+}
+
+fn clipped(mut why: String) -> String {
+    why.truncate(why.floor_char_boundary(WHY_BYTES_MAX));
+    why.replace(char::is_control, " ")
+}
+
+impl Service {
+    /// Never returns.
+    pub(crate) async fn automate(self: Arc<Self>) {
+        let (mut at_work, mut busy, mut looked) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
+        loop {
+            let began = Instant::now();
+            while let Ok(Some(name)) =
+                Runtime::timeout(INTERVAL.saturating_sub(began.elapsed()), at_work.next()).await
+            {
+                busy.remove(&name);
+            }
+            Runtime::sleep_until(began + INTERVAL).await;
+            for (chore, name) in self.chores(&mut looked) {
+                if busy.len() < AT_ONCE && busy.insert(name.clone()) {
+                    looked.extend(matches!(chore, Chore::Look(_)).then(|| (name.clone(), Instant::now())));
+                    at_work.push(self.do_chore(chore, name));
+                }
+            }
+        }
+    }
+
+    /// What is due in the groups that this node leads. Forgets the looks of other projects.
+    fn chores(&self, looked: &mut BTreeMap<SessionId, Instant>) -> BTreeSet<(Chore, SessionId)> {
+        let (mut due, mut before, mut tags) = (BTreeSet::new(), std::mem::take(looked), Vec::new());
+        for (_, replica) in self.replicas.led() {
+            replica.with_state(|state| {
+                for project in state.projects().all() {
+                    let (name, automation) = (&project.name, &project.daily.automation);
+                    looked.extend(before.remove_entry(name));
+                    due.extend(automation.order.as_ref().map(|_| (Chore::Update, name.clone())));
+                    let is_manual = automation.git.is_none() && automation.tags.is_empty();
+                    if is_manual
+                        || project
+                            .automation_waits(&Vec::from_iter(state.operations().of_project(name)))
+                            .is_some()
+                    {
+                        continue;
+                    }
+                    tags.extend(updates::next_check_ms(project).map(|ms| (ms, name.clone())));
+                    let last = automation
+                        .git
+                        .as_ref()
+                        .map(|git| looked.get(name).copied().filter(|_| !git.is_asked));
+                    let last = last.filter(|last| last.is_none_or(|at| at.elapsed() >= GIT_INTERVAL));
+                    due.extend(last.map(|last| (Chore::Look(last), name.clone())));
+                }
+            });
+        }
+        let now_ms = tags.first().and_then(|_| self.work.projects.fleet_unix_ms());
+        due.extend(
+            tags.into_iter().filter(|(ms, _)| Some(*ms) <= now_ms).map(|(_, name)| (Chore::CheckTags, name)),
+        );
+        due
+    }
+
+    async fn do_chore(&self, chore: Chore, name: SessionId) -> SessionId {
+        let done = async {
+            let info = self.project_named(name.as_str()).await?;
+            match chore {
+                Chore::Update => Box::pin(self.carry_out_update(&info.project)).await,
+                Chore::CheckTags => Box::pin(self.check_tags(&info.project)).await,
+                Chore::Look(_) => Box::pin(self.look_at_repository(&info.project)).await,
+            }
+        };
+        if let Err(error) = done.await {
+            tracing::debug!(project = %name, %error, "cannot go on with an automatic deploy; retrying");
+        }
+        name
+    }
+
+    /// Puts a result of the leader on record.
+    async fn note_automation(&self, name: &SessionId, change: AutomationChange) -> Result<(), ApiError> {
+        let change = ProjectChange::Daily(Box::new(DailyChange::Automation(change)));
+        let replied =
+            self.router.change_project(name, change, self.core.me.into()).await.map_err(router_error)?;
+        replied.map(drop).map_err(|error| project_error(name, error))
+    }
+}

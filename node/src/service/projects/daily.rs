@@ -1,0 +1,140 @@
+//! Stops and starts the services of a project, and runs its one-off containers.
+
+use std::collections::BTreeSet;
+
+use longshore_api::service::{ApiStream, DailyService, ProjectService};
+use longshore_api::types::*;
+use longshore_macros::service;
+use longshore_model::access::Permission;
+use longshore_model::audit::{EventKind, Subject};
+use longshore_model::operations::PolicyResult;
+use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo};
+
+use super::{check_settled, chosen, conflict, routines};
+use crate::service::Service;
+
+fn names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, ApiError> {
+    check_settled(project)?;
+    Ok(chosen(project, &choice.services)?.iter().map(|service| service.name.clone()).collect())
+}
+
+#[service]
+impl DailyService for Service {
+    async fn project_activity(&self, name: String) -> Result<ActivityView, ApiError> {
+        Ok(self.activity_of(&self.project_named(&name).await?))
+    }
+
+    async fn saved_logs(
+        &self,
+        name: String,
+        query: SavedLogsQuery,
+    ) -> Result<ApiStream<OutputView>, ApiError> {
+        self.gather_logs(name, query).await
+    }
+
+    async fn restart_project(&self, name: String, choice: ServiceChoice) -> Result<DeployView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        Box::pin(this.begin_restart(&info, &choice.services)).await
+    }
+
+    async fn roll_back(&self, name: String, request: RollbackRequest) -> Result<DeployView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        Box::pin(this.begin_rollback(&info, request.to)).await
+    }
+
+    async fn stop_project(&self, name: String, choice: ServiceChoice) -> Result<ProjectView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Stop]).await?;
+        this.change_daily(&info.project.name, DailyChange::Stop(names(&info.project, &choice)?), None)
+            .await?;
+        this.tell_hosts_of_one_offs(&info);
+        this.inspect_project(name).await
+    }
+
+    async fn start_project(&self, name: String, choice: ServiceChoice) -> Result<ProjectView, ApiError> {
+        let (this, ProjectInfo { project, .. }) = self.to_change(&name, &[Permission::Run]).await?;
+        let services = project.with_needs(names(&project, &choice)?);
+        let policy = this.authorize_named(&project, &services).await?;
+        this.change_daily(
+            &project.name,
+            DailyChange::Start { revision: project.revision, services },
+            Some(policy),
+        )
+        .await?;
+        this.inspect_project(name).await
+    }
+
+    async fn run_one_off(&self, name: String, request: OneOffRequest) -> Result<OneOffView, ApiError> {
+        let (this, ProjectInfo { project, .. }) =
+            self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;
+        let OneOffRequest { service, command, entrypoint, env, user, working_dir, attach, input, terminal } =
+            request;
+        let found = chosen(&project, std::slice::from_ref(&service))?[0];
+        if found.routine.job.as_ref().is_some_and(|rules| rules.refuses_manual) {
+            return Err(conflict(
+                format!("the job {service} has `manual: false`"),
+                "remove that from its `triggers`, and deploy",
+            ));
+        }
+        let (env, policy) =
+            (routines::variables(&env)?, this.authorize_named(&project, &[service.clone()].into()).await?);
+        let words = Vec::from_iter(entrypoint.iter().flatten().chain(&command).cloned());
+        this.record_entry((EventKind::Exec, Subject::command(&found.container_name, &words))).await?;
+        let (is_attached, has_input, has_terminal) = (attach, input, terminal);
+        let overrides = Overrides {
+            command,
+            entrypoint,
+            env,
+            user,
+            working_dir,
+            is_attached,
+            has_input,
+            has_terminal,
+            ..Overrides::default()
+        };
+        let change = DailyChange::Run { revision: project.revision, service, overrides };
+        let number = this.change_daily(&project.name, change, Some(policy)).await?;
+        // It is on record, so no error may say that nothing was done.
+        let unread = OneOffView {
+            number,
+            service: found.name.clone(),
+            trigger: "user".to_owned(),
+            state: "waiting".to_owned(),
+            ..OneOffView::default()
+        };
+        Ok(this.one_off_numbered(&name, number).await.unwrap_or(unread))
+    }
+
+    async fn cancel_one_off(&self, name: String, choice: OneOffChoice) -> Result<OneOffView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Stop]).await?;
+        this.change_daily(&info.project.name, DailyChange::Cancel(choice.number), None).await?;
+        this.tell_hosts_of_one_offs(&info);
+        this.one_off_numbered(&name, choice.number).await
+    }
+}
+
+impl Service {
+    async fn authorize_named(
+        &self,
+        project: &Project,
+        names: &BTreeSet<String>,
+    ) -> Result<PolicyResult, ApiError> {
+        let services = project.services.iter().filter(|it| names.contains(&it.name));
+        self.authorize_deployed(&project.name, services.cloned().collect()).await
+    }
+
+    async fn one_off_numbered(&self, name: &str, number: u64) -> Result<OneOffView, ApiError> {
+        let info = self.project_named(name).await?;
+        let unknown = || {
+            ApiError::new(ErrorCode::NotFound, format!("{name} has no run {number}"))
+                .hint(format!("longshore jobs {name}"))
+        };
+        Ok(self.one_off_view(info.project.daily.one_offs.get(number).ok_or_else(unknown)?, &info))
+    }
+
+    /// After a change that may have cancelled some.
+    pub(super) fn tell_hosts_of_one_offs(&self, before: &ProjectInfo) {
+        for copy in before.one_offs.iter().flat_map(|run| &run.copies) {
+            self.work.expected.tell(&self.work.transport, self.core.me, copy.node, Vec::new());
+        }
+    }
+}

@@ -1,0 +1,54 @@
+"""Logs in to the dashboard in Chromium, and uses each button of the project `shop`.
+
+python3 actions.py ORIGIN PICTURES VIEWER_TOKEN OPERATOR_TOKEN
+"""
+
+import sys
+
+from playwright.sync_api import expect, sync_playwright
+
+
+def log_in(page, token):
+    page.get_by_label("Access token").fill(token)
+    page.get_by_role("button", name="Log in").click()
+
+
+def main(origin, pictures, viewer, operator):
+    expect.set_options(timeout=60000)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox", "--no-proxy-server"])
+        page = browser.new_page(viewport={"width": 1280, "height": 900}, ignore_https_errors=True)
+        errors = []
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.on("dialog", lambda dialog: dialog.accept())
+        page.goto(f"{origin}/ui/")
+
+        def row(name):
+            return page.locator(f".project li[data-key='{name}']")
+
+        log_in(page, "wrong")
+        expect(page.locator("#login [role=alert]")).to_contain_text("token")
+        page.screenshot(path=f"{pictures}/login.png")
+        log_in(page, viewer)
+        expect(row("#2")).to_contain_text("done")
+        expect(page.locator(".project button:visible, .project pre:visible")).to_have_count(0)
+        page.get_by_role("button", name="Log out").click()
+        log_in(page, f' "{operator}" ')
+        steps = [("web", "#3", "done"), ("#1", "#4", "done"), ("dump", "dump", "code 0"), ("0 points", "1 point", "old")]
+        for pressed, changed, text in steps:
+            row(pressed).get_by_role("button").click()
+            expect(row(changed)).to_contain_text(text)
+        expect(page.locator(".project pre")).to_contain_text("<b>serving</b> one")
+        page.screenshot(path=f"{pictures}/project.png")
+        page.set_viewport_size({"width": 320, "height": 900})
+        page.screenshot(path=f"{pictures}/project-narrow.png")
+        assert page.evaluate("document.documentElement.scrollWidth") == 320
+
+        page.goto(f"data:text/html,<form method=post action='{origin}/v1/projects/shop/restart'><button>Win</button></form>")
+        page.get_by_role("button").click()
+        expect(page.locator("body")).to_contain_text("another site")
+        assert not errors, errors
+        browser.close()
+
+
+main(*sys.argv[1:])

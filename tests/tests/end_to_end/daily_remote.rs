@@ -1,0 +1,115 @@
+//! Deploys from a laptop over ssh, from a Git repository over ssh, and of newer images.
+
+use std::net::{TcpListener, TcpStream};
+
+use longshore_tests::cli::Running;
+use longshore_tests::hosts::Hosts;
+use longshore_tests::protected::start_guard;
+use longshore_tests::tools::{Tool, have};
+use longshore_tests::{eventually, machine};
+
+use super::daily::{WAIT, shell};
+
+const SITE: &str = r#"services:
+  web:
+    image: ${IMAGE}
+    command: [sh, -c, "trap 'exit 0' TERM; httpd -f -h /w & wait"]
+    volumes: ["./pages:/w:ro", "data:/data"]
+    ports: ["8080:80"]
+    deploy: {update_config: {monitor: 1s}}
+volumes: {data: {}}
+"#;
+const COMMIT: &str = "git add -A && git -c user.name=ci -c user.email=ci@example commit -qm change";
+
+/// In the network of the first host, with a new host key.
+fn sshd(hosts: &Hosts) -> Running {
+    let (folder, ip) = (hosts.fleet.sandbox.dir(), hosts.engines.address(0));
+    shell(hosts, folder, "mkdir -p /run/sshd; rm -f host_key; ssh-keygen -qt ed25519 -N '' -f host_key").ok();
+    let settings = format!(
+        "ListenAddress {ip}\nHostKey {0}/host_key\nAuthorizedKeysFile {0}/key.pub\nStrictModes no\nPidFile none\nAuthenticationMethods publickey\n",
+        folder.display()
+    );
+    let mut command = hosts.within(0, "/usr/sbin/sshd");
+    command.args(["-D", "-e", "-f"]).arg(hosts.write("sshd_config", &settings));
+    let running = Running::start(command);
+    eventually("sshd", WAIT, || TcpStream::connect((ip, 22)).is_ok());
+    running
+}
+
+#[test]
+fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
+    if !have(Tool::Docker) || !have(Tool::Ssh) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::of(1, "laptop"));
+    let (home, ip, node) =
+        (hosts.fleet.sandbox.dir().display(), hosts.engines.address(0), &hosts.fleet.peers[0]);
+    hosts.write("site/pages/index.html", "one");
+    hosts.write("bin/ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh -F /dev/null -i {home}/key -o UserKnownHostsFile={home}/known -o StrictHostKeyChecking=accept-new \"$@\"\n"));
+    let (folder, image) = (
+        hosts.write("site/compose.yaml", SITE).with_file_name(""),
+        format!("{}/site:1", hosts.engines.registry()),
+    );
+    let sh = |line: &str| shell(&hosts, &folder, &format!("IMAGE={image}; {line}"));
+    let laptop = |line: &str| {
+        sh(&format!("unset LONGSHORE_HOST; export XDG_CONFIG_HOME={home} PATH={home}/bin:$PATH; {line}"))
+    };
+    let publish = |number: u32| {
+        let (docker, base) =
+            (format!("docker -H unix://{}", hosts.engines.socket(0).display()), hosts.engines.small_image());
+        sh(&format!("{docker} commit -c 'ENV BUILD={number}' $({docker} create {base} true) $IMAGE && {docker} push $IMAGE")).ok();
+    };
+    publish(1);
+    let url = format!("ssh://root@{ip}{home}/site");
+    sh(&format!("chmod +x ../bin/ssh; ssh-keygen -qt ed25519 -N '' -f ../key; git init -q && git remote add origin {url} && {COMMIT}")).ok();
+    let (server, silent, _guard) =
+        (sshd(&hosts), TcpListener::bind("127.0.0.1:0").unwrap(), start_guard(node));
+    let logins = |word| server.stderr().matches(word).count();
+
+    laptop(&format!(
+        "longshore context add prod ssh://root@{} ssh://root@{ip}{}",
+        silent.local_addr().unwrap(),
+        node.socket().display()
+    ))
+    .ok();
+    drop(silent);
+    laptop("longshore up").ok();
+    assert_eq!(logins("Accepted publickey"), 2, "one for each command");
+    laptop("\"$0\" logs -f & sleep 3; kill -9 $!").ok();
+    eventually("no ssh to stay", WAIT, || logins("Accepted publickey") == logins("Disconnected from user"));
+
+    publish(2);
+    assert!(sh("longshore outdated >&2 && longshore update 2>&1").ok().contains("longshore point restore"));
+    assert_eq!(sh("longshore exec web sh -c 'echo $BUILD'").ok(), "2\n");
+    assert_eq!(
+        sh("longshore rollback >&2 && longshore exec web sh -c 'echo $BUILD'").ok(),
+        "1\n",
+        "although its tag has moved"
+    );
+
+    sh(&format!("longshore follow {url}")).fails(1, &["refuses access"], &["nothing is followed"]);
+    sh("longshore secret set key < ../key && echo IMAGE=$IMAGE | longshore secret set env").ok();
+    sh(&format!("longshore follow {url} --key-secret key --env-secret env")).ok();
+    let before = hosts.processes();
+    sh(&format!("echo text > README && {COMMIT} && longshore sync")).ok();
+    for (mistake, said) in [
+        ("ln -s /etc pages/etc", "pages/etc is a link that leaves"),
+        ("echo '[' >> compose.yaml", "compose.yaml:"),
+        ("sed -i s,./pages,../../key, compose.yaml", "outside the repository"),
+    ] {
+        sh(&format!("{mistake} && {COMMIT} && longshore sync site")).fails(1, &[said], &[]);
+        sh("git reset -q --hard HEAD^").ok();
+    }
+    assert_eq!(hosts.processes(), before);
+    sh(&format!("echo two > pages/index.html && {COMMIT} --amend")).ok();
+    eventually("the new commit to serve", WAIT, || hosts.get(0, 8080, "/").as_deref() == Ok("two"));
+    eventually("its deploy to end", WAIT, || !sh("longshore history").ok().contains("under way"));
+    sh("longshore stop >/dev/null 2>&1 && longshore sync").fails(5, &["web is stopped"], &[]);
+    sh("longshore up >/dev/null 2>&1 && longshore sync").fails(5, &["longshore resume site"], &[]);
+
+    drop(server);
+    let _other = sshd(&hosts);
+    sh("longshore resume").fails(1, &["host key of the Git server has changed"], &[]);
+    laptop("longshore ls").fails(1, &["host key", "has changed"], &["ssh-keygen -R"]);
+    assert_eq!(hosts.get(0, 8080, "/").as_deref(), Ok("two"));
+}
