@@ -70,7 +70,7 @@ def verdict(case: Case, compose: Facts, longshore: Facts) -> Iterator[str]:
                 expected = without_container(expected, name)
             else:
                 expected[name] = value
-    for name in [it for it in found if it.endswith(" state")]:
+    for name in [it for it in found if it.endswith(" state") and found[it] != "(gone)"]:
         expected.setdefault(name.removesuffix("state") + "HostConfig.LogConfig", LIMITED_LOG)
     yield from mismatches(expected, found)
 
