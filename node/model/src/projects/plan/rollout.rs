@@ -247,7 +247,7 @@ impl<'a> Planner<'a> {
         let is_hidden = lineup.new.iter().chain(&lineup.old).any(serves);
         let kind = if replaces { TrialKind::Replacing } else { TrialKind::Added };
         let why = match project.phase {
-            Phase::Deploying => format!("it is part of deploy {} of {}", project.revision, project.name),
+            Phase::Deploying => format!("deploy {} of {}", project.revision, project.name),
             Phase::RollingBack => format!("deploy {} of {} is rolled back", project.revision, project.name),
             _ => format!("{service} of {} lacks a container", project.name),
         };

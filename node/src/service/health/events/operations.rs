@@ -37,7 +37,6 @@ fn failure(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Option<Str
 fn reason(why: &str) -> String {
     match why.split(' ').collect::<Vec<_>>()[..] {
         ["replaces" | "adds", "copy", ..] => format!("; it {why}"),
-        // As releases before 0.18.0 wrote it.
         ["deploy", _, "of", _] => format!("; it is part of {why}"),
         ["it", ..] => format!("; {why}"),
         _ => format!(" because {why}"),
