@@ -5,7 +5,8 @@ python3 actions.py ORIGIN PICTURES VIEWER_TOKEN OPERATOR_TOKEN
 
 import sys
 
-from playwright.sync_api import expect, sync_playwright
+from chromium import chromium
+from playwright.sync_api import expect
 
 
 def log_in(page, token):
@@ -15,8 +16,7 @@ def log_in(page, token):
 
 def main(origin, pictures, viewer, operator):
     expect.set_options(timeout=60000)
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox", "--no-proxy-server"])
+    with chromium() as browser:
         page = browser.new_page(viewport={"width": 1280, "height": 900}, ignore_https_errors=True)
         errors = []
         page.on("pageerror", lambda error: errors.append(str(error)))

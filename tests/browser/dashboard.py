@@ -10,16 +10,14 @@ import json
 import sys
 from pathlib import Path
 
-from playwright.sync_api import sync_playwright
+from chromium import chromium
 
-CHROMIUM = "/usr/bin/chromium"
 PICTURES = {"": (1280, 900, "light"), "-dark": (1280, 900, "dark"), "-narrow": (320, 900, "light")}
 
 
 def main(url, hosts, folder, name, document=None):
     problems = []
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+    with chromium() as browser:
         page = browser.new_page(viewport={"width": 1280, "height": 900})
         page.on("console", lambda line: problems.append(line.text) if line.type == "error" else None)
         page.on("pageerror", lambda error: problems.append(str(error)))

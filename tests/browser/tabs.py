@@ -5,16 +5,14 @@ python3 tabs.py URL TABS
 
 import sys
 
-from playwright.sync_api import sync_playwright
-
-CHROMIUM = "/usr/bin/chromium"
+from chromium import chromium
 
 
 def main(url, tabs):
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+    with chromium() as browser:
         # Pages of one context share its connections.
         context = browser.new_context()
+        context.on("requestfailed", lambda it: print(it.url, it.failure, file=sys.stderr))
         pages = [context.new_page() for _ in range(int(tabs))]
         for page in pages:
             page.goto(url, wait_until="commit")
