@@ -1,9 +1,9 @@
 # Functions of docker-hosts --bridges: one network namespace for each engine, all on one bridge. Source this file.
 # shellcheck shell=bash
 
-# The names and addresses contain a number below 1000, derived from the path of docker-hosts' folder.
+# The names and addresses contain a number below 1000, which make_bridge has chosen.
 # shellcheck disable=SC2154 # docker-hosts sets $dir
-network_number() { printf '%s' "$(($(cksum <<<"$dir" | cut -d ' ' -f 1) % 1000))"; }
+network_number() { printf '%s' "$(<"$dir/bridges")"; }
 network_bridge() { printf 'lh%s' "$(network_number)"; }
 network_of() { printf 'lh%s-%s' "$(network_number)" "${1#host-}"; }
 # The first three bytes of the folder's /24 network, 10.200.0.0 to 10.203.231.0.
@@ -16,14 +16,21 @@ network_prefix() {
 network_gateway() { printf '%s.1' "$(network_prefix)"; }
 network_address() { printf '%s.%s' "$(network_prefix)" "$((10 + ${1#host-}))"; }
 
+# Takes the first free number. Only one caller can create a bridge, so no two folders share a network.
 make_bridge() {
-    local bridge
-    bridge="$(network_bridge)"
-    ! ip link show "$bridge" >/dev/null 2>&1 || return 0
-    # Otherwise the bridge borrows the hardware address of a host's link, and changes it when that link goes.
-    ip link add "$bridge" address 02:00:00:00:01:00 type bridge
-    ip address add "$(network_gateway)/24" dev "$bridge"
-    ip link set "$bridge" up
+    local first step number error
+    if has_bridges && ip link show "$(network_bridge)" >/dev/null 2>&1; then return 0; fi
+    first="$(cksum <<<"$dir" | cut -d ' ' -f 1)"
+    for ((step = 0; step < 1000; step++)); do
+        number=$(((first + step) % 1000))
+        # Otherwise the bridge borrows the hardware address of a host's link, and changes it when that link goes.
+        error="$(ip link add "lh$number" address 02:00:00:00:01:00 type bridge 2>&1)" || continue
+        printf '%s' "$number" >"$dir/bridges"
+        ip address add "$(network_gateway)/24" dev "lh$number"
+        ip link set "lh$number" up
+        return 0
+    done
+    die "cannot create a bridge: $error"
 }
 
 # make_network HOST: creates the network namespace of a host, with its address.

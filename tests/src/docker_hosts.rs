@@ -4,7 +4,6 @@
 //! folder, also when the test panics. If the test process is killed, a watcher that the script
 //! started does the same. Only processes whose ids the script recorded are signalled.
 
-use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -77,7 +76,7 @@ const LARGE_IMAGE_MIB: u32 = 8;
 pub struct DockerHosts {
     dir: PathBuf,
     // Dropped after `DockerHosts::drop`, in which the script stops what uses the folder.
-    _parent: (tempfile::TempDir, File),
+    _parent: tempfile::TempDir,
     state: State,
 }
 
@@ -135,8 +134,8 @@ impl DockerHosts {
 
     fn start_with(engine: Engine, count: usize, options: &[&str]) -> Result<Self> {
         engine.available()?;
-        let parent = folder_with_a_free_network()?;
-        let dir = parent.0.path().join(FOLDER);
+        let parent = tempfile::Builder::new().prefix("lsd-").tempdir().context("a folder for the engines")?;
+        let dir = parent.path().join(FOLDER);
         let mut up = engine.script();
         up.arg("up").arg(count.to_string()).arg("--dir").arg(&dir);
         up.args(["--no-install", "--format", "json", "--large-mib", &LARGE_IMAGE_MIB.to_string()]);
@@ -370,22 +369,6 @@ impl Drop for DockerHosts {
 
 /// The engines' folder inside the temporary one. The path of a unix socket has at most 107 bytes.
 const FOLDER: &str = "d";
-
-/// `docker-hosts` derives one of 1,000 networks from the path of its folder. The file reserves that
-/// network, since tests that shared one would remove each other's hosts.
-fn folder_with_a_free_network() -> Result<(tempfile::TempDir, File)> {
-    let script = crate::binary::workspace().join("scripts/lib/networks.sh");
-    loop {
-        let parent = tempfile::Builder::new().prefix("lsd-").tempdir().context("a folder for the engines")?;
-        let mut ask = Command::new("bash");
-        ask.args(["-c", r#"source "$0"; dir="$1"; network_bridge"#]).arg(&script);
-        let bridge = run(ask.arg(parent.path().canonicalize()?.join(FOLDER)))?;
-        let claim = File::create(crate::address::state_dir().join(format!("{bridge}.lock")))?;
-        if claim.try_lock().is_ok() && !Path::new("/sys/class/net").join(&bridge).exists() {
-            return Ok((parent, claim));
-        }
-    }
-}
 
 fn name(engine: usize) -> String {
     format!("host-{}", engine + 1)
