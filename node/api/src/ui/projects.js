@@ -171,7 +171,8 @@ export function drawProjects(next = page) {
   sync($("#projects > div"), page.projects, (one) => one.name, createProject, updateProject);
 }
 
-async function followLogs({ name, item, logs: { signal } }) {
+async function followLogs({ name, item, logs }) {
+  const { signal } = logs;
   const box = item.querySelector("pre");
   const [decoder, unfinished] = [new TextDecoder(), new Map()];
   const linesOf = ({ container, stream, data = "" }) => {
@@ -192,6 +193,8 @@ async function followLogs({ name, item, logs: { signal } }) {
     }
   } catch (error) {
     if (!signal.aborted) set(box, error.message);
+    // The next refresh then opens a new stream.
+    logs.abort();
   }
 }
 
