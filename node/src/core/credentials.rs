@@ -149,6 +149,9 @@ pub(crate) fn keep_sealed(state: &ControlState, services: &mut [Service], projec
     }
 }
 
+/// The name under which the URLs of receivers are encrypted. No secret can have it.
+pub(crate) const RECEIVER_URL: &str = "\0receiver";
+
 /// The command that encrypts an item with the present data key. `None`: it needs none.
 pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationCommand> {
     let (_, key) = state.data_key()?;
@@ -156,6 +159,10 @@ pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationC
         SealedItem::Secret(name) => {
             let old = &state.secrets.get(name)?.sealed;
             (old, seal_project_secret(key, name, &open_project_secret(state, name, old)?))
+        }
+        SealedItem::Receiver(name) => {
+            let old = &state.notifications.receivers.get(name)?.sealed;
+            (old, seal_project_secret(key, RECEIVER_URL, &open_project_secret(state, RECEIVER_URL, old)?))
         }
         SealedItem::Registry(name) => {
             let record = state.credentials.get(name).filter(|record| open(key, name, record).is_none())?;

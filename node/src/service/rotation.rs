@@ -121,6 +121,7 @@ impl Service {
                 match item {
                     SealedItem::Secret(name) => view.old_secrets.push(name),
                     SealedItem::Registry(name) => view.old_registries.push(name),
+                    SealedItem::Receiver(name) => view.old_receivers.push(name),
                 }
             }
             view

@@ -136,6 +136,7 @@ fn render(view: &RotationView) -> String {
             "change them, and passwords in variables; then longshore up",
         ),
         (&view.old_registries, "Registries whose passwords a thief may know", "longshore login REGISTRY"),
+        (&view.old_receivers, "Receivers whose URLs a thief may know", "longshore notify add NAME < FILE"),
     ] {
         if !names.is_empty() {
             text += &format!("{what}: {}\n  {remedy}\n", output::one_line(&names.join(", ")));

@@ -22,7 +22,10 @@ impl ControlState {
 
     pub fn sealed_items(&self) -> impl Iterator<Item = SealedItem> {
         let secrets = self.secrets.all().map(|(name, _)| SealedItem::Secret(name.clone()));
-        secrets.chain(self.credentials.all().map(|(name, _)| SealedItem::Registry(name.clone())))
+        let receivers = self.notifications.receivers.keys().cloned().map(SealedItem::Receiver);
+        secrets
+            .chain(receivers)
+            .chain(self.credentials.all().map(|(name, _)| SealedItem::Registry(name.clone())))
     }
 
     pub(super) fn rotate(&mut self, command: RotationCommand) -> Result<(), Refusal> {
@@ -45,6 +48,9 @@ impl ControlState {
                 let sealed = match &item {
                     SealedItem::Secret(name) => self.secrets.sealed_mut(name),
                     SealedItem::Registry(name) => self.credentials.sealed_mut(name),
+                    SealedItem::Receiver(name) => {
+                        self.notifications.receivers.get_mut(name).map(|it| &mut it.sealed)
+                    }
                 };
                 if let Some(sealed) = sealed.filter(|sealed| **sealed == old && new.len() == old.len()) {
                     *sealed = new;

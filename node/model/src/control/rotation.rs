@@ -31,6 +31,8 @@ pub enum RotationStep {
 pub enum SealedItem {
     Secret(String),
     Registry(String),
+    /// Its URL. Since release 0.18.0.
+    Receiver(String),
 }
 
 /// A rotation, counted from 1, and its step.

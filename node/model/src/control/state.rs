@@ -17,7 +17,7 @@ use super::leases::NodeLeases;
 use super::led::GroupLeaders;
 use super::mutes::Mutes;
 use super::namespaces::Namespaces;
-use super::notifications::Notifications;
+use super::notifications::{Notifications, NotifyCommand};
 use super::policy::{PolicyCommand, PolicyHistory};
 use super::recovery::Recovery;
 use super::reply::{Refusal, RefusalKind, Reply};
@@ -190,7 +190,17 @@ impl ControlState {
             Command::ShareSecret { name, projects } => {
                 self.share_secret(name, projects).map(|()| Reply::Done)
             }
-            Command::Notify(command) => self.notifications.apply(*command, now).map(|()| Reply::Done),
+            Command::Notify(command) => {
+                let replaced = match &*command {
+                    NotifyCommand::Set { name, .. } | NotifyCommand::Remove(name) => {
+                        Some(SealedItem::Receiver(name.clone()))
+                    }
+                    _ => None,
+                };
+                self.notifications.apply(*command, now)?;
+                self.rotation.exposed.retain(|item| Some(item) != replaced.as_ref());
+                Ok(Reply::Done)
+            }
             Command::Rotation(command) => self.rotate(*command).map(|()| Reply::Done),
             Command::Troubles { node, all } => {
                 self.troubles.set(node, all, &self.membership);

@@ -11,8 +11,8 @@ use longshore_model::control::{
 };
 use zeroize::Zeroizing;
 
-use super::{SEALED_AS, formats};
-use crate::core::credentials::open_project_secret;
+use super::formats;
+use crate::core::credentials::{RECEIVER_URL, open_project_secret};
 use crate::service::Service;
 use crate::service::health::problems::Code;
 
@@ -44,7 +44,8 @@ impl Service {
         receiver: &Receiver,
         message: &Notification,
     ) -> Result<(), String> {
-        let url = self.core.group.with_state(|state| open_project_secret(state, SEALED_AS, &receiver.sealed));
+        let url =
+            self.core.group.with_state(|state| open_project_secret(state, RECEIVER_URL, &receiver.sealed));
         let url = Zeroizing::new(
             String::from_utf8_lossy(&url.ok_or("another fleet has encrypted its URL")?).into_owned(),
         );

@@ -24,11 +24,9 @@ use longshore_model::control::{Command, Notifications, NotifyCommand, Receiver, 
 pub(crate) use self::notifier::Notifier;
 use super::health::problems::{Code, Problem};
 use super::{Service, group_error};
-use crate::core::credentials::seal_project_secret;
+use crate::core::credentials::{RECEIVER_URL, seal_project_secret};
 use crate::fleet::membership::formats::until_agreed;
 
-/// The name under which URLs are encrypted. No secret can have it.
-const SEALED_AS: &str = "\0receiver";
 const FORMATS: [(ReceiverFormat, ReceiverKind); 4] = [
     (ReceiverFormat::Json, ReceiverKind::Json),
     (ReceiverFormat::Slack, ReceiverKind::Slack),
@@ -80,7 +78,7 @@ impl NotificationService for Service {
         until_agreed(&self.core, FormatLevel::V0_18).await.map_err(group_error)?;
         self.linearize().await?;
         let sealed = self.core.group.with_state(|state| {
-            Some(seal_project_secret(state.data_key()?.1, SEALED_AS, new.url.as_bytes()))
+            Some(seal_project_secret(state.data_key()?.1, RECEIVER_URL, new.url.as_bytes()))
         });
         let sealed = sealed.ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
         let kind = FORMATS

@@ -44,6 +44,9 @@ pub struct RotationView {
     /// The secrets and the registries whose values a holder of the old keys may know.
     pub old_secrets: Vec<String>,
     pub old_registries: Vec<String>,
+    /// The same for the URLs of receivers.
+    #[serde(default)]
+    pub old_receivers: Vec<String>,
     /// The same for secrets of compose files, as `PROJECT/NAME`. Absent: it has not ended, or some
     /// projects cannot be read at the moment.
     pub old_project_secrets: Option<Vec<String>>,
