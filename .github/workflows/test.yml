@@ -30,3 +30,11 @@ jobs:
         with:
           tool: cargo-nextest,cargo-deny
       - run: .ci/run ${{ matrix.part }}
+
+  macos-client:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: cargo +1.95 test --locked --package longshore-client --test binary

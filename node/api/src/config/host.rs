@@ -46,6 +46,13 @@ impl Host for SystemHost {
         rustix::process::geteuid().is_root()
     }
 
+    /// Only a node needs it.
+    #[cfg(not(target_os = "linux"))]
+    fn memory_mib(&self) -> u64 {
+        0
+    }
+
+    #[cfg(target_os = "linux")]
     fn memory_mib(&self) -> u64 {
         let info = rustix::system::sysinfo();
         (info.totalram as u64).saturating_mul(u64::from(info.mem_unit)) >> 20

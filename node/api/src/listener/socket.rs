@@ -8,13 +8,12 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt}
 use std::path::{Path, PathBuf};
 
 use rustix::fs::Mode;
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::BindError;
 
 /// Maximum number of connections that wait to be accepted; the kernel refuses more.
-const BACKLOG: i32 = 128;
+const BACKLOG: u32 = 128;
 
 /// Size of `sun_path`, which is 108, without the terminating zero.
 const PATH_MAX_BYTES: usize = 107;
@@ -75,16 +74,15 @@ impl UnixSocket {
             // The umask may have removed bits.
             fs::set_permissions(folder, fs::Permissions::from_mode(modes.folder))?;
         }
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        let socket = tokio::net::UnixSocket::new_stream()?;
         // Linux creates the file with the mode of the socket's inode, so a private one is never
         // open to others.
         rustix::fs::fchmod(&socket, Mode::RUSR | Mode::WUSR)?;
-        rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+        socket.bind(path)?;
         fs::set_permissions(path, fs::Permissions::from_mode(modes.file))?;
-        rustix::net::listen(&socket, BACKLOG)?;
+        let listener = socket.listen(BACKLOG)?;
         let metadata = fs::symlink_metadata(path)?;
-        let listener = UnixListener::from_std(std::os::unix::net::UnixListener::from(socket))?;
+
         Ok(Self { listener, path: path.to_owned(), file: (metadata.dev(), metadata.ino()) })
     }
 

@@ -93,7 +93,7 @@ pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
 pub use longshore_api::config::addresses::join_command;
-pub use server::{Announcer, ServerCommands, UserKey};
+pub use server::{Announcer, ServerCommands, UserKey, needs_a_node};
 use session::Session;
 pub use snapshot::{RestoreSource, RestoredFleet, open_file, unusable};
 pub use terminal::Terminal;
@@ -143,6 +143,16 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
     global.is_for_this_host = matches!(command, Command::Leave(_));
     terminal.set_colour(global.color);
     match command {
+        Command::Init(_)
+        | Command::Join(_)
+        | Command::Serve(_)
+        | Command::Launch(_)
+        | Command::Proxy
+        | Command::Guard(_)
+            if !server.has_node() =>
+        {
+            Err(needs_a_node())
+        }
         Command::Init(args) => server::init(&global, args, terminal, server),
         Command::Join(args) => server::join(&global, args, terminal, server),
         Command::Serve(args) => server::run(&global, args, terminal, server),

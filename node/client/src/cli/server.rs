@@ -34,6 +34,10 @@ impl fmt::Debug for UserKey {
 /// What the command line needs from the rest of the program; `main.rs` implements it. `init`,
 /// `join` and `run` return when the node has stopped: `Ok` after a clean stop or a leave.
 pub trait ServerCommands {
+    /// Whether this binary can run a node.
+    fn has_node(&self) -> bool {
+        true
+    }
     /// Creates a fleet in an empty data folder, and runs its first node.
     fn init(&self, config: NodeConfig) -> Result<(), CliError>;
     /// Joins a fleet with an empty data folder, and runs the node.
@@ -65,7 +69,18 @@ pub trait ServerCommands {
     }
     /// Generates a key for a certificate of a user. It must not leave this process, except to the
     /// user's own file.
-    fn user_key(&self) -> Result<UserKey, CliError>;
+    fn user_key(&self) -> Result<UserKey, CliError> {
+        Err(needs_a_node())
+    }
+}
+
+/// The error of a binary without a node, for a command that needs one.
+pub fn needs_a_node() -> CliError {
+    CliError::new(
+        Exit::Usage,
+        "this binary is only the client, and that command needs the whole of Longshore",
+    )
+    .hint("run it on a host of the fleet")
 }
 
 /// Arguments of the commands that create a node.

@@ -11,9 +11,11 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
+#[cfg(target_os = "linux")]
+use std::sync::atomic::Ordering;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
@@ -23,6 +25,7 @@ const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 pub(super) struct Root {
     folder: OwnedFd,
     /// `true` until the kernel reports that it has no openat2.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has that call"))]
     has_openat2: AtomicBool,
 }
 
@@ -57,7 +60,10 @@ impl Root {
     fn open_beneath(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        #[cfg(target_os = "linux")]
         if self.has_openat2.load(Ordering::Relaxed) {
+            use rustix::fs::ResolveFlags;
+
             let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
             match rustix::fs::openat2(&self.folder, path, flags, Mode::empty(), resolve) {
                 Err(Errno::NOSYS) => self.has_openat2.store(false, Ordering::Relaxed),

@@ -362,7 +362,9 @@ fn entry(listed: &DirEntries, name: &Path, path: PathBuf, stat: &Stat) -> Result
         _ => return special("a device"),
     };
     let modified = u64::try_from(stat.st_mtime).unwrap_or(0);
-    Ok(Entry { path, what, mode: stat.st_mode & 0o7777, modified, owner: (stat.st_uid, stat.st_gid) })
+    #[cfg_attr(target_os = "linux", expect(clippy::useless_conversion, reason = "macOS has 16 bits"))]
+    let mode = u32::from(stat.st_mode & 0o7777);
+    Ok(Entry { path, what, mode, modified, owner: (stat.st_uid, stat.st_gid) })
 }
 
 #[cfg(test)]

@@ -136,4 +136,19 @@ mod tests {
             assert_eq!(read(wrong), None, "{wrong}");
         }
     }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(46),
+            failure_persistence: None,
+            ..Default::default()
+        })]
+
+        #[test]
+        fn no_address_reaches_a_shell(text in r"[a-c1@:/\[\] $é-]{0,8}") {
+            let words = SshAddress::parse(&text).map(|it| it.destination).unwrap_or_default();
+            let mut values = words.iter().skip(1).step_by(2);
+            assert!(values.all(|it| !it.starts_with('-') && !it.contains([' ', '$'])), "{words:?}");
+        }
+    }
 }
