@@ -166,6 +166,13 @@ impl Project {
         }
     }
 
+    /// Its deploys. That of an earlier release is put on record only with the next one.
+    pub fn history(&self) -> Vec<DeployEntry> {
+        let mut project = self.clone();
+        project.begin_history(&mut Releases::new());
+        project.daily.0.deploys
+    }
+
     /// Notes how the last deploy has ended, and keeps its services if it was good.
     pub(super) fn close_entry(&mut self, releases: &mut Releases) {
         let Self { daily, services, revision, phase, .. } = self;

@@ -52,7 +52,7 @@ impl Service {
         let is_automatic = automation.git.is_some() || !automation.tags.is_empty();
         ActivityView {
             project: project.name.to_string(),
-            deploys: project.daily.deploys.iter().map(|entry| self.deploy_view(entry, project)).collect(),
+            deploys: project.history().iter().map(|entry| self.deploy_view(entry, project)).collect(),
             rollback_to: project.deploy_before().map(|entry| entry.revision),
             jobs: project.services.iter().filter_map(|job| job_view(job, info)).collect(),
             runs: project.daily.one_offs.all.iter().map(|one_off| self.one_off_view(one_off, info)).collect(),
