@@ -67,7 +67,11 @@ impl OutputService for Service {
         let mut sources = Vec::new();
         for (node, container) in &found {
             let call = EngineCall::Logs { container: container.id.clone(), query: query.clone() };
-            sources.push(self.source(*node, container, call).await?.boxed());
+            match self.source(*node, container, call).await {
+                // An update has removed it since it was listed.
+                Err(error) if error.code == ErrorCode::NotFound && found.len() > 1 => {}
+                source => sources.push(source?.boxed()),
+            }
         }
         Ok(self.while_permitted(Permission::Logs, Box::pin(stream::select_all(sources))))
     }
