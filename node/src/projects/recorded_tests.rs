@@ -1,4 +1,4 @@
-//! The bytes of requests about projects, as releases 0.14.0 to 0.17.0 encode them.
+//! The bytes of requests about projects, as releases 0.14.0 to 0.18.0 encode them.
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
@@ -7,6 +7,7 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
+use crate::containers::hosting::exits::ExitCounts;
 use crate::containers::hosting::{
     ContainerLog, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, ServiceNames,
 };
@@ -113,5 +114,16 @@ fn requests_and_replies_are_encoded_as_recorded() {
     let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
     let walled = vec![("routes-with-walls", ServiceRoutes { walls, ..with_site(Hold::Data) })];
     records.check(walled, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let aged =
+        SeenContainer { created_unix_s: 825.into(), restarts: 826.into(), ..seen().containers.remove(0) };
+    records.check(
+        vec![("container-with-age", aged)],
+        |reply| wire::encode_reply(reply).to_vec(),
+        wire::decode_reply,
+    );
+    records.check_stored(vec![(
+        "exit-counts",
+        ExitCounts { restarts: 827, failures: 828, last_code: Some(829) },
+    )]);
     records.finish();
 }

@@ -146,6 +146,22 @@ proptest! {
     }
 
     #[test]
+    fn any_value_of_a_job_or_a_hook_loads_or_names_its_line(text in noise()) {
+        let forms = [
+            ("pre_start: [{command: @, environment: [@]}]", ""),
+            ("x-longshore: {update: {cron: @, min_age: @}}", ""),
+            ("init: true", "jobs: {a: {image: a, triggers: {schedule: [@]}}}"),
+            ("init: true", "jobs: {a: {image: a, triggers: {schedule: [{cron: @, concurrency: @}]}}}"),
+        ];
+        for (web, rest) in forms {
+            let [web, rest] = [web, rest].map(|form| form.replace('@', &format!("{text:?}")));
+            if let Err(error) = Folder::with_web(&web, &rest).load() {
+                prop_assert!(error.to_string().starts_with("compose.yaml:"), "{error}");
+            }
+        }
+    }
+
+    #[test]
     fn doubled_dollars_come_back(text in noise()) {
         prop_assert_eq!(interpolate(&text.replace('$', "$$")), Ok(text));
     }

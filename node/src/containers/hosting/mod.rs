@@ -24,7 +24,7 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
-mod exits;
+pub(crate) mod exits;
 mod failed;
 mod health;
 mod logs;

@@ -161,3 +161,28 @@ fn wrong_schedules_name_their_mistake() {
         [true, false]
     );
 }
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(46),
+        failure_persistence: None,
+        ..Default::default()
+    })]
+
+    #[test]
+    fn schedule_is_refused_or_splits_its_times_without_loss(
+        cron in r"((\*|\*|\*|\*/[0-9]|[0-9]|[0-9]-[0-9]|[0-9*/,L#?é-]{1,4}) ){5}",
+        hours in 0..24_u64,
+    ) {
+        let schedules = [schedule(&cron)];
+        let count = |from, to| due_times(&schedules, from, to).map_or(0, |it| it.count);
+        let [start, middle, end] = [0, hours, 24].map(|hours| NEW_YEAR_MS + hours * HOUR_MS);
+        let expected = schedules[0].check(start).map_or(0, |()| count(start, middle) + count(middle, end));
+        assert_eq!(count(start, end), expected);
+    }
+
+    #[test]
+    fn name_of_a_remote_has_no_login(login in "[A-Z:@%]{1,9}", port in "(:[0-9]{1,4})?", end in r"(\.git)?/?") {
+        assert_eq!(remote_name(&format!("https://{login}@Git.example{port}/a/b{end}")), "git.example/a/b");
+    }
+}
