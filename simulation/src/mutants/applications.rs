@@ -86,3 +86,48 @@ pub(super) const KEEP_CONTAINERS_FROM_BEFORE_A_RECOVERY: Mutant = Mutant {
     exposed_by: "The death of one of two hosts, and a deploy on the other.",
     profiles: &[Profile::Applications],
 };
+
+pub(super) const MIGRATE_AT_A_RESTART: Mutant = Mutant {
+    name: "migrate-at-a-restart",
+    description: "a restart runs the hooks of pre_start again",
+    class: BugClass::AppliedTwice,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/daily.rs"]),
+    exposed_by: "A restart of a project with a hook.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const FORGET_MISSED_TIMES: Mutant = Mutant {
+    name: "forget-missed-times",
+    description: "the due times that pass without a leader get no entry",
+    class: BugClass::DeathUnnoticed,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/one_offs.rs"]),
+    exposed_by: "A job whose group has no majority for 20 s.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const CALL_A_LOST_JOB_DONE: Mutant = Mutant {
+    name: "call-a-lost-job-done",
+    description: "a job whose host is silent counts as a success",
+    class: BugClass::DeathUnnoticed,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/plan/one_offs.rs"]),
+    exposed_by: "A loss of power while a job runs.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const REPEAT_A_COMMIT: Mutant = Mutant {
+    name: "repeat-a-commit",
+    description: "the deploy of a commit does not put that commit on record, unless it is the first",
+    class: BugClass::AppliedTwice,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/automation.rs"]),
+    exposed_by: "A push.",
+    profiles: &[Profile::Applications],
+};
+
+pub(super) const ANNOUNCE_AGAIN: Mutant = Mutant {
+    name: "announce-again",
+    description: "the log does not keep which problems were announced",
+    class: BugClass::AppliedTwice,
+    plant: InjectionPoint::Hook(&["node/model/src/control/notifications.rs"]),
+    exposed_by: "A receiver, and a problem that lasts two minutes.",
+    profiles: &[Profile::Applications],
+};

@@ -1,5 +1,9 @@
 //! What happens to the projects of the profile `applications`, and what their operator is told.
 
+use std::collections::BTreeMap;
+
+use longshore_api::types::OneOffView;
+use longshore_model::projects::is_one_off_name;
 use serde::{Deserialize, Serialize};
 
 use super::HostId;
@@ -21,6 +25,17 @@ pub const WORKER: &str = "worker";
 pub const WEB: &str = "web";
 pub const SIDECAR: &str = "sidecar";
 pub const JOB: &str = "job";
+/// A job with a schedule.
+pub const REPORT: &str = "report";
+/// Stands for the service of a container of `pre_start`.
+pub const HOOK: &str = "hook";
+
+/// The service of the container with this name and these labels. A hook has its service's labels.
+pub fn service_of(name: &str, labels: &BTreeMap<String, String>) -> Option<ServiceId> {
+    let (project, service) = (labels.get(PROJECT_LABEL)?, labels.get(SERVICE_LABEL)?);
+    let is_hook = service != REPORT && is_one_off_name(project, name);
+    Some((project.clone(), if is_hook { HOOK } else { service }.to_owned()))
+}
 
 /// Whether the service with this name writes to a volume.
 pub fn has_data(service: &str) -> bool {
@@ -145,6 +160,29 @@ pub enum AppEvent {
     },
     /// The operator has typed a hint. `Err`: what was wrong with it.
     Followed(Result<String, String>),
+    /// What a node lists of a project's jobs and hooks.
+    Listed {
+        project: String,
+        runs: Vec<OneOffView>,
+    },
+    /// `is_awaited`: the fleet has said that nothing delays automatic deploys.
+    Pushed {
+        project: String,
+        is_awaited: bool,
+    },
+    /// The fleet has put the deploy of a commit on record.
+    CommitDeployed {
+        project: String,
+        commit: String,
+    },
+    /// The receiver has got a message, with the code and the text of each problem.
+    Notified {
+        number: u64,
+        begun: Vec<(String, String)>,
+        ended: Vec<(String, String)>,
+    },
+    /// The operator is about to recover groups that have lost their majority.
+    Recovering,
 }
 
 /// What happens to a project's database, or else to its worker, wherever that runs.

@@ -26,6 +26,9 @@ pub struct ApplicationLoad {
     pub asks: bool,
     /// Leases and points have the times of a real fleet.
     pub has_real_timings: bool,
+    /// The fleet has a receiver of notifications.
+    #[serde(default)]
+    pub notifies: bool,
 }
 
 /// What a project consists of.
@@ -49,6 +52,30 @@ pub struct ProjectShape {
     /// The project asks for never two at once.
     #[serde(default)]
     pub is_exclusive: bool,
+    #[serde(default)]
+    pub routine: Routine,
+}
+
+/// What a project does between the operator's commands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Routine {
+    /// How long a run of its scheduled job takes.
+    pub report_ms: Option<u64>,
+    /// That job is due at 2:30 in Berlin, and not every 10 s.
+    pub is_nightly: bool,
+    pub queues: bool,
+    /// How long the `pre_start` of its database, or else of its worker, takes.
+    pub hook_ms: Option<u64>,
+    /// It follows a Git repository.
+    pub follows: bool,
+}
+
+impl Routine {
+    /// The schedule of its job, which has one time in each period of so many ms since 1970.
+    pub fn schedule(self) -> (&'static str, u64) {
+        if self.is_nightly { ("30 2 * * *", 86_400_000) } else { ("*/10 * * * * *", 10_000) }
+    }
 }
 
 /// Where a database keeps its data.
@@ -92,6 +119,12 @@ pub enum Order {
     Failover,
     /// Of its host.
     Drain,
+    Restart,
+    RollBack,
+    /// Of the image of its web service.
+    Update,
+    /// Of a commit, to the repository that it follows.
+    Push,
 }
 
 /// Commands that belong together.
@@ -148,6 +181,7 @@ fn project(dice: &mut Dice, number: u64, hosts: &[HostId]) -> ProjectShape {
         sidecar: database.is_some() && dice.percent(20),
         job_ms: dice.percent(35).then(|| dice.magnitude(100..=30_000)),
         is_exclusive: database.is_none() && dice.percent(30),
+        routine: Routine::default(),
     }
 }
 
@@ -171,9 +205,42 @@ pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
     let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
     let mut episodes = episodes(plan, &projects);
     episodes.extend(badly_timed_failover(plan, &mut projects));
-    plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings });
+    let notifies = add_routines(plan, &mut projects);
+    plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings, notifies });
     plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
     episodes
+}
+
+/// Returns whether the fleet has a receiver. Half of the plans stay without routines, so that their
+/// groups can fall asleep.
+fn add_routines(plan: &mut Plan, projects: &mut [ProjectShape]) -> bool {
+    let dice = &mut Dice::new(plan.seed, "applications/routines");
+    if dice.percent(50) {
+        return false;
+    }
+    for it in projects {
+        it.routine = Routine {
+            report_ms: dice.percent(50).then(|| dice.magnitude(300..=15_000)),
+            is_nightly: false,
+            queues: dice.percent(50),
+            hook_ms: dice.percent(50).then(|| dice.magnitude(100..=5_000)),
+            follows: dice.percent(35),
+        };
+        let orders: &[Order] = match dice.within(0..=5) {
+            _ if it.routine.follows => &[Order::Push, Order::Push],
+            0 => &[Order::Restart],
+            1 => &[Order::Deploy, Order::RollBack],
+            2 | 3 if it.web => &[Order::Update],
+            _ => &[],
+        };
+        let mut at_ms = 0;
+        for &order in orders {
+            at_ms += dice.within(0..=plan.fault_ms / 2);
+            plan.faults
+                .push(ScheduledFault { at_ms, fault: Fault::Order { project: it.name.clone(), order } });
+        }
+    }
+    dice.percent(60)
 }
 
 fn episodes(plan: &Plan, projects: &[ProjectShape]) -> Vec<Episode> {

@@ -146,9 +146,7 @@ impl World {
         let victim = |service: &str| {
             self.engines().into_iter().filter(HostEngine::is_well).find_map(|engine| {
                 let (id, container, _) = engine.running_requests().into_iter().find(|(_, it, _)| {
-                    let has = |label, value| it.spec.labels.get(label).is_some_and(|it| it == value);
-                    has(PROJECT_LABEL, project)
-                        && has(SERVICE_LABEL, service)
+                    service_of(&it.name, &it.spec.labels) == Some((project.to_owned(), service.to_owned()))
                         && !it.labels.contains_key(FOREIGN_LABEL)
                 })?;
                 Some((engine, id, container))

@@ -31,6 +31,7 @@ use self::host::Host;
 pub(crate) use self::process::QUIET;
 use self::traffic::Traffic;
 use crate::disk::{self, HostDisk};
+use crate::engine::outside::Servers;
 use crate::engine::{HostEngine, ImageRegistry};
 use crate::event;
 use crate::mutants::{self, MutantError};
@@ -75,6 +76,7 @@ pub struct World {
     conditions: Mutex<applications::Conditions>,
     /// The commands of the plan that the operator has not begun yet.
     pub(crate) orders: Mutex<Vec<(String, Order)>>,
+    pub(crate) servers: Arc<Servers>,
 }
 
 impl std::fmt::Debug for World {
@@ -91,6 +93,8 @@ impl World {
         let fabric = Fabric::new(plan.seed, plan.fleet.network.clone(), zones, Arc::clone(&context));
         let registry = ImageRegistry::new();
         registry.move_tags();
+        let observer = Arc::clone(&recorder);
+        let servers = Arc::new(Servers::new(plan.seed, Arc::new(move |seen| observer.see(seen))));
         let hosts = (1..).zip(&plan.fleet.hosts).map(|(id, shape): (HostId, _)| {
             let clock =
                 Arc::new(HostClock::new(u64::from(id) * 1_000_000_007, shape.drift_ppm, shape.wall_ahead_ms));
@@ -137,6 +141,7 @@ impl World {
             formed_ns: Mutex::default(),
             conditions: Mutex::default(),
             orders: Mutex::default(),
+            servers,
             random: Mutex::new(random::stream(plan.seed, "faults")),
         })
     }

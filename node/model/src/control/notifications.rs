@@ -181,6 +181,7 @@ impl Notifications {
             message.more = message.more.saturating_add(notices.len().saturating_sub(LINES_MAX) as u32);
             notices.truncate(LINES_MAX);
         }
+        longshore_core::mutant!("announce-again" => self.announced.clear());
         self.outbox.push_back((now, message));
         Ok(())
     }

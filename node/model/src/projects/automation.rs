@@ -275,6 +275,7 @@ impl Project {
                 return;
             }
             (Cause::Git { .. }, Some(git)) => {
+                longshore_core::mutant!("repeat-a-commit" => if git.state.commit.is_some() { return });
                 (git.state.commit, git.state.refusal, git.state.failure) = (from.commit.clone(), None, None);
                 git.is_asked = false;
             }

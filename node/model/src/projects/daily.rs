@@ -193,6 +193,9 @@ impl Project {
 
     /// `is_afresh`: the project begins without its data.
     pub(super) fn owe_hooks(&mut self, new: &[Service], cause: &Cause, is_afresh: bool) {
+        longshore_core::mutant!("migrate-at-a-restart" => if *cause == Cause::Restart {
+            return self.owe_hooks(new, &Cause::File, is_afresh);
+        });
         let mut hooks = std::mem::take(&mut self.daily.hooks);
         // Those of the last failed deploy stay, since it may be repeated.
         hooks.retain(|version, progress| {

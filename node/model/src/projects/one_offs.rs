@@ -224,6 +224,7 @@ impl OneOffs {
         *last = times.last_ms.max(times.first_ms);
         let missed = times.count.saturating_sub(times.runs.into());
         if missed > 0 {
+            longshore_core::mutant!("forget-missed-times" => return Ok(()));
             self.add(job, Trigger::Due(times.first_ms)).end = Some((Outcome::Missed(missed), unix_ms));
         }
         if times.runs {

@@ -4,6 +4,7 @@ mod data;
 mod hints;
 mod once;
 mod picture;
+mod routines;
 #[cfg(test)]
 mod tests;
 mod truth;
@@ -42,7 +43,7 @@ struct Kept<P> {
     checked: u64,
 }
 
-/// One checker for each promise.
+/// The checkers of all promises.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     fn of<P: Promise>(plan: &Plan) -> Box<dyn Checker> {
         Box::new(Kept { picture: Picture::new(plan), promise: P::default(), checked: 0 })
@@ -54,6 +55,10 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         of::<truth::Truth>,
         of::<uptime::Uptime>,
         of::<hints::Hints>,
+        of::<routines::DueTimes>,
+        of::<routines::Results>,
+        of::<routines::Commits>,
+        of::<routines::Messages>,
     ];
     all.into_iter().map(|of| of(plan)).collect()
 }
@@ -67,8 +72,8 @@ impl<P: Promise> Checker for Kept<P> {
         let Self { picture, promise, .. } = self;
         picture.now = at_ns / 1_000_000;
         let outcome = match seen {
-            Seen::ContainerStarted { host, start, labels, .. } => {
-                let Some(new) = picture.describe(*host, labels) else { return Ok(()) };
+            Seen::ContainerStarted { host, start, name, labels } => {
+                let Some(new) = picture.describe(*host, name, labels) else { return Ok(()) };
                 let outcome = promise.started(picture, &new);
                 picture.running.insert(*start, new);
                 outcome

@@ -1,12 +1,12 @@
-//! **Once.** A job runs once for each version. Only the loss of its host, or a return to data from
-//! before it, excuses another start.
+//! **Once.** A job or a hook runs once for each version. Only the loss of its host, or a return to
+//! data from before it, excuses another start.
 
 use std::collections::BTreeMap;
 
 use super::Promise;
 use super::picture::{Picture, Start, is_sound};
 use crate::observation::Property;
-use crate::observation::applications::{AppEvent, JOB, ServiceId};
+use crate::observation::applications::{AppEvent, HOOK, JOB, ServiceId};
 
 /// The time in which a host records that a job has ended.
 const REPORT_MS: u64 = 5_000;
@@ -22,11 +22,11 @@ pub(super) struct Once {
 impl Promise for Once {
     const NAME: &'static str = "once";
     const PROPERTY: Property = Property::Safety;
-    const CHECKED: &'static str = "jobs have started once for each version";
+    const CHECKED: &'static str = "jobs and hooks have started once for each version";
 
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
         let (project, service) = &new.service;
-        if service != JOB {
+        if service != JOB && service != HOOK {
             return Ok(false);
         }
         let running = picture.running.values().map(|it| (it, picture.now));

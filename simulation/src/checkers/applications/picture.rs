@@ -14,6 +14,7 @@ pub(super) const HEALTHY_AFTER: u64 = 10_000;
 #[derive(Debug, Clone)]
 pub(super) struct Start {
     pub(super) host: HostId,
+    pub(super) name: String,
     pub(super) service: ServiceId,
     pub(super) version: u32,
     pub(super) is_foreign: bool,
@@ -48,6 +49,8 @@ pub(super) struct Picture {
     pub(super) projects: BTreeMap<String, Handling>,
     pub(super) mishaps: Vec<(u64, HostId, String, Mishap)>,
     pub(super) declared_off: BTreeSet<HostId>,
+    /// The operator has recovered groups, which may have forgotten anything.
+    pub(super) has_recovered: bool,
 }
 
 pub(super) fn is_healthy(it: &HostCondition) -> bool {
@@ -92,11 +95,16 @@ impl Picture {
     }
 
     /// `None`: the container belongs to no project of the plan.
-    pub(super) fn describe(&self, host: HostId, labels: &BTreeMap<String, String>) -> Option<Start> {
-        let service = (labels.get(PROJECT_LABEL)?.clone(), labels.get(SERVICE_LABEL)?.clone());
+    pub(super) fn describe(
+        &self,
+        host: HostId,
+        name: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Option<Start> {
+        let service = service_of(name, labels)?;
         let (version, is_foreign) =
             (labels.get(VERSION_LABEL)?.parse().ok()?, labels.contains_key(FOREIGN_LABEL));
-        Some(Start { host, service, version, is_foreign, at: self.now })
+        Some(Start { host, name: name.to_owned(), service, version, is_foreign, at: self.now })
     }
 
     pub(super) fn note(&mut self, event: &AppEvent) {
@@ -118,6 +126,7 @@ impl Picture {
             AppEvent::Leased { project, max_loss_ms } => {
                 handle(project, &|it| it.max_loss = Some(*max_loss_ms))
             }
+            AppEvent::Recovering => self.has_recovered = true,
             AppEvent::Hosts(conditions) => self.conditions.push((now, conditions.clone())),
             AppEvent::Mishap { host, project, mishap } => {
                 self.mishaps.push((now, *host, project.clone(), *mishap))
@@ -157,6 +166,11 @@ impl Picture {
             .iter()
             .take_while(|(at, _)| *at <= to)
             .all(|(_, all)| holds(&all[host as usize - 1]))
+    }
+
+    /// Whether all hosts have been healthy, and have reached each other, for so long.
+    pub(super) fn is_calm_for(&self, ms: u64) -> bool {
+        self.hosts().all(|host| self.held(host, self.last(ms), |it| is_sound(it) && it.is_reachable))
     }
 
     /// The last `ms`.

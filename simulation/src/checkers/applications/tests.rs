@@ -33,6 +33,7 @@ impl Story {
     fn new() -> Self {
         let mut plan = expand(0, &Options { profile: Profile::Applications, ..Options::default() });
         let project = ProjectShape {
+            routine: Default::default(),
             name: shop(),
             on: 1,
             database: Some(VolumeKind::Named),
@@ -43,8 +44,12 @@ impl Story {
             job_ms: None,
             is_exclusive: false,
         };
-        plan.load.applications =
-            Some(ApplicationLoad { projects: vec![project], asks: true, has_real_timings: true });
+        plan.load.applications = Some(ApplicationLoad {
+            projects: vec![project],
+            asks: true,
+            has_real_timings: true,
+            notifies: false,
+        });
         plan.faults.clear();
         let mut story = Self { checkers: super::all(&plan), now_ms: 0, broken: Vec::new() };
         story

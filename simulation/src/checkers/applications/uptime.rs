@@ -10,7 +10,7 @@ use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, Start, is_healthy, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{
-    AppEvent, CRASHED, HostCondition, JOB, Mishap, SIDECAR, ServiceId, WEB, has_data,
+    AppEvent, CRASHED, HOOK, HostCondition, JOB, Mishap, REPORT, SIDECAR, ServiceId, WEB, has_data,
 };
 use crate::plan::HostId;
 
@@ -98,7 +98,7 @@ fn deadline(picture: &Picture, service: &ServiceId) -> Option<u64> {
     let able = in_place
         .filter(|_| !is_free || is_own_matter)
         .or(elsewhere.map(|since| since.max(*ended) + HOST_PATIENCE_MS))?;
-    let job_ms = shape.job_ms.unwrap_or(0);
+    let job_ms = shape.job_ms.unwrap_or(0) + shape.routine.hook_ms.unwrap_or(0);
     Some(
         (able + HEALTHY_AFTER).max(*ended).max(project.settled).max(stranger.unwrap_or(0))
             + pause
@@ -151,7 +151,7 @@ impl Promise for Uptime {
     const CHECKED: &'static str = "containers have ended for a reason, and were back in time";
 
     fn ended(&mut self, picture: &Picture, start: &Start, code: i64) -> Result<bool, String> {
-        let counts = !start.is_foreign && start.service.1 != JOB;
+        let counts = !start.is_foreign && ![JOB, HOOK, REPORT].contains(&start.service.1.as_str());
         self.suspects.extend((counts && code != CRASHED).then(|| (start.clone(), picture.now)));
         Ok(counts)
     }

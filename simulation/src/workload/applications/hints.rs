@@ -204,6 +204,9 @@ impl Operator<'_> {
         for (host, _) in (1..).zip(self.world.report_conditions()).filter(|(_, it)| it.is_lost) {
             self.tell(AppEvent::DeclaredOff { host });
         }
+        if line.starts_with("longshore recover") {
+            self.tell(AppEvent::Recovering);
+        }
         let is_named = |shape: &&ProjectShape| line.split(' ').any(|word| word == shape.name);
         let is_for_all = !self.load.projects.iter().any(|shape| is_named(&shape));
         let projects: Vec<_> = self.load.projects.iter().filter(|it| is_for_all || is_named(it)).collect();

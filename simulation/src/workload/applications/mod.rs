@@ -5,6 +5,7 @@ mod claims;
 mod hints;
 mod orders;
 mod request;
+mod routines;
 mod shell;
 mod watch;
 
@@ -47,6 +48,8 @@ struct Notes {
     deploys: u32,
     /// The version of each revision that a deploy has replied.
     versions: BTreeMap<u64, Version>,
+    /// Those that were pushed, by the name of their commit.
+    commits: BTreeMap<String, Version>,
     /// A command was meant to stop or remove it, or may have left it so.
     may_be_down: bool,
     /// The points that were listed last: when each was taken, and its holders.
@@ -85,6 +88,7 @@ pub(crate) async fn run(world: &Arc<World>, load: &ApplicationLoad) -> Result<()
 impl Operator<'_> {
     async fn phases(&self) -> Result<(), String> {
         try_join_all(self.load.projects.iter().map(|shape| self.set_up(shape))).await?;
+        self.add_receiver().await?;
         let rest = async {
             self.world.inject_faults().await;
             self.world.heal();
@@ -99,6 +103,7 @@ impl Operator<'_> {
             biased;
             () = rest => Ok(()),
             never = self.ask() => never,
+            never = self.list_activities() => never,
         }
     }
 
@@ -134,7 +139,11 @@ impl Operator<'_> {
             let view = client.inspect_project(name).await?;
             Ok(view.state == ProjectState::Deployed && view.data.is_empty() == shape.database.is_none())
         };
-        until(name, "run", runs).await?;
+        until(name, "run", &runs).await?;
+        if shape.routine.follows {
+            self.follow(&client, shape).await?;
+            until(name, "run its commit", runs).await?;
+        }
         if shape.protection != Protection::None {
             let edit = SessionEdit { points: Some(SCHEDULE), ..SessionEdit::default() };
             client.edit_session(name, &edit).await.map_err(failed)?;

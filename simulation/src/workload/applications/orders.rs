@@ -24,7 +24,7 @@ fn is_refusal(error: &ClientError) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.code != ErrorCode::OutcomeUnknown)
 }
 
-fn is_missing(error: &ClientError) -> bool {
+pub(super) fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.code == ErrorCode::NotFound)
 }
 
@@ -132,10 +132,14 @@ impl Operator<'_> {
                 self.lose_writes(client, name, failover, newest.as_ref()).await
             }
             Order::Drain => self.drain(client, name).await,
+            Order::Restart => client.restart_project(name, &ServiceChoice::default()).await.map(drop),
+            Order::RollBack => client.roll_back(name, &RollbackRequest::default()).await.map(drop),
+            Order::Update => self.update(client, name).await,
+            Order::Push => self.push(client, shape).await,
         }
     }
 
-    fn edit_file(&self, project: &str, order: Order) -> Version {
+    pub(super) fn edit_file(&self, project: &str, order: Order) -> Version {
         self.notes(project, |notes| {
             notes.deploys += 1;
             notes.file.has_second_volume |= order == Order::DeployAnotherVolume;

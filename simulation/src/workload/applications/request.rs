@@ -7,9 +7,10 @@ use crate::observation::applications::*;
 use crate::plan::applications::{ProjectShape, VolumeKind};
 
 pub(super) const IMAGE: &str = "registry.example/app:1";
-/// The container exits by itself: its exit code, and after how many ms.
+/// A job, or the hook of this service, exits by itself: its exit code, and after how many ms.
 pub(super) const ENDS_LABEL: &str = "app.ends";
 const MONITOR_MS: u64 = 2_000;
+const REPORT_LIMIT_MS: u64 = 25_000;
 
 /// One state of the file.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,6 +65,21 @@ impl Version {
         service
     }
 
+    fn report(self, shape: &ProjectShape, ms: u64) -> ServiceRequest {
+        let mut job = self.service(shape, REPORT);
+        (job.restart, job.replicas) = (ServiceRestart::No, Some(0));
+        let schedule = CronSchedule {
+            cron: shape.routine.schedule().0.to_owned(),
+            timezone: "Europe/Berlin".to_owned(),
+            queues: shape.routine.queues,
+            skips_missed: false,
+        };
+        job.routine.job = Some(JobTriggers { schedules: vec![schedule], refuses_manual: false });
+        job.routine.timeout_ms = Some(REPORT_LIMIT_MS);
+        job.container.labels.insert(ENDS_LABEL.to_owned(), format!("{} {ms}", u8::from(self.job_fails)));
+        job
+    }
+
     /// The published port follows from the number in the project's name.
     pub(super) fn request(self, shape: &ProjectShape) -> DeployRequest {
         let mut services = Vec::new();
@@ -86,6 +102,12 @@ impl Version {
             job.container.labels.insert(ENDS_LABEL.to_owned(), format!("{} {ms}", u8::from(self.job_fails)));
             job
         }));
+        if let Some(ms) = shape.routine.hook_ms {
+            let process = ServiceHook { command: vec!["migrate".to_owned()], ..ServiceHook::default() };
+            services[0].routine.pre_start.push(PreStartHook { image: None, process });
+            services[0].container.labels.insert(ENDS_LABEL.to_owned(), format!("0 {ms}"));
+        }
+        services.extend(shape.routine.report_ms.map(|ms| self.report(shape, ms)));
         let failover = if shape.is_exclusive { ProjectFailover::Manual } else { ProjectFailover::Auto };
         DeployRequest { services, failover, ..DeployRequest::default() }
     }

@@ -17,9 +17,7 @@ pub(super) fn running(engines: &[HostEngine]) -> Vec<(ServiceId, HostId)> {
     let of = |engine: &HostEngine| {
         let own =
             engine.running_requests().into_iter().filter(|(_, it, _)| !it.labels.contains_key(FOREIGN_LABEL));
-        let services = own.filter_map(|(_, mut it, _)| {
-            Some((it.spec.labels.remove(PROJECT_LABEL)?, it.spec.labels.remove(SERVICE_LABEL)?))
-        });
+        let services = own.filter_map(|(_, it, _)| service_of(&it.name, &it.spec.labels));
         services.map(|service| (service, engine.host())).collect::<Vec<_>>()
     };
     engines.iter().flat_map(of).collect()
@@ -27,7 +25,9 @@ pub(super) fn running(engines: &[HostEngine]) -> Vec<(ServiceId, HostId)> {
 
 fn end_jobs(engine: &HostEngine) {
     for (id, container, running_ms) in engine.running_with(ENDS_LABEL) {
-        let ends = container.spec.labels.get(ENDS_LABEL).and_then(|text| {
+        let keeps_running = service_of(&container.name, &container.spec.labels)
+            .is_some_and(|(_, name)| [DATABASE, WORKER].contains(&&*name));
+        let ends = container.spec.labels.get(ENDS_LABEL).filter(|_| !keeps_running).and_then(|text| {
             let (code, after_ms) = text.split_once(' ')?;
             (running_ms >= after_ms.parse().ok()?).then(|| code.parse().ok())?
         });

@@ -144,6 +144,9 @@ impl<'a> Planner<'a> {
         let is_job = self.project.service(&one_off.service).is_some_and(Service::is_on_demand);
         let is_gone = host == HostState::Lost && (!is_job || !self.hosts.states.contains_key(&launch.node));
         let is_attached = run.spec.container.more.option("attach").is_some();
+        longshore_core::mutant!("call-a-lost-job-done" => if !host.can_start() {
+            return Some(Outcome::Exited(0));
+        });
         match &placed.copy.state {
             CopyState::Completed => Some(Outcome::Exited(0)),
             CopyState::Exited { code } => Some(Outcome::Exited(*code)),
