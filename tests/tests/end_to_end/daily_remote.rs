@@ -101,6 +101,14 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
         sh("git reset -q --hard HEAD^").ok();
     }
     assert_eq!(hosts.processes(), before);
+    // The server dies in the middle of a fetch.
+    hosts.write("cut", "command=\"eval $SSH_ORIGINAL_COMMAND | dd bs=1 count=2000\" ");
+    sh(&format!(
+        "head -c 99999 /dev/urandom > noise && {COMMIT}; cd ..; mv key.pub whole; cat cut whole > key.pub"
+    ))
+    .ok();
+    sh("longshore sync").fails(1, &["Git"], &[]);
+    sh("mv ../whole ../key.pub").ok();
     sh(&format!("echo two > pages/index.html && {COMMIT} --amend")).ok();
     eventually("the new commit to serve", WAIT, || hosts.get(0, 8080, "/").as_deref() == Ok("two"));
     eventually("its deploy to end", WAIT, || !sh("longshore history").ok().contains("under way"));

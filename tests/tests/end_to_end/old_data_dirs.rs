@@ -210,7 +210,21 @@ fn assert_projects(peer: &Peer, file: &Path) {
         let shown = peer.cli(["deploy", "ls", "wiki"]).run();
         assert!(shown.ok().contains("./rows has data"), "{shown}");
     }
+    // Since release 0.18.0.
+    if file.with_file_name("daily").exists() {
+        for (line, text) in [
+            ("rotate --status", "may know: team"),
+            ("jobs wiki", "0 0 29 2 *"),
+            ("history wiki", "dump"),
+            ("logs wiki dump", "dumped"),
+            ("notify test team", "refused"),
+        ] {
+            let shown = peer.cli(line.split(' ')).run().to_string();
+            assert!(shown.contains(text), "{shown}");
+        }
+    }
     if file.exists() {
+        assert!(peer.cli(["history", "blog"]).run().ok().contains("done"));
         let tried = peer.cli(["deploy", "--dry-run", "--take-over", "-p", "blog", "-f"]).arg(file).run();
         assert!(tried.ok().lines().any(|line| line.split_whitespace().eq(["cms", "none"])), "{tried}");
     }
@@ -253,7 +267,9 @@ fn assert_complete(http: &Http, is_scaled: bool) {
     assert_ne!(run.copies[0].state, CopyStateView::Completed);
     let mut operations = http.operations(100).expect("the node answers");
     // See `assert_policy`, `assert_monitoring` and `assert_points`.
-    operations.retain(|operation| !["ci-1", "traced", "shop", "queue"].contains(&operation.session.as_str()));
+    operations.retain(|operation| {
+        !["ci-1", "traced", "shop", "queue", "wiki"].contains(&operation.session.as_str())
+    });
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
     };
