@@ -77,5 +77,13 @@ def when_it_answers(action: Callable[[], None]) -> None:
             time.sleep(0.3)
 
 
+def wait_for(what: str, holds: Callable[[], bool]) -> None:
+    def check() -> None:
+        if not holds():
+            raise RequestError(f"waited too long for {what}")
+
+    when_it_answers(check)
+
+
 def copy_example(project: str, to: Path) -> None:
     shutil.copytree(SCRIPTS.parent / "docs" / "examples" / project, to, ignore=shutil.ignore_patterns("data", "uploads"))

@@ -1,21 +1,27 @@
 """Rollbacks, jobs, a migration and notifications on three hosts, which lose power. Argument: the binary."""
 
 import json
+import os
+import shutil
+import ssl
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from queue import Empty, Queue
 
-from hosts import CheckError, Hosts, require, running_hosts
+from hosts import CheckError, Hosts, require, running_hosts, seconds
 
-KEPT_DEPLOYS = 10
+DEPLOYS = 12
 JOB_PERIOD_S = 10
 JOB_RUNS = 6
-WAIT_S = 120
+WAIT_S = 180
 
 # The time and the body of each request, by its path.
 requests: defaultdict[str, Queue[tuple[float, str]]] = defaultdict(Queue)
@@ -25,9 +31,12 @@ class Witness(BaseHTTPRequestHandler):
     """Jobs, migrations and notifications report here."""
 
     def do_POST(self) -> None:
-        requests[self.path].put((time.time(), self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        requests[self.path].put((time.time(), self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()))
         self.send_response_only(200)
         self.end_headers()
+
+    def do_GET(self) -> None:
+        self.do_POST()
 
 
 def arrival(path: str, text: str = "") -> float:
@@ -54,11 +63,24 @@ def deploy(hosts: Hosts, home: int, version: int, hook: str = "", job: str = "")
 
 
 def roll_back(hosts: Hosts) -> None:
-    for version in range(KEPT_DEPLOYS):
-        deploy(hosts, 1, version)
-    hosts.command("rollback", "shop", "1")
-    require(hosts.command("exec", "shop", "web", "sh", "-c", "echo $V").stdout == "0\n", "the first version is not back")
-    print(f"  rolled back by {KEPT_DEPLOYS - 1} deploys", flush=True)
+    image, folder = f"{hosts.registry}/moving:1", hosts.folder / "site"
+    web = {"image": image, "init": True, "command": "sleep 9999", "volumes": ["./pages:/w:ro"], "pull_policy": "always"}
+    web |= {"deploy": {"update_config": {"monitor": "1s"}}}
+    (folder / "pages").mkdir(parents=True)
+    (folder / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+    base = hosts.docker(2, "create", f"{hosts.registry}/longshore/small:1", "true").strip()
+    for version in range(1, DEPLOYS + 1):
+        hosts.docker(2, "commit", "--change", f"ENV V={version}", base, image)
+        hosts.docker(2, "push", image)
+        (folder / "pages/version").write_text(str(version))
+        deploy_s = seconds(lambda: hosts.command("up", cwd=folder))
+    shutil.rmtree(folder)
+    rollback_s = seconds(lambda: hosts.command("rollback", "site", "3"))
+    require(
+        hosts.command("exec", "site", "web", "sh", "-c", "echo $V $(cat /w/*)").stdout == "3 3\n", "the third deploy is not back"
+    )
+    print(f"  the rollback from deploy {DEPLOYS} to 3 took {rollback_s:.1f} s, and the last deploy {deploy_s:.1f} s", flush=True)
+    hosts.command("down", "site")
 
 
 def time_jobs(hosts: Hosts, url: str) -> None:
@@ -71,9 +93,56 @@ def time_jobs(hosts: Hosts, url: str) -> None:
     hosts.command("down", cwd=hosts.folder)
 
 
+def add_receivers(hosts: Hosts, gateway: str) -> None:
+    """Over HTTPS, with a certificate that the nodes trust."""
+    own, key = os.environ["SSL_CERT_FILE"], hosts.folder / "receiver.key"
+    extensions = ["-addext", f"subjectAltName=IP:{gateway}", "-addext", "basicConstraints=CA:FALSE"]
+    hosts.run("openssl", "req", "-x509", "-nodes", "-subj", "/CN=receiver", *extensions, "-keyout", key, "-out", own)
+    server, tls = ThreadingHTTPServer((gateway, 0), Witness), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(own, key)
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    for name, *options in (["team"], ["pulse", "--heartbeat"]):
+        add = [hosts.longshore, "--data-dir", str(hosts.folder / "1"), "notify", "add", name, *options]
+        subprocess.run(add, input=f"https://{gateway}:{server.server_port}/{name}", text=True, capture_output=True, check=True)
+    arrival("/pulse")
+
+
+def announce(what: str, code: str, begin: Callable[[], object], end: Callable[[], object]) -> None:
+    """Exactly one message must tell of a problem, and one of its end."""
+    for action, part in ((begin, "begun"), (end, "ended")):
+        began = time.time()
+        action()
+        at, body = requests["/team"].get(timeout=WAIT_S)
+        require(code in [it["code"] for it in json.loads(body)[part]], f"another message has come: {body}")
+        print(f"  {what} has {part}: announced after {at - began:.0f} s", flush=True)
+
+
+def announce_failures(hosts: Hosts) -> None:
+    script = "until [ -e /crash ]; do busybox date +%s; sleep 1; done; exit 3"
+    app = {"image": f"{hosts.registry}/longshore/small:1", "init": True, "restart": "always", "volumes": ["data:/data"]}
+    file = {"name": "ops", "services": {"app": {**app, "command": ["sh", "-c", script]}}, "volumes": {"data": {}}}
+    (hosts.folder / "compose.yaml").write_text(json.dumps(file))
+    hosts.command("up", "--on", "p3", cwd=hosts.folder)
+
+    def typed(*lines: str) -> Callable[[], object]:
+        return lambda: [hosts.attempt_on(1, *line.split()) for line in lines]
+
+    def lose_host() -> None:
+        died = time.time()
+        hosts.power_off(3)
+        last = max(map(int, hosts.attempt_on(1, "logs", "ops", "--previous", "--no-prefix").stdout.split()))
+        print(f"  the last line of a dead host's container is {died - last:.0f} s older than its death", flush=True)
+
+    announce("a crash loop", "service-restarts", typed("exec ops app busybox touch /crash"), typed("restart ops"))
+    hosts.command("exec", "ops", "app", "busybox", "dd", "if=/dev/urandom", "of=/data/file", "bs=1M", "count=4")
+    over, within = (typed(f"project set ops --quota {size}", "point create ops") for size in ("1MiB", "0"))
+    announce("a failed point", "point-failed", over, within)
+    announce("the death of a host", "nodes-away", lose_host, lambda: hosts.power_on(3))
+    hosts.command("down", "ops")
+
+
 def lose_hosts(hosts: Hosts, url: str) -> None:
-    add = [hosts.longshore, "--data-dir", str(hosts.folder / "1"), "notify", "add", "team"]
-    subprocess.run(add, input=f"{url}/team", text=True, capture_output=True, check=True)
     leader = int(hosts.show("status")["leader"][1:])
     home, third = (number for number in hosts.numbers if number != leader)
     with ThreadPoolExecutor() as pool:
@@ -96,12 +165,17 @@ def check(hosts: Hosts) -> None:
     url = f"http://{gateway}:{server.server_port}"
     roll_back(hosts)
     time_jobs(hosts, url)
+    add_receivers(hosts, gateway)
+    announce_failures(hosts)
     lose_hosts(hosts, url)
 
 
 if __name__ == "__main__":
     try:
-        with running_hosts(sys.argv[1]) as started:
-            check(started)
+        # The unit of a node hides /tmp.
+        with tempfile.TemporaryDirectory(dir="/run") as shared:
+            os.environ["SSL_CERT_FILE"] = str(Path(shared, "receiver.pem"))
+            with running_hosts(sys.argv[1]) as started:
+                check(started)
     except CheckError as error:
         sys.exit(str(error))
