@@ -214,6 +214,7 @@ pub(super) fn current_run<'a>(
     service: &Service,
     runs: impl Iterator<Item = &'a Kept>,
 ) -> Option<&'a Kept> {
+    let runs = runs.filter(|run| !run.is_shelved());
     let versions = runs.filter_map(|run| Some((run, run.service().filter(|it| it.service == service.name)?)));
     let matching = versions.map(|(run, setup)| (setup.version == service.version(), run));
     let best = matching.max_by_key(|(is_same, run)| (*is_same, run.run));

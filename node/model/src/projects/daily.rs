@@ -78,7 +78,7 @@ impl Service {
 impl Project {
     /// Whether a user has stopped a service. `runs`: those of the project.
     pub fn is_stopped<'a>(&self, service: &Service, runs: impl IntoIterator<Item = &'a Kept>) -> bool {
-        let mut own = runs.into_iter().filter(|run| run.is_of(&service.name)).peekable();
+        let mut own = runs.into_iter().filter(|run| run.is_of(&service.name) && !run.is_shelved()).peekable();
         let keeps_running = !service.is_on_demand() && !self.is_job(&service.name);
         let are_stopped = own.peek().is_some() && own.all(|run| run.stopped && !self.is_done(run));
         self.daily.stopping.contains(&service.name) || keeps_running && are_stopped

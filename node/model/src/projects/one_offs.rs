@@ -140,6 +140,17 @@ pub enum OneOffStep {
         number: u64,
         outcome: Outcome,
     },
+    /// Removes a container for a hook. An anchor keeps its volumes in the project until the next one.
+    Shelve(CopyId),
+}
+
+/// The version of the anchor that [`OneOffStep::Shelve`] leaves: a deploy and a rollback replace it.
+const SHELVED: u64 = u64::MAX;
+
+impl Kept {
+    pub(super) fn is_shelved(&self) -> bool {
+        self.service().is_some_and(|setup| setup.version == SHELVED)
+    }
 }
 
 /// Continues the name of a job or a hook.
@@ -352,6 +363,19 @@ impl Project {
             }
             OneOffStep::Launch { number, node } => self.launch(around, number, node)?,
             OneOffStep::End { number, outcome } => self.end(around, number, outcome),
+            OneOffStep::Shelve(copy) => self.shelve(around, copy)?,
+        }
+        Ok(())
+    }
+
+    fn shelve(&mut self, around: &mut Surroundings<'_>, copy: CopyId) -> Result<(), ProjectError> {
+        let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name).cloned();
+        self.release(around, copy)?;
+        if let Some(mut run) = run.filter(|run| run.copies.len() == 1 && !run.volumes().is_empty())
+            && let Some(setup) = &mut run.spec.container.service
+        {
+            setup.version = SHELVED;
+            around.operations.anchor(run, around.occasion);
         }
         Ok(())
     }

@@ -233,7 +233,7 @@ impl Project {
             let of_service = |run: &&Kept| run.service().is_some_and(|setup| setup.service == service.name);
             let counts = |run: &Kept, copy: &KeptCopy| match copy.state {
                 CopyState::Up { .. } => run.stopped || is_alive(copy.node) || !run.volumes().is_empty(),
-                _ => run.stopped || copy.state == CopyState::Completed,
+                _ => run.stopped && !run.is_shelved() || copy.state == CopyState::Completed,
             };
             let runs = operations.of_project(&self.name).filter(of_service);
             let there: usize =

@@ -127,7 +127,11 @@ impl Project {
         Ok(around.operations.place_copy(copy, place, occasion)?)
     }
 
-    fn release(&mut self, around: &mut Surroundings<'_>, copy: CopyId) -> Result<(), ProjectError> {
+    pub(super) fn release(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        copy: CopyId,
+    ) -> Result<(), ProjectError> {
         let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name);
         if run.is_some_and(|run| !run.volumes().is_empty()) && around.has_job(&self.name) {
             return Err(ProjectError::Busy);

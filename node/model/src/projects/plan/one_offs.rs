@@ -180,7 +180,7 @@ impl<'a> Planner<'a> {
             return false;
         }
         if project.phase != Phase::Deploying {
-            let has_none = lineup.new.is_empty() && lineup.old.is_empty();
+            let has_none = lineup.new.is_empty() && lineup.old.iter().all(|old| old.run.is_shelved());
             if has_none {
                 self.wait(service, "waits for a deploy in which its pre_start succeeds".to_owned());
                 self.settled.insert(&service.name);
@@ -188,10 +188,14 @@ impl<'a> Planner<'a> {
             return has_none;
         }
         if may_change && self.are_needs_met(service, true) {
+            if let Err(why) = self.node_for_one_off(service) {
+                self.block(service, why);
+                return true;
+            }
             // Its host lets the hook wait until that container is gone.
             let stops_first = service.stops_first(&project.services) || project.is_exclusive();
             if let ([old], true) = (&lineup.old[..], stops_first) {
-                self.plan.steps.push(Step::Release(old.id));
+                self.push(OneOffStep::Shelve(old.id));
                 lineup.old.clear();
             }
             self.push(OneOffStep::Hook(service.name.clone()));

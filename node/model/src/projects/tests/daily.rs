@@ -130,6 +130,31 @@ fn hook_runs_once_for_a_version_and_never_for_a_restart_or_a_rollback() {
 }
 
 #[test]
+fn volumes_stay_in_the_project_while_a_hook_has_the_place_of_their_container() {
+    let ends =
+        [(Some(CopyNews::Completed), "db:2"), (Some(CopyNews::Exited { code: 3 }), "db:1"), (None, "db:1")];
+    for (end, image) in ends {
+        let (mut fleet, mut db) = (Fleet::new(3), database("db:2"));
+        let with_volumes = |fleet: &Fleet| fleet.state.operations().stateful(&fleet.name).count();
+        assert_eq!(fleet.deploy(vec![database("db:1")]), Phase::Deployed);
+        db.routine.pre_start.push(Overrides { command: vec!["migrate".into()], ..Overrides::default() });
+        fleet.begin(vec![db]);
+        fleet.rounds(8);
+        assert_eq!((fleet.info().one_offs.len(), fleet.running().len(), with_volumes(&fleet)), (1, 0, 1));
+        if let Some(news) = end {
+            fleet.end_one_offs(&news);
+        } else {
+            let home = fleet.lose_home();
+            assert_eq!(with_volumes(&fleet), 1, "a failover has nothing to move");
+            fleet.states.insert(home, HostState::Ready);
+        }
+        fleet.rounds(60);
+        assert!(matches!(&fleet.running()[..], [only] if only.starts_with(image)), "{:?}", fleet.running());
+        assert_eq!(with_volumes(&fleet), 1);
+    }
+}
+
+#[test]
 fn ten_different_good_deploys_are_kept() {
     let mut fleet = Fleet::new(1);
     for image in (1..=12).chain([12, 12]).map(|number| format!("web:{number}")).chain(["missing:1".into()]) {
