@@ -135,22 +135,23 @@ fn volumes_stay_in_the_project_while_a_hook_has_the_place_of_their_container() {
         [(Some(CopyNews::Completed), "db:2"), (Some(CopyNews::Exited { code: 3 }), "db:1"), (None, "db:1")];
     for (end, image) in ends {
         let (mut fleet, mut db) = (Fleet::new(3), database("db:2"));
-        let with_volumes = |fleet: &Fleet| fleet.state.operations().stateful(&fleet.name).count();
+        let stopped =
+            |it: &Fleet| Vec::from_iter(it.state.operations().stateful(&it.name).map(|run| run.stopped));
         assert_eq!(fleet.deploy(vec![database("db:1")]), Phase::Deployed);
         db.routine.pre_start.push(Overrides { command: vec!["migrate".into()], ..Overrides::default() });
         fleet.begin(vec![db]);
         fleet.rounds(8);
-        assert_eq!((fleet.info().one_offs.len(), fleet.running().len(), with_volumes(&fleet)), (1, 0, 1));
+        assert_eq!((fleet.info().one_offs.len(), stopped(&fleet)), (1, vec![true]));
         if let Some(news) = end {
             fleet.end_one_offs(&news);
         } else {
             let home = fleet.lose_home();
-            assert_eq!(with_volumes(&fleet), 1, "a failover has nothing to move");
+            assert_eq!(stopped(&fleet), [true], "a failover has nothing to move");
             fleet.states.insert(home, HostState::Ready);
         }
         fleet.rounds(60);
         assert!(matches!(&fleet.running()[..], [only] if only.starts_with(image)), "{:?}", fleet.running());
-        assert_eq!(with_volumes(&fleet), 1);
+        assert_eq!(stopped(&fleet), [false]);
     }
 }
 
