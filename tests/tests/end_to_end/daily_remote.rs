@@ -102,12 +102,12 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     }
     assert_eq!(hosts.processes(), before);
     // The server dies in the middle of a fetch.
-    hosts.write("cut", "command=\"eval $SSH_ORIGINAL_COMMAND | dd bs=1 count=2000\" ");
+    hosts.write("cut", "command=\"eval $SSH_ORIGINAL_COMMAND | dd bs=1 count=2000 status=none\" ");
     sh(&format!(
         "head -c 99999 /dev/urandom > noise && {COMMIT}; cd ..; mv key.pub whole; cat cut whole > key.pub"
     ))
     .ok();
-    sh("longshore sync").fails(1, &["Git"], &[]);
+    sh("longshore sync").fails(1, &["cannot deploy its newest commit"], &[]);
     sh("mv ../whole ../key.pub").ok();
     sh(&format!("echo two > pages/index.html && {COMMIT} --amend")).ok();
     eventually("the new commit to serve", WAIT, || hosts.get(0, 8080, "/").as_deref() == Ok("two"));
