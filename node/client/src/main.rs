@@ -1,4 +1,4 @@
-//! `longshore-client`: the command line without a node, for laptops and CI. It also builds for macOS.
+//! `longshore-client`: the command line without a node, for laptops and CI.
 
 use std::process::ExitCode;
 

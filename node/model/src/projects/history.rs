@@ -166,7 +166,7 @@ impl Project {
         }
     }
 
-    /// Its deploys. That of an earlier release is put on record only with the next one.
+    /// All deploys, including one from before the upgrade that is not yet recorded.
     pub fn history(&self) -> Vec<DeployEntry> {
         let mut project = self.clone();
         project.begin_history(&mut Releases::new());

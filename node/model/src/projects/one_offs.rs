@@ -140,11 +140,11 @@ pub enum OneOffStep {
         number: u64,
         outcome: Outcome,
     },
-    /// Removes a container for a hook. An anchor keeps its volumes in the project until the next one.
+    /// Removes a container for a hook. Meanwhile an anchor keeps its volumes in the project.
     Shelve(CopyId),
 }
 
-/// The version of the anchor that [`OneOffStep::Shelve`] leaves: a deploy and a rollback replace it.
+/// The version of a shelved anchor. No service has it, so any deploy or rollback replaces it.
 const SHELVED: u64 = u64::MAX;
 
 impl Kept {

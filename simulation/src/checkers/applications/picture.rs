@@ -168,7 +168,7 @@ impl Picture {
             .all(|(_, all)| holds(&all[host as usize - 1]))
     }
 
-    /// Whether all hosts have been healthy, and have reached each other, for so long.
+    /// Whether all hosts were healthy and reachable during the last `ms` milliseconds.
     pub(super) fn is_calm_for(&self, ms: u64) -> bool {
         self.hosts().all(|host| self.held(host, self.last(ms), |it| is_sound(it) && it.is_reachable))
     }

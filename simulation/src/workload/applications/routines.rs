@@ -78,8 +78,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Asks what `jobs` and `history` would say. The promise Truth then holds a project to the commit
-    /// that its history names.
+    /// Asks what `jobs` and `history` would say. The promise Truth then holds a project to the
+    /// commit that its history names.
     pub(super) async fn list_activities<Never>(&self) -> Never {
         loop {
             sleep_global(LIST_INTERVAL).await;
