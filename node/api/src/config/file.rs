@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Problem, Problems};
 use super::keys::{self, KEYS};
-use super::layers::{Layer, Source, Value};
+use super::layers::{Layer, Source, Value, split_commas};
 use super::setting::{Key, Kind};
 use super::text;
 
@@ -105,7 +105,11 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
+/// A node saves a list of its first start as one string.
 fn list(value: &DeValue<'_>) -> Option<Vec<String>> {
+    if let Some(text) = value.as_str() {
+        return Some(split_commas(text));
+    }
     let DeValue::Array(items) = value else { return None };
     items.iter().map(|item| item.get_ref().as_str().map(str::to_owned)).collect()
 }

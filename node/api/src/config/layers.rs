@@ -255,7 +255,7 @@ fn read_variables(variables: &Variables, problems: &mut Problems, warnings: &mut
     layer
 }
 
-fn split_commas(text: &str) -> Vec<String> {
+pub(super) fn split_commas(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 

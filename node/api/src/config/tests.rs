@@ -238,7 +238,7 @@ fn all_mistakes_in_a_file_are_reported_with_their_lines() {
         ("name\u{a0}= \"a\"\n", &["longshore.toml:1: the line has a no-break space"]),
         ("name = true\n", &["longshore.toml:1: `name` must be a string or a whole number"]),
         ("labels = [\"a=b\"]\n", &["longshore.toml:1: `labels` must be a table of strings"]),
-        ("[join]\npeers = \"one\"\n", &["longshore.toml:2: `join.peers` must be an array of strings"]),
+        ("[join]\npeers = 1\n", &["longshore.toml:2: `join.peers` must be an array of strings"]),
         ("limits = 3\n", &["longshore.toml:1: `limits` must be a table"]),
         (
             "zone = \"a b\"\nname = \"No\"\n\n[log]\nformat = \"xml\"\n",
@@ -562,7 +562,8 @@ fn saved_settings_give_the_same_configuration() {
             .text("log.level", Some("debug"))
             .text("name", Some("ash"))
     };
-    let first = node_config(given()).unwrap();
+    let lists = [("LONGSHORE_PROXY_UPSTREAMS", "192.0.2.1:53,192.0.2.2:53")];
+    let first = load(given(), &lists, None).unwrap().node_config(&HOST).unwrap();
     assert!(!first.keep.contains_key("name"), "the fleet's record has the name");
     let text = settings_file(&first.keep);
     let (_folder, path) = file(&text);
