@@ -16,6 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from queue import Empty, Queue
 
+from applications import wait_for
 from hosts import CheckError, Hosts, require, running_hosts, seconds
 
 DEPLOYS = 12
@@ -93,6 +94,30 @@ def time_jobs(hosts: Hosts, url: str) -> None:
     hosts.command("down", cwd=hosts.folder)
 
 
+def lose_host_in_a_hook(hosts: Hosts, url: str) -> None:
+    """The hook has taken the place of the container with the data."""
+    db = {"image": f"{hosts.registry}/longshore/small:1", "init": True, "restart": "always", "volumes": ["data:/d"]}
+    hook = f"echo $$V >>/d/schema; [ $$V = 1 ] || {{ wget -qO- --post-data=run {url}/hook; sleep 10; }}"
+    db |= {"command": "sleep 9999", "environment": ["V"], "pre_start": [{"command": ["sh", "-c", hook]}]}
+    (hosts.folder / "compose.yaml").write_text(json.dumps({"name": "rows", "services": {"db": db}, "volumes": {"data": {}}}))
+    hosts.variables["V"] = "1"
+    hosts.command("up", "--on", "p3", cwd=hosts.folder)
+    hosts.command("project", "set", "rows", "--points", "every=15m,keep=24h", "--failover", "auto", "--max-loss", "20m")
+    hosts.command("point", "create", "rows")
+    hosts.variables["V"] = "2"
+    with ThreadPoolExecutor() as pool:
+        pool.submit(hosts.attempt_on, 1, "up", cwd=hosts.folder, limit_s=WAIT_S)
+        died = arrival("/hook")
+        hosts.power_off(3)
+    wait_for("the failover", lambda: hosts.attempt_on(1, "exec", "rows", "db", "true").returncode == 0)
+    found = hosts.command("exec", "rows", "db", "sh", "-c", "echo $V: $(cat /d/schema)").stdout
+    require(found == "1: 1\n", f"version and schema differ: {found}")
+    print(f"  {time.time() - died:.0f} s after its host died in a migration, version {found[0]} runs with its schema", flush=True)
+    hosts.power_on(3)
+    hosts.until_all_are_alive()
+    hosts.command("down", "rows")
+
+
 def add_receivers(hosts: Hosts, gateway: str) -> None:
     """Over HTTPS, with a certificate that the nodes trust."""
     own, key = os.environ["SSL_CERT_FILE"], hosts.folder / "receiver.key"
@@ -163,6 +188,7 @@ def check(hosts: Hosts) -> None:
     server = ThreadingHTTPServer((gateway, 0), Witness)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     url = f"http://{gateway}:{server.server_port}"
+    lose_host_in_a_hook(hosts, url)
     roll_back(hosts)
     time_jobs(hosts, url)
     add_receivers(hosts, gateway)

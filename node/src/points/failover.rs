@@ -67,7 +67,8 @@ impl Points {
         let runs: Vec<RunPlan> = runs.collect();
         let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
         let failed: Vec<&EndedJob> = session.ended.iter().filter(has_failed).collect();
-        if runs.iter().all(|run| run.stopped) || failed.iter().any(|last| now.0 < last.ended.0 + RETRY_MS) {
+        let are_stopped = runs.iter().all(|run| run.stopped && !run.is_shelved());
+        if are_stopped || failed.iter().any(|last| now.0 < last.ended.0 + RETRY_MS) {
             return None;
         }
         let targets = self.targets(&runs, Some(point), Some(home)).ok()?;

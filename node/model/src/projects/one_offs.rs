@@ -19,7 +19,7 @@ use super::table::Surroundings;
 use crate::codec;
 use crate::container::{ContainerSpec, EnvVar, Restart};
 use crate::image::ImageReference;
-use crate::operations::{CopyId, Kept, OperationId, RunSpec, Upkeep};
+use crate::operations::{CopyId, Kept, OperationId, RunPlan, RunSpec, Upkeep};
 
 /// The results that are kept of each job or service.
 pub const RESULTS_MAX: usize = 20;
@@ -150,6 +150,13 @@ const SHELVED: u64 = u64::MAX;
 impl Kept {
     pub(super) fn is_shelved(&self) -> bool {
         self.service().is_some_and(|setup| setup.version == SHELVED)
+    }
+}
+
+impl RunPlan {
+    /// Whether it is stopped only because a hook has its place.
+    pub fn is_shelved(&self) -> bool {
+        self.spec.container.service.as_ref().is_some_and(|setup| setup.version == SHELVED)
     }
 }
 

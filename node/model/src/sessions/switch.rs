@@ -74,8 +74,13 @@ impl Stored {
         if is_failover || job.task == Task::Move {
             let stopped =
                 context.operations.stateful(&session.name).map(RunPlan::of).filter(|run| run.stopped);
-            let stopped: Vec<_> = stopped.map(|run| run.spec.name).collect();
-            generation.runs.iter_mut().for_each(|run| run.stopped = stopped.contains(&run.spec.name));
+            let stopped: Vec<RunPlan> = stopped.collect();
+            for run in &mut generation.runs {
+                // The hook is lost with its host, so a run from before it starts.
+                let stays =
+                    |old: &RunPlan| old.spec.name == run.spec.name && (!old.is_shelved() || run.is_shelved());
+                run.stopped = stopped.iter().any(stays);
+            }
         }
         self.swap(
             context,
