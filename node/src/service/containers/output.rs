@@ -64,12 +64,14 @@ impl OutputService for Service {
             None => i64::try_from(since_ms.unwrap_or(0) / 1_000).unwrap_or(i64::MAX),
         };
         let query = LogQuery { follow, tail, since_unix_s, timestamps };
-        let mut sources = Vec::new();
+        let (mut sources, mut vanished) = (Vec::new(), 0);
         for (node, container) in &found {
             let call = EngineCall::Logs { container: container.id.clone(), query: query.clone() };
             match self.source(*node, container, call).await {
                 // An update has removed it since it was listed.
-                Err(error) if error.code == ErrorCode::NotFound && found.len() > 1 => {}
+                Err(error) if error.code == ErrorCode::NotFound && vanished + 1 < found.len() => {
+                    vanished += 1
+                }
                 source => sources.push(source?.boxed()),
             }
         }
