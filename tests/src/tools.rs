@@ -35,6 +35,8 @@ pub enum Tool {
     Root,
     /// `sshd`, `ssh` and `git`.
     Ssh,
+    /// pebble, and the clients of `tests/ingress`.
+    Web,
 }
 
 impl Tool {
@@ -46,6 +48,7 @@ impl Tool {
             Self::AppImages => "app-images",
             Self::Strace => "strace",
             Self::Ssh => "ssh",
+            Self::Web => "web",
             Self::Faketime => "faketime",
             Self::Prometheus => "prometheus",
             Self::Browser => "browser",
@@ -67,6 +70,7 @@ impl Tool {
             Self::AppImages => docker_hosts::app_images_available().err().map(|why| format!("{why:#}")),
             Self::Strace => lacks("strace", "strace"),
             Self::Ssh => lacks("sshd", "openssh-server").or_else(|| lacks("git", "git")),
+            Self::Web => lacks("pebble", "pebble").or_else(|| lacks("h2load", "nghttp2-client")),
             Self::Prometheus => lacks("promtool", "prometheus"),
             Self::Browser => browser_python()
                 .is_none()

@@ -9,6 +9,7 @@ mod departure;
 mod engines;
 mod gate;
 mod groups;
+mod ingress;
 mod keys;
 mod metrics;
 mod namespaces;

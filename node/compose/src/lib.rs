@@ -31,7 +31,9 @@ mod service;
 #[cfg(test)]
 mod tests;
 mod text;
+mod traefik;
 mod tree;
+mod web;
 mod words;
 mod yaml;
 
@@ -39,3 +41,4 @@ pub use error::Error;
 pub use load::{Input, load, locate, merged, project_name};
 pub use project::*;
 pub use text::read_bounded;
+pub use web::*;

@@ -52,6 +52,8 @@ pub struct Input {
     pub variables: BTreeMap<String, String>,
     /// No file outside this folder may be used, except `env_files`. It has no links that leave it.
     pub root: Option<PathBuf>,
+    /// Traefik's labels become routes.
+    pub routes_from_labels: bool,
 }
 
 impl std::fmt::Debug for Input {
@@ -106,7 +108,11 @@ fn read(input: &Input) -> Result<(Project, Node)> {
     for (name, count) in &input.replicas {
         let unknown =
             || Error::new(format!("{} is not a service of this deploy; correct `--scale`", quoted(name)));
-        project.services.get_mut(name).ok_or_else(unknown)?.copies = Copies::Replicas(*count);
+        let service = project.services.get_mut(name).ok_or_else(unknown)?;
+        (service.copies, service.web.scale) = (Copies::Replicas(*count), None);
+    }
+    if input.routes_from_labels {
+        crate::traefik::add_routes(&scope, &mut project)?;
     }
     checks::check(&scope, &project.services)?;
     resources::add_used(&scope, &mut project)?;

@@ -58,6 +58,7 @@ pub struct Service {
     pub places: BTreeMap<String, (String, Vec<(String, String)>)>,
     /// The projects that may reach it without a shared network. `x-longshore: {allow: [...]}`.
     pub allow: Option<Vec<String>>,
+    pub web: crate::web::Web,
     pub image: Option<String>,
     pub build: Option<Build>,
     /// `pull_policy: build`. The other policies are the option `pull`.

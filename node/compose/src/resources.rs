@@ -25,6 +25,10 @@ pub(crate) fn add_used(scope: &Scope<'_>, project: &mut Project) -> Result<()> {
         }));
         secrets.extend(service.secrets.iter().map(|grant| &grant.source));
         secrets.extend(service.build.iter().flat_map(|build| build.secrets.values()));
+        let logins = service.web.routes.iter().filter_map(|route| route.logins.as_ref());
+        secrets.extend(
+            logins.filter_map(|it| if let crate::web::Logins::Secret(key) = it { Some(key) } else { None }),
+        );
         configs.extend(service.configs.iter().map(|grant| &grant.source));
     }
     let builds = project.builders.values().flat_map(|service| &service.build);

@@ -63,8 +63,26 @@ const PRE_START: Shape = List(&Keys(&[
 const PRE_DEPLOY: Table =
     &[("command", COMMAND), ("environment", Pairs), ("privileged", Text), ("timeout", Text), ("user", Text)];
 const SCHEDULE: Table = &[("concurrency", Text), ("cron", Text), ("missed_fires", Text), ("timezone", Text)];
+const ROUTE: Table = &[
+    ("allow", OneOrList(&Text)),
+    ("basic_auth", Text),
+    ("domain", Text),
+    ("forward_auth", Short("url", &Keys(&[("headers", OneOrList(&Text)), ("url", Text)]))),
+    ("max_body", Text),
+    ("path", Text),
+    ("port", Text),
+    ("protocol", Text),
+    ("redirect", Text),
+    ("strip", Text),
+    ("tls", Text),
+];
 const SERVICE_EXTENSION: Table = &[
     ("allow", OneOrList(&Text)),
+    ("canary", Keys(&[("each", Text), ("max_errors", Text), ("steps", Whole(&OneOrList(&Text)))])),
+    ("domain", Whole(&OneOrList(&Text))),
+    ("port", Text),
+    ("routes", Whole(&List(&Short("domain", &Keys(ROUTE))))),
+    ("scale", Keys(&[("cpu", Text), ("max", Text), ("memory", Text), ("min", Text), ("requests", Text)])),
     ("scratch", OneOrList(&Text)),
     ("timeout", Text),
     ("update", Keys(&[("cron", Text), ("min_age", Text), ("point", Text), ("timezone", Text)])),

@@ -14,6 +14,7 @@ pub mod codec;
 pub mod container;
 pub mod control;
 pub mod image;
+pub mod ingress;
 pub mod keys;
 pub mod operations;
 pub mod partition;

@@ -22,6 +22,9 @@ const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 const ADDRESS_HEADER_BYTES: usize = 8;
 const IFA_LOCAL: u16 = 2;
+const IFA_CACHEINFO: u16 = 6;
+const NLM_F_CREATE_REPLACE: u16 = 0x500;
+const RT_SCOPE_UNIVERSE: u8 = 0;
 /// With this scope, the kernel never uses the address as the source of a packet to another host.
 const RT_SCOPE_HOST: u8 = 254;
 /// A router can have a million routes.
@@ -122,4 +125,15 @@ fn change(old: &BTreeSet<Ipv4Addr>, wanted: &BTreeSet<Ipv4Addr>) -> Result<(), E
 fn address(interface: u32, ip: Ipv4Addr) -> Vec<u8> {
     [&[AF_INET, 32, 0, RT_SCOPE_HOST][..], &interface.to_ne_bytes(), &attribute(IFA_LOCAL, &ip.octets())]
         .concat()
+}
+
+/// Gives an interface an address that other hosts can use, for so many seconds. 0 removes it. Blocks.
+pub(crate) fn lend(interface: u32, ip: Ipv4Addr, seconds: u32) -> Result<(), Errno> {
+    let (socket, mut body) = (netlink::open()?, address(interface, ip));
+    if seconds == 0 {
+        return request(&socket, RTM_DELADDR, 0, &body, Errno::ADDRNOTAVAIL);
+    }
+    body[3] = RT_SCOPE_UNIVERSE;
+    body.extend(attribute(IFA_CACHEINFO, [seconds, seconds, 0, 0].map(u32::to_ne_bytes).as_flattened()));
+    request(&socket, RTM_NEWADDR, NLM_F_CREATE_REPLACE, &body, Errno::EXIST)
 }

@@ -11,50 +11,49 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::budget::Budget;
 use crate::dns::Resolver;
 use crate::firewall::Firewall;
 use crate::header::{self, Ends, Parsed};
+use crate::http::Http;
 use crate::relay;
 use crate::router::{Opening, Router, Upstream};
 use crate::table::{Purpose, SERVICE_ADDRESSES, SIDE_PORT};
 
-/// Most connections at a time. Further ones are reset.
-const CONNECTIONS_MAX: u64 = 100_000;
-/// Two sockets, and room for pipes, listeners and the node's calls.
-const FILES_PER_CONNECTION: u64 = 3;
 /// How long a balancer has for its header. Without one, a server that speaks first is this late.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What all connections share.
-#[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) router: Router,
+    pub(crate) router: Arc<Router>,
+    pub(crate) http: Arc<Http>,
     pub(crate) resolver: Resolver,
     pub(crate) firewall: Arc<Firewall>,
     /// Closed once the process takes no new connections.
     pub(crate) connections: TaskTracker,
     /// Resets all connections and stops all tasks.
     pub(crate) abort: CancellationToken,
-    connections_max: usize,
+    budget: Budget,
 }
 
 impl Shared {
-    pub(crate) fn new(file_limit: u64, abort: CancellationToken) -> Arc<Self> {
-        let connections_max = CONNECTIONS_MAX.min(file_limit / FILES_PER_CONNECTION) as usize;
-        let (router, resolver, connections) = (Router::new(), Resolver::new(), TaskTracker::new());
-        Arc::new(Self { router, resolver, firewall: Arc::default(), connections, abort, connections_max })
+    pub(crate) fn new(file_limit: u64, abort: CancellationToken) -> std::io::Result<Arc<Self>> {
+        let budget = Budget::new(file_limit);
+        let (router, resolver, connections) =
+            (Arc::new(Router::new()), Resolver::new(), budget.connections.clone());
+        let http = Http::new(router.clone(), budget.clone(), abort.clone())?;
+        Ok(Arc::new(Self { router, http, resolver, firewall: Arc::default(), connections, abort, budget }))
     }
 
     /// A sentence for the operator if new connections are reset.
     pub(crate) fn overload(&self) -> Option<String> {
-        let limit = self.connections_max;
-        (self.connections.len() >= limit)
-            .then(|| format!("the proxy has reached its limit of {limit} connections"))
+        let limit = self.connections.len();
+        self.budget.is_spent().then(|| format!("the proxy has reached its limit of {limit} connections"))
     }
 
     /// Runs `work` as one connection, or drops it if there are too many.
     pub(crate) fn start(&self, work: impl Future + Send + 'static) {
-        if self.connections.len() < self.connections_max {
+        if !self.budget.is_spent() {
             // Boxed, because each future that wraps it would otherwise store it again.
             let work = self.abort.clone().run_until_cancelled_owned(Box::pin(work));
             let token = self.connections.token();
@@ -83,17 +82,25 @@ impl Shared {
         let (bind, purpose) = table.purpose(client, ends.destination)?;
         let is_public = bind.is_wildcard() && !client.is_loopback();
         let (purpose, is_balancer) = (purpose.clone(), table.is_balancer(client));
+        let is_https = bind.port == table.sites.ingress.https_port;
         drop(table);
         let mut first = Vec::new();
         let target = match purpose {
             Purpose::Dns => return self.resolver.serve_tcp(stream, client, &self.router).await,
+            Purpose::Web(_) => {
+                if is_balancer {
+                    ends = read_header(&mut stream, &mut first).await?.unwrap_or(ends);
+                }
+                let _counted = self.budget.web_clients.token();
+                return Box::pin(self.http.serve_client(stream, first, ends, is_https)).await;
+            }
             Purpose::Published(target) if is_balancer => {
                 ends = read_header(&mut stream, &mut first).await?.unwrap_or(ends);
                 target
             }
             Purpose::Published(target) | Purpose::Exposed(target) => target,
         };
-        let opening = Opening { target, ends, is_public };
+        let opening = Opening { target, ends, is_public, http: None, is_for_canary: false };
         match self.router.connect(&opening).await? {
             Upstream::Local(backend, _counted) => {
                 relay::local(stream, backend, [header_for(&opening), first].concat()).await;
@@ -113,6 +120,9 @@ impl Shared {
         let Ok(opening) = serde_json::from_slice::<Opening>(&opening) else {
             return self.router.tunnel()?.serve_detour(incoming, &opening).await;
         };
+        if opening.http.is_some() {
+            return Box::pin(self.http.serve_peer(incoming, opening)).await;
+        }
         let Some(Upstream::Local(backend, _counted)) = self.router.connect_forwarded(&opening).await else {
             incoming.refuse().await;
             return None;

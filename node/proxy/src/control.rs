@@ -4,6 +4,7 @@
 //! JSON. A connection carries one request. Unknown fields are ignored, so additions with defaults
 //! need no new version.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -83,6 +84,8 @@ pub(crate) enum Request {
     Succeed,
     /// Answered with a boolean. Since release 0.16.0.
     Probe(SocketAddr),
+    /// Certificates with their keys, by hash. Answered with `null`. Since release 0.19.0.
+    Store(BTreeMap<String, String>),
 }
 
 /// Gives the proxy in `folder` its routes, and returns its state. If nothing has changed, the proxy
@@ -119,6 +122,14 @@ pub async fn port_user(folder: &Path, port: u16) -> Result<Option<String>, Error
 /// As for [`apply`].
 pub async fn probe(folder: &Path, address: SocketAddr) -> Result<bool, Error> {
     call(folder, &Request::Probe(address)).await
+}
+
+/// Gives the proxy in `folder` certificates that its status has asked for, each with its key.
+///
+/// # Errors
+/// As for [`apply`].
+pub async fn store(folder: &Path, by_hash: BTreeMap<String, String>) -> Result<(), Error> {
+    call(folder, &Request::Store(by_hash)).await
 }
 
 async fn call<T: DeserializeOwned>(folder: &Path, request: &Request) -> Result<T, Error> {

@@ -21,7 +21,7 @@ struct Saved<L> {
     list: L,
 }
 
-fn private_file(path: &Path) -> io::Result<File> {
+pub(crate) fn private_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
@@ -72,6 +72,7 @@ pub(crate) fn load(folder: &Path) -> Option<List> {
         for service in &mut list.routes.services {
             service.backends.clear();
             service.address = None;
+            service.canary = None;
         }
     }
     Some(list)

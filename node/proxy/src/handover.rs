@@ -129,7 +129,7 @@ fn receive_files(stream: &UnixStream, expected: usize) -> io::Result<Vec<OwnedFd
 pub(crate) struct Predecessor {
     calls: mpsc::Sender<(List, oneshot::Sender<Status>)>,
     /// From its last answer.
-    connections: BTreeMap<String, u32>,
+    last: Status,
     pub(crate) gone: CancellationToken,
 }
 
@@ -152,7 +152,7 @@ impl Predecessor {
         };
         let pass_on = gone.clone().run_until_cancelled_owned(pass_on);
         Runtime::run_worker("predecessor", async { pass_on.await.flatten().unwrap_or(()) });
-        Self { calls, connections: BTreeMap::new(), gone }
+        Self { calls, last: Status::default(), gone }
     }
 
     /// Passes `list` on, and adds the old process's connections to `status`.
@@ -161,11 +161,14 @@ impl Predecessor {
         // If the queue is full, `answer` fails at once.
         let _ = self.calls.try_send((list.clone(), reply));
         match Runtime::timeout(PREDECESSOR_TIMEOUT, answer).await {
-            Ok(Ok(theirs)) => self.connections = theirs.connections,
+            Ok(Ok(theirs)) => self.last = theirs,
             _ if self.gone.is_cancelled() => return,
             _ => status.problems.push("the proxy process from before the update does not answer".into()),
         }
-        for (container, count) in &self.connections {
+        for (container, load) in &self.last.web.containers {
+            status.web.containers.entry(container.clone()).or_default().in_flight += load.in_flight;
+        }
+        for (container, count) in &self.last.connections {
             *status.connections.entry(container.clone()).or_default() += count;
         }
     }

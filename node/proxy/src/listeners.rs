@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::Shared;
 use crate::port_users::{self, Protocol};
-use crate::routes::Status;
+use crate::routes::{Conflict, Status};
 use crate::sockets;
 use crate::table::{Bind, Purpose, Table};
 
@@ -78,7 +78,8 @@ impl Listeners {
     pub(crate) async fn open(&mut self, wanted: &BTreeSet<Bind>, table: &Table, shared: &Arc<Shared>) {
         let mut errors = Vec::new();
         for &bind in wanted {
-            let is_published = matches!(table.listeners.get(&bind), Some(Purpose::Published(_)));
+            let is_published =
+                matches!(table.listeners.get(&bind), Some(Purpose::Published(_) | Purpose::Web(_)));
             if self.open.contains_key(&bind) {
                 continue;
             }
@@ -149,10 +150,23 @@ impl Listeners {
 
     /// Adds the listeners that are missing.
     pub(crate) fn report(&self, table: &Table, status: &mut Status) {
+        let web = self.open.keys().filter(|bind| matches!(table.listeners.get(bind), Some(Purpose::Web(_))));
+        status.web.listens = web.count() == 2;
         for (bind, Failure { why, .. }) in &self.failed {
             match table.listeners.get(bind) {
                 Some(Purpose::Published(target)) => {
                     status.conflicts.push(target.conflict(bind.port, why.clone()))
+                }
+                Some(Purpose::Web(target)) => {
+                    let by_project = BTreeMap::from_iter(
+                        table.sites.all().map(|it| (it.project.clone(), it.service.clone())),
+                    );
+                    let conflict = |(project, service)| Conflict {
+                        project,
+                        service,
+                        ..target.conflict(bind.port, why.clone())
+                    };
+                    status.conflicts.extend(by_project.into_iter().map(conflict));
                 }
                 Some(Purpose::Exposed(target)) => status.name_problems.push(format!(
                     "the name {}.{} does not lead to port {} of its service: {why}",

@@ -17,13 +17,19 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::header::Ends;
+use crate::refusals::Refusals;
+use crate::routes::PortCaveat;
 use crate::sockets;
 use crate::sources::{Way, ways};
-use crate::table::{Table, Target};
+use crate::table::{Service, Table, Target};
+use crate::traffic::{Flight, Loads};
+use crate::web::{Load, Protocol};
 
 /// How long a connection waits for a container. A failover takes up to 5 s, and a connection from
 /// its first moment should see its end.
 const WAIT_MAX: Duration = Duration::from_secs(8);
+/// Then a request goes to the old version.
+const CANARY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The node names a container only after it has started, and may have asked. So this many queries
 /// and connections of unknown clients wait for this long.
 const STRANGERS_MAX: usize = 128;
@@ -49,6 +55,28 @@ pub(crate) struct Opening {
     /// It has come from another machine to a listener on all addresses.
     #[serde(default)]
     pub(crate) is_public: bool,
+    /// It carries requests, which the container's proxy reads. Since release 0.19.0.
+    #[serde(default)]
+    pub(crate) http: Option<Protocol>,
+    #[serde(default)]
+    pub(crate) is_for_canary: bool,
+}
+
+impl Opening {
+    fn service<'a>(&self, table: &'a Table) -> Option<&'a Service> {
+        let service = table.service(&self.target)?;
+        if self.is_for_canary { service.canary.as_ref().map(|(_, it)| &**it) } else { Some(service) }
+    }
+}
+
+/// Which candidates a request may get.
+#[derive(Default)]
+pub(crate) struct Choice {
+    /// It has come from another proxy, so it stays on this host.
+    pub(crate) is_forwarded: bool,
+    pub(crate) first: Option<Candidate>,
+    /// It has just failed, so the others come before it.
+    pub(crate) last: Option<Candidate>,
 }
 
 /// A way to a container, on which nothing has been sent.
@@ -62,6 +90,12 @@ pub(crate) enum Upstream<'a> {
 #[derive(Debug)]
 pub(crate) struct Counted<'a>(&'a Router, String);
 
+impl Counted<'_> {
+    pub(crate) fn begin_request(&self) -> Flight {
+        self.0.state.lock().loads.begin(&self.1)
+    }
+}
+
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
         let connections = &mut self.0.state.lock().connections;
@@ -73,7 +107,7 @@ impl Drop for Counted<'_> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Candidate {
+pub(crate) enum Candidate {
     Container(String),
     Node(u64),
 }
@@ -92,6 +126,8 @@ struct State {
     table: Arc<Table>,
     tunnel: Option<Arc<Tunnel>>,
     connections: BTreeMap<String, u32>,
+    loads: Loads,
+    refusals: Refusals,
     /// When a connection last found no free port, and to where.
     shortage: Option<(Instant, SocketAddr)>,
 }
@@ -104,11 +140,13 @@ struct Attempts<'a> {
     /// The candidates of this round.
     tried: BTreeSet<Candidate>,
     turn: Option<usize>,
+    first: Option<Candidate>,
 }
 
 impl<'a> Attempts<'a> {
     fn is_new(&self, candidate: &Candidate) -> bool {
-        !self.running.contains(candidate) && !self.tried.contains(candidate)
+        let is_due = self.first.as_ref().is_none_or(|first| first == candidate);
+        is_due && !self.running.contains(candidate) && !self.tried.contains(candidate)
     }
 
     fn start(
@@ -193,23 +231,82 @@ impl Router {
 
     /// Connects a client of this host. Waits up to [`WAIT_MAX`] for a container.
     pub(crate) async fn connect<'a>(&'a self, opening: &'a Opening) -> Option<Upstream<'a>> {
-        Runtime::timeout(WAIT_MAX, self.search(opening, false)).await.ok()?
+        Some(self.connect_by(opening, Choice::default()).await?.1)
     }
 
     /// Connects a client of another proxy. Tries each container of this host once.
     pub(crate) async fn connect_forwarded<'a>(&'a self, opening: &'a Opening) -> Option<Upstream<'a>> {
-        Runtime::timeout(WAIT_MAX, self.search(opening, true)).await.ok()?
+        Some(self.connect_by(opening, Choice { is_forwarded: true, ..Choice::default() }).await?.1)
     }
 
-    async fn search<'a>(&'a self, opening: &'a Opening, is_forwarded: bool) -> Option<Upstream<'a>> {
-        let (mut attempts, mut permit) = (Attempts::default(), None);
+    pub(crate) async fn connect_by<'a>(
+        &'a self,
+        opening: &'a Opening,
+        choice: Choice,
+    ) -> Option<(Candidate, Upstream<'a>)> {
+        let limit = if opening.is_for_canary { CANARY_WAIT_MAX } else { WAIT_MAX };
+        Runtime::timeout(limit, self.search(opening, choice)).await.ok()?
+    }
+
+    /// Whose turn a request is: all containers have one, on whichever host. One of this host is busy
+    /// from now on.
+    pub(crate) fn choose(
+        &self,
+        opening: &Opening,
+        is_forwarded: bool,
+    ) -> Option<(Candidate, Option<Flight>)> {
+        let State { table, tunnel, loads, .. } = &mut *self.state.lock();
+        let service = opening.service(table)?;
+        let (local, remote) = (&service.backends, if is_forwarded { &[][..] } else { &service.shares });
+        let count = local.len() + remote.len();
+        (0..count).map(|_| service.turn.fetch_add(1, Relaxed) % count).find_map(|turn| {
+            match local.get(turn) {
+                Some(backend) => {
+                    Some((Candidate::Container(backend.id.clone()), Some(loads.begin(&backend.id))))
+                }
+                None => {
+                    let node = remote[turn - local.len()];
+                    tunnel.as_ref()?.is_responsive(node).then_some((Candidate::Node(node), None))
+                }
+            }
+        })
+    }
+
+    pub(crate) fn refusals(&self) -> Vec<PortCaveat> {
+        let State { table, refusals, .. } = &mut *self.state.lock();
+        refusals.caveats(table)
+    }
+
+    pub(crate) fn loads(&self) -> BTreeMap<String, Load> {
+        let State { table, loads, .. } = &mut *self.state.lock();
+        loads.read(|id| table.containers.contains(id))
+    }
+
+    /// Resolves when a container is no longer in the routes.
+    pub(crate) async fn until_withdrawn(&self, container: &str) {
+        while let changed = self.changed.notified()
+            && self.table().containers.contains(container)
+        {
+            changed.await;
+        }
+    }
+
+    async fn search<'a>(&'a self, opening: &'a Opening, choice: Choice) -> Option<(Candidate, Upstream<'a>)> {
+        let Choice { is_forwarded, first, last } = choice;
+        // `choose` has taken the turn of a request.
+        let turn = first.as_ref().map(|_| Runtime::random_u64() as usize);
+        let mut attempts = Attempts { first, turn, tried: last.into_iter().collect(), ..Attempts::default() };
+        let (has_one_round, mut permit) = (is_forwarded || opening.is_for_canary, None);
         loop {
             let changed = self.changed.notified();
             let has_started = self.start_next(opening, is_forwarded, &mut attempts).is_some();
+            if attempts.first.take().is_some() && !has_started {
+                continue;
+            }
             let mut pause = NEXT_ATTEMPT_AFTER;
-            if !has_started && is_forwarded && attempts.running.is_empty() {
+            if !has_started && has_one_round && attempts.running.is_empty() {
                 return None;
-            } else if !has_started && !is_forwarded {
+            } else if !has_started && !has_one_round {
                 if permit.is_none() {
                     permit = Some(self.waiting.try_acquire().ok()?);
                 }
@@ -219,8 +316,8 @@ impl Router {
             let is_round_over = tokio::select! {
                 biased;
                 Some((candidate, upstream)) = attempts.futures.next() => {
-                    if upstream.is_some() {
-                        return upstream;
+                    if let Some(upstream) = upstream {
+                        return Some((candidate, upstream));
                     }
                     attempts.running.remove(&candidate);
                     false
@@ -228,7 +325,7 @@ impl Router {
                 () = changed => true,
                 () = Runtime::sleep(pause) => !has_started,
             };
-            if is_round_over && !is_forwarded {
+            if is_round_over && !has_one_round {
                 attempts.tried.clear();
             }
         }
@@ -243,7 +340,7 @@ impl Router {
     ) -> Option<()> {
         let mut state = self.state.lock();
         let table = state.table.clone();
-        let service = table.service(&opening.target)?;
+        let service = opening.service(&table)?;
         if opening.is_public && service.private_ports.contains(&opening.target.port) {
             return None;
         }
@@ -254,9 +351,21 @@ impl Router {
             *state.connections.entry(backend.id.clone()).or_default() += 1;
             drop(state);
             let counted = Counted(self, backend.id.clone());
-            let ways = ways(&table, backend, &opening.target, opening.ends);
+            // The clients of a pooled connection differ, so headers name them.
+            let ways = match opening.http {
+                Some(_) => vec![(None, backend.address(opening.target.port))],
+                None => ways(&table, backend, &opening.target, opening.ends),
+            };
+            let port = backend.address(opening.target.port).port();
             attempts.start(candidate, async move {
-                Some(Upstream::Local(self.connect_container(ways).await?, counted))
+                let stream = self.connect_container(ways).await;
+                if opening.http.is_some() {
+                    self.state.lock().refusals.note(&counted.1, &opening.target, port, stream.is_none());
+                }
+                if stream.is_none() && opening.is_for_canary {
+                    counted.begin_request().fail();
+                }
+                Some(Upstream::Local(stream?, counted))
             });
             return Some(());
         }
@@ -287,7 +396,13 @@ mod tests {
     fn opening(service: &str, port: u16) -> Opening {
         let target = Target { project: "shop".into(), service: service.into(), port, proxy_protocol: true };
         let client = "[2001:db8::1]:4000".parse().unwrap();
-        Opening { target, ends: Ends { client, destination: ([192, 0, 2, 1], 80).into() }, is_public: true }
+        Opening {
+            http: Default::default(),
+            is_for_canary: Default::default(),
+            target,
+            ends: Ends { client, destination: ([192, 0, 2, 1], 80).into() },
+            is_public: true,
+        }
     }
 
     #[tokio::test]

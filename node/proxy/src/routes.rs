@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::web::{Ingress, Route, WebStatus};
+
 /// Everything that a proxy must know. Each one replaces the one before.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -30,6 +32,7 @@ pub struct Routes {
     pub is_transparent: bool,
     /// The proxy may lead the ports of service addresses to another one, so that they stay free.
     pub frees_ports: bool,
+    pub ingress: Ingress,
 }
 
 /// The stable addresses of names on the bridges of this host. The kernel forwards them, with all
@@ -74,6 +77,20 @@ pub struct ServiceRoutes {
     pub nodes: Vec<u64>,
     /// `None` before release 0.17.0: all containers may use its names and its address.
     pub walls: Option<Walls>,
+    pub routes: Vec<Route>,
+    /// The same as `nodes`, with each node once for each of its containers.
+    pub shares: Vec<u64>,
+    pub canary: Option<Canary>,
+}
+
+/// The first container of a new version. It only gets requests by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// Of the clients' connections.
+    pub percent: u8,
+    /// It is on this host, or on another one.
+    pub backend: Option<Backend>,
+    pub node: Option<u64>,
 }
 
 /// Who may use the names and the address of a service.
@@ -122,6 +139,17 @@ pub struct Backend {
     /// `None`: its replies to other machines do not pass through this host.
     #[serde(default)]
     pub way_back: Option<WayBack>,
+    /// The TCP port of its image, if that has only one.
+    #[serde(default)]
+    pub only_port: Option<u16>,
+}
+
+impl Backend {
+    /// `port` 0: its only one.
+    pub(crate) fn address(&self, port: u16) -> SocketAddr {
+        let port = self.only_port.filter(|_| port == 0).unwrap_or(port);
+        self.ports.get(&port).copied().unwrap_or(SocketAddr::new(self.ip, port))
+    }
 }
 
 /// Of a container whose default route leads to this host.
@@ -169,6 +197,7 @@ pub struct Status {
     /// The peers that it has not reached directly for 3 s, each with whether a detour works.
     pub broken_ways: BTreeMap<u64, bool>,
     pub caveats: Vec<PortCaveat>,
+    pub web: WebStatus,
 }
 
 /// A published port that a host serves, but not as its user may expect.
@@ -192,6 +221,8 @@ pub enum Caveat {
     Private(IpAddr),
     /// A container sees the bridge's gateway as its client, for this reason.
     HidesClients(String),
+    /// It is that of a route, and a container of this service does not listen on it.
+    Refused(String),
 }
 
 /// The [`Conflict::why`] of a port that is published on the address of another host.

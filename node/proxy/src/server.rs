@@ -14,10 +14,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
+use crate::certificates::Certificates;
 use crate::connection::Shared;
 use crate::control::{self, List, Request, in_time};
 use crate::error::Error;
 use crate::firewall::PortRules;
+use crate::float::FloatingAddress;
 use crate::flows::Flows;
 use crate::forwarder::Forwarder;
 use crate::handover::{self, Inheritance, Predecessor, Role};
@@ -26,8 +28,10 @@ use crate::port_users::port_user;
 use crate::redirects::{self, Redirects};
 use crate::replies::Replies;
 use crate::routes::{Forwarding, Routes, Status};
+use crate::sites::Sites;
 use crate::table::{Bind, DNS_PORT, SIDE_PORT, Table};
 use crate::udp::{DnsSockets, TunnelSocket};
+use crate::web::WebStatus;
 use crate::{folder, sockets};
 
 /// How often a proxy retries what has failed, and reads `resolv.conf`, if the node does not call.
@@ -56,20 +60,22 @@ pub struct Options {
 pub async fn serve(options: Options, stop: CancellationToken) -> Result<(), Error> {
     let abort = stop.child_token();
     let _abort = abort.clone().drop_guard();
-    let shared = Shared::new(sockets::raise_file_limit(), abort);
+    let shared = Shared::new(sockets::raise_file_limit(), abort)?;
     let Some(inheritance) = stop.run_until_cancelled(acquire(&options.folder)).await else { return Ok(()) };
-    let (mut server, claim) = Server::new(options.folder, shared.clone(), inheritance?).await?;
+    let (mut server, claim) = Server::new(options.folder.clone(), shared.clone(), inheritance?).await?;
     let tasks = Runtime::tasks();
     let result = tokio::select! {
         biased;
         () = stop.cancelled() => Ok(()),
         failure = tasks.failed() => Err(Error::Failed(failure)),
         () = server.run(claim) => Ok(()),
+        never = shared.http.tend(&options.folder) => never,
     };
     shared.abort.cancel();
     server.stop_listening().await;
     server.tunnel.close(&shared).await;
     shared.connections.wait().await;
+    shared.http.log.flush(&options.folder).await;
     result
 }
 
@@ -105,6 +111,8 @@ struct Server {
     is_saved: bool,
     addresses: Addresses,
     flows: Flows,
+    certificates: Certificates,
+    float: FloatingAddress,
     forwarder: Forwarder,
     redirects: Redirects,
     replies: Replies,
@@ -136,6 +144,8 @@ impl Server {
         let mut server = Self {
             addresses: Addresses::new(addresses.collect()),
             flows: Flows::default(),
+            certificates: Certificates::load(&folder).await,
+            float: FloatingAddress::default(),
             forwarder: Forwarder::new(&folder, routes.forwarding.clone()),
             redirects: Redirects::new(&folder, routes.frees_ports),
             replies: Replies::new(&folder),
@@ -156,6 +166,7 @@ impl Server {
             server.tunnel.adopt(socket, packets);
         }
         server.set_table(&routes).await;
+        server.certificates.serve(&routes.ingress.certificates, &server.shared.http.tls).await;
         if let Some(list) = &server.list {
             let _ = server.shared.resolver.set_upstreams(&list.setup.upstreams);
         }
@@ -242,6 +253,11 @@ impl Server {
                         let _ = in_time(control::send(&mut stream, &answers)).await;
                     });
                 }
+                Request::Store(files) => {
+                    self.certificates.add(files);
+                    self.reconcile(false).await;
+                    let _ = in_time(control::send(&mut stream, &())).await;
+                }
                 Request::ShutDown => {
                     self.shut_down(claim).await;
                     let _ = in_time(control::send(&mut stream, &())).await;
@@ -287,6 +303,7 @@ impl Server {
             list.routes.forwarding.clone_from(&last.routes.forwarding);
             list.routes.default_ip = last.routes.default_ip;
         }
+        self.list.iter().for_each(|last| list.routes.ingress.prefer(&last.routes.ingress));
         if self.list.as_ref() != Some(&list) {
             // Peers first: the new table wakes connections that ask for them.
             self.tunnel.set_peers(&list);
@@ -298,6 +315,7 @@ impl Server {
     /// The rules for the replies come first, so that no connection hides its client meanwhile.
     async fn set_table(&mut self, routes: &Routes) {
         let mut table = Table::new(routes);
+        table.add_sites(Sites::new(routes, &self.shared.router.table().sites));
         let failure = self.replies.keep(table.is_transparent, false).await.err();
         table.is_transparent &= failure.is_none();
         let is_off = || (!routes.is_transparent).then(|| "the setting `proxy.transparent` is off".to_owned());
@@ -328,6 +346,8 @@ impl Server {
         problems.extend(self.addresses.collision(&table.addresses).await);
         let has_addresses = addresses.is_ok() && !table.addresses.is_empty();
         let mut name_problems = Vec::from_iter(addresses.err());
+        self.certificates.serve(&list.routes.ingress.certificates, &shared.http.tls).await;
+        problems.extend(self.certificates.problem.clone());
         let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
         self.listeners.open(&binds, &table, &shared).await;
         if has_addresses {
@@ -344,6 +364,7 @@ impl Server {
         }
         self.listeners.retain(&binds).await;
         self.flows.update(&list.routes.udp_ports);
+        problems.extend(self.float.set(list.routes.ingress.float, verifies).await.err());
         if !self.is_saved {
             let path = self.folder.clone();
             // An older list would name containers that are gone.
@@ -398,7 +419,16 @@ impl Server {
             name_problems: self.name_problems.clone(),
             forwards: self.forwarder.works(),
             broken_ways: self.shared.router.tunnel().map(|it| it.broken_ways()).unwrap_or_default(),
-            caveats: [self.port_rules.review(&table), table.caveats.clone()].concat(),
+            caveats: [self.port_rules.review(&table), table.caveats.clone(), self.shared.router.refusals()]
+                .concat(),
+            web: WebStatus {
+                listens: false,
+                missing: self.certificates.missing(&table.sites.ingress.certificates),
+                can_hold: self.float.can_hold(),
+                containers: self.shared.router.loads(),
+                traffic: table.sites.traffic(),
+                dropped_lines: self.shared.http.log.dropped(),
+            },
         };
         status.problems.extend(self.shared.overload().into_iter().chain(self.shared.router.shortage()));
         status.caveats.extend(table.hidden_clients(self.hides_clients.as_deref()));
@@ -429,6 +459,8 @@ impl Server {
         if let Err(problem) = addresses.and(self.forwarder.set(&Forwarding::default(), false).await) {
             tracing::warn!("{problem}");
         }
+        let _ = self.float.set(None, false).await;
+        self.certificates.serve(&Default::default(), &self.shared.http.tls).await;
         folder::forget_list(&self.folder);
         let _ = std::fs::remove_file(self.folder.join(control::SOCKET));
         drop(claim);
@@ -438,6 +470,7 @@ impl Server {
         self.listeners.close().await;
         self.dns.retain(None).await;
         self.shared.connections.close();
+        self.shared.http.retire();
     }
 }
 

@@ -7,8 +7,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use nix::sys::socket::setsockopt;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::sys::socket::sockopt::{IpBindAddressNoPort, IpTransparent, Mark};
+use nix::sys::socket::{LinkAddr, setsockopt};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -61,7 +62,12 @@ fn tcp_socket(ip: IpAddr) -> Result<OwnedFd, Errno> {
 
 /// Closes `stream` without a reset.
 pub(crate) fn close(stream: TcpStream) {
-    let _ = sockopt::set_socket_linger(&stream, None);
+    end_gently(&stream);
+}
+
+/// For a protocol that tells by itself whether data is missing.
+pub(crate) fn end_gently(stream: &TcpStream) {
+    let _ = sockopt::set_socket_linger(stream, None);
 }
 
 /// Connects to a container, from any address if the proxy has `CAP_NET_ADMIN`.
@@ -140,6 +146,12 @@ pub(crate) fn enlarge_buffers(socket: &impl AsFd) {
         .or_else(|_| sockopt::set_socket_recv_buffer_size(socket, PACKET_BUFFER_BYTES));
     let _ = sockopt::set_socket_send_buffer_size_force(socket, PACKET_BUFFER_BYTES)
         .or_else(|_| sockopt::set_socket_send_buffer_size(socket, PACKET_BUFFER_BYTES));
+}
+
+/// The link of an interface, and its hardware address.
+pub(crate) fn link_of(name: &str) -> io::Result<(LinkAddr, [u8; 6])> {
+    let link = |it: InterfaceAddress| it.address?.as_link_addr().and_then(|link| Some((*link, link.addr()?)));
+    getifaddrs()?.filter(|it| it.interface_name == name).find_map(link).ok_or(io::ErrorKind::NotFound.into())
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub(crate) type Way = (Option<IpAddr>, SocketAddr);
 /// The ways to try, one after the other. If a client must be shown, none of them hides it.
 pub(crate) fn ways(table: &Table, backend: &Backend, target: &Target, ends: Ends) -> Vec<Way> {
     let (client, port) = (ends.client.ip().to_canonical(), target.port);
-    let address = backend.ports.get(&port).copied().unwrap_or(SocketAddr::new(backend.ip, port));
+    let address = backend.address(port);
     let Some(way_back) = backend.way_back.as_ref().filter(|_| table.is_transparent) else {
         return vec![(None, address)];
     };
@@ -70,7 +70,13 @@ mod tests {
         let mut table = Table::default();
         table.is_transparent = true;
         let way_back = Some(WayBack { subnets: vec!["172.18.0.0/22".into()], ipv6: None });
-        let backend = Backend { id: "a".into(), ip: [172, 18, 0, 2].into(), ports: [].into(), way_back };
+        let backend = Backend {
+            id: "a".into(),
+            ip: [172, 18, 0, 2].into(),
+            ports: [].into(),
+            way_back,
+            only_port: None,
+        };
         let target = Target { project: "shop".into(), service: "web".into(), port: 80, proxy_protocol };
         let ends = Ends { client: (client, 4000).into(), destination: (destination, 80).into() };
         ways(&table, &backend, &target, ends).into_iter().map(|(source, _)| source).collect()

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reach::{Origin, Reach};
 use crate::routes::{Backend, Caveat, Conflict, PortCaveat, Routes, ServiceRoutes};
+use crate::sites::Sites;
 use crate::subnet::Subnet;
 
 /// The DNS server of containers, on every host. It exists while any service has an address.
@@ -44,7 +45,7 @@ impl fmt::Display for Bind {
 }
 
 /// A port of a service's containers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) project: String,
     pub(crate) service: String,
@@ -67,10 +68,12 @@ impl Target {
 pub(crate) enum Purpose {
     Published(Target),
     Exposed(Target),
+    /// Requests by host name. Reports about the port name this service.
+    Web(Target),
     Dns,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Service {
     /// The ports that other proxies may ask for.
     ports: BTreeSet<u16>,
@@ -80,6 +83,9 @@ pub(crate) struct Service {
     pub(crate) nodes: Vec<u64>,
     /// Counts connections, for round robin.
     pub(crate) turn: AtomicUsize,
+    pub(crate) shares: Vec<u64>,
+    /// With its percent of the clients.
+    pub(crate) canary: Option<(u8, Box<Service>)>,
 }
 
 #[derive(Debug, Default)]
@@ -98,6 +104,9 @@ pub(crate) struct Table {
     /// By project and name.
     services: BTreeMap<String, BTreeMap<String, Service>>,
     pub(crate) reach: Reach,
+    pub(crate) sites: Sites,
+    /// The ids of the containers that get connections or requests.
+    pub(crate) containers: BTreeSet<String>,
     balancers: Vec<Subnet>,
 }
 
@@ -129,19 +138,23 @@ impl Table {
 
     /// The published ports whose clients can be other machines.
     fn outer_listeners(&self) -> impl Iterator<Item = (Bind, &Target)> {
-        self.published().filter(|(bind, _)| !bind.is_loopback() || !self.balancers.is_empty())
+        let relayed = self.published().filter(|(bind, _)| !matches!(self.listeners[bind], Purpose::Web(_)));
+        relayed.filter(|(bind, _)| !bind.is_loopback() || !self.balancers.is_empty())
     }
 
     pub(crate) fn published(&self) -> impl Iterator<Item = (Bind, &Target)> {
         self.listeners.iter().filter_map(|(bind, purpose)| match purpose {
-            Purpose::Published(target) => Some((*bind, target)),
+            Purpose::Published(target) | Purpose::Web(target) => Some((*bind, target)),
             Purpose::Exposed(_) | Purpose::Dns => None,
         })
     }
 
     /// The ports of service addresses, and that of DNS.
     pub(crate) fn inner_listeners(&self) -> impl Iterator<Item = Bind> {
-        self.listeners.iter().filter(|(_, it)| !matches!(it, Purpose::Published(_))).map(|(bind, _)| *bind)
+        self.listeners
+            .iter()
+            .filter(|(_, it)| matches!(it, Purpose::Exposed(_) | Purpose::Dns))
+            .map(|(bind, _)| *bind)
     }
 
     /// The ports at which a container of this host does not see its clients. `general`: why none does.
@@ -182,8 +195,51 @@ impl Table {
         }
         let ports = routes.published.iter().map(|port| port.target).chain(routes.exposed.clone()).collect();
         let (backends, nodes) = (routes.backends.clone(), routes.nodes.clone());
-        let service = Service { ports, private_ports, backends, nodes, turn: AtomicUsize::new(0) };
+        let canary = routes.canary.clone().map(|it| {
+            let (backends, nodes) = (Vec::from_iter(it.backend), Vec::from_iter(it.node));
+            (it.percent, Box::new(Service { backends, shares: nodes.clone(), nodes, ..Service::default() }))
+        });
+        let all = backends.iter().chain(canary.iter().flat_map(|(_, it)| &it.backends));
+        self.containers.extend(all.map(|backend| backend.id.clone()));
+        let service = Service {
+            ports,
+            private_ports,
+            backends,
+            nodes,
+            turn: AtomicUsize::new(0),
+            shares: routes.shares.clone(),
+            canary,
+        };
         self.services.entry(routes.project.clone()).or_default().insert(routes.name.clone(), service);
+    }
+
+    /// Listens for requests by host name, if there is a route.
+    pub(crate) fn add_sites(&mut self, sites: Sites) {
+        for site in sites.all() {
+            let gate = site.route.forward_auth.iter().map(|it| (&it.project, &it.service, it.port));
+            for (project, name, port) in gate.chain([(&site.project, &site.service, site.route.port)]) {
+                let service = self.services.get_mut(project).and_then(|all| all.get_mut(name));
+                service.into_iter().for_each(|it| _ = it.ports.insert(port));
+            }
+        }
+        for port in [sites.ingress.http_port, sites.ingress.https_port] {
+            let Some(first) = sites.all().next() else { break };
+            let target = Target {
+                project: first.project.clone(),
+                service: first.service.clone(),
+                port,
+                proxy_protocol: false,
+            };
+            let purpose = self
+                .listeners
+                .entry(Bind { port, ip: sites.ingress.ip })
+                .or_insert(Purpose::Web(target.clone()));
+            if let Purpose::Published(other) = purpose {
+                self.conflicts
+                    .push(target.conflict(port, format!("it is published by the project {}", other.project)));
+            }
+        }
+        self.sites = sites;
     }
 
     fn add_address(&mut self, routes: &ServiceRoutes) {

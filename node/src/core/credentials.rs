@@ -152,6 +152,9 @@ pub(crate) fn keep_sealed(state: &ControlState, services: &mut [Service], projec
 /// The name under which the URLs of receivers are encrypted. No secret can have it.
 pub(crate) const RECEIVER_URL: &str = "\0receiver";
 
+/// The same for the keys of certificates and of the ACME account.
+pub(crate) const SITE_KEY: &str = "\0site";
+
 /// The command that encrypts an item with the present data key. `None`: it needs none.
 pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationCommand> {
     let (_, key) = state.data_key()?;

@@ -46,6 +46,11 @@ families! {
     RUN_COPIES_WANTED Gauge true "longshore_run_copies_wanted" "Copies that a run should have; told by the leader of its group, so use max by (run)";
     RUN_COPIES_RUNNING Gauge true "longshore_run_copies_running" "Copies of a run that are up; told by the leader of its group, so use max by (run)";
     RUN_SCALE_BLIND Gauge true "longshore_run_scale_blind" "1 if too much of the load of a run is unknown to scale it; told by the leader of its group";
+    HTTP_REQUESTS Counter false "longshore_http_requests" "Requests by host name that this host has answered, by service and class of status";
+    HTTP_DURATION Histogram false "longshore_http_request_duration_seconds" "Their time until the head of the answer";
+    HTTP_IN_FLIGHT Gauge false "longshore_http_requests_in_flight" "Those that are under way";
+    HTTP_LOG_DROPPED Counter false "longshore_http_log_dropped" "Lines that the access log lacks";
+    CERTIFICATE_EXPIRY Gauge false "longshore_certificate_expiry_timestamp_seconds" "When the certificate of a name expires, or 0; told by the control leader";
     RUN_CPU Counter false "longshore_run_cpu_seconds" "Processor time of a run's containers on this node";
     RUN_MEMORY Gauge false "longshore_run_memory_bytes" "Memory of a run's containers on this node, without free file cache";
     CONTAINER_CPU Counter false "longshore_container_cpu_seconds" "Processor time of a container on this node";

@@ -41,6 +41,7 @@ pub(crate) struct Sources {
     /// What containers use, and which of it is shown.
     pub(crate) usage: (Arc<Mutex<Tally>>, ContainerMetrics),
     pub(crate) scaler: Arc<Scaler>,
+    pub(crate) projects: Arc<crate::projects::Projects>,
     pub(crate) pools: Arc<Pools>,
     /// The limit of open requests of the API.
     pub(crate) requests_max: usize,
@@ -106,6 +107,7 @@ impl Sources {
             vec![self.utilisation(), self.pools()],
             runs::gather(&self.replicas).into(),
             vec![runs::blindness(self.scaler.blindness())],
+            super::http::gather(&self.core, self.projects.hosting()),
             usage,
             self.groups(),
             consensus,

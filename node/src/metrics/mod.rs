@@ -13,6 +13,7 @@ mod calls;
 mod encode;
 mod families;
 mod gather;
+mod http;
 mod runs;
 mod usage;
 

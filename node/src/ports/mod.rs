@@ -1,6 +1,7 @@
 //! The ports of a node: the traits through which it reaches the outside world.
 
 mod cache;
+mod edge;
 #[cfg(any(test, feature = "testing"))]
 mod fixed_host;
 mod gateway;
@@ -29,6 +30,7 @@ use longshore_storage::log::Committer;
 use longshore_storage::tables::{Opened, Tables, TablesResult};
 
 pub use cache::CachePort;
+pub use edge::{Edge, EdgeProgram, certificates};
 #[cfg(any(test, feature = "testing"))]
 pub use fixed_host::{FixedHost, probe_conforms};
 pub use gateway::{GatewayClient, GatewayHost, GatewayListener, Subnet};
@@ -100,6 +102,8 @@ pub struct Ports {
     pub collector: Option<Arc<dyn TraceCollector>>,
     pub git: Arc<dyn GitRemotes>,
     pub webhooks: Arc<dyn Webhooks>,
+    pub certifier: Arc<dyn certificates::Certifier>,
+    pub edge: Arc<dyn Edge>,
     /// None in production.
     pub observer: Option<Arc<dyn Observer>>,
 }

@@ -51,7 +51,16 @@ pub(crate) enum Call {
     LogCopies(Vec<ContainerLog>),
     /// `Vec<ContainerLog>`.
     Logs(LogFilter),
+    /// `Option<FrontState>`. Since release 0.19.0, like those that follow.
+    Front { name: String, thumbprint: String },
+    /// [`LastMinute`].
+    Traffic,
+    /// `Vec<LoggedRequest>`.
+    AccessLog { project: String, count: u16 },
 }
+
+/// For each name with requests: their number, their errors, and their microseconds together.
+pub(crate) type LastMinute = Vec<(String, u32, u32, u64)>;
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.
 pub(super) type Failing = BTreeMap<SubOperationId, u64>;

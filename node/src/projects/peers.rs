@@ -14,9 +14,11 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{Project, Renewal, Seen};
 use longshore_raft::transport::Lane;
 
-use super::calls::{Call, Failing, Resolved};
+use super::calls::{Call, Failing, LastMinute, Resolved};
 use super::{LOOKS_AT_ONCE, Projects};
-use crate::containers::hosting::{ContainerLog, GroupRoutes, LogFilter, ProxyState, ServiceNames, Survey};
+use crate::containers::hosting::{
+    ContainerLog, FrontState, GroupRoutes, LogFilter, LoggedRequest, ProxyState, ServiceNames, Survey,
+};
 use crate::core::credentials::allowed;
 use crate::ports::Located;
 use crate::wire::{self, Answer, Responder};
@@ -42,9 +44,12 @@ impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
     async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let timeout = match call {
-            Call::Resolve { .. } | Call::Proxy | Call::Tend { .. } | Call::Output(_) | Call::Logs(_) => {
-                CALL_TIMEOUT + SLOW_TIMEOUT
-            }
+            Call::Resolve { .. }
+            | Call::Proxy
+            | Call::Tend { .. }
+            | Call::Output(_)
+            | Call::Logs(_)
+            | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
             Call::Survey { .. } => SURVEY_TIMEOUT,
             _ => CALL_TIMEOUT,
         };
@@ -83,6 +88,23 @@ impl Projects {
 
     pub(crate) async fn logs(&self, node: NodeId, filter: LogFilter) -> Option<Vec<ContainerLog>> {
         self.ask(node, Call::Logs(filter)).await
+    }
+
+    pub(crate) async fn front(&self, node: NodeId, name: &str, thumbprint: &str) -> Option<FrontState> {
+        self.ask(node, Call::Front { name: name.to_owned(), thumbprint: thumbprint.to_owned() }).await?
+    }
+
+    pub(crate) async fn traffic(&self, node: NodeId) -> Option<LastMinute> {
+        self.ask(node, Call::Traffic).await
+    }
+
+    pub(crate) async fn access_log(
+        &self,
+        node: NodeId,
+        project: String,
+        count: u16,
+    ) -> Option<Vec<LoggedRequest>> {
+        self.ask(node, Call::AccessLog { project, count }).await
     }
 
     /// Returns whether the node has stored them.
@@ -133,6 +155,20 @@ impl Projects {
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
             Call::LogCopies(logs) => wire::encode_reply(&hosting.take_log_copies(logs).await),
             Call::Logs(filter) => wire::encode_reply(&Box::pin(hosting.logs_of(filter)).await),
+            Call::Front { name, thumbprint } => wire::encode_reply(&hosting.front_state(&name, &thumbprint)),
+            Call::AccessLog { project, count } => {
+                wire::encode_reply(&hosting.access_log(project, count).await)
+            }
+            Call::Traffic => hosting.with_front(|front| {
+                let minutes = front
+                    .traffic
+                    .iter()
+                    .map(|it| (&it.domain, it.last_minute))
+                    .filter(|(_, it)| it.requests > 0);
+                wire::encode_reply(&LastMinute::from_iter(
+                    minutes.map(|(name, it)| (name.clone(), it.requests, it.errors, it.micros)),
+                ))
+            }),
             Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
             Call::Tend { project, stops } => {

@@ -1,4 +1,4 @@
-//! The bytes of requests about projects, as releases 0.14.0 to 0.18.0 encode them.
+//! The bytes of requests about projects, as releases 0.14.0 to 0.19.0 encode them.
 
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
@@ -9,7 +9,7 @@ use longshore_model::projects::*;
 use super::calls::*;
 use crate::containers::hosting::exits::ExitCounts;
 use crate::containers::hosting::{
-    ContainerLog, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, ServiceNames,
+    ContainerLog, FrontState, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, ServiceNames,
 };
 use crate::recorded::{Records, each};
 use crate::wire;
@@ -20,6 +20,7 @@ fn part() -> SubOperationId {
 
 fn routes() -> GroupRoutes {
     let service = ServiceRoutes {
+        web: Default::default(),
         name: "web".into(),
         aliases: ["www".to_owned()].into(),
         site: Default::default(),
@@ -36,6 +37,7 @@ fn routes() -> GroupRoutes {
 
 fn seen() -> Seen {
     let container = |health| SeenContainer {
+        requests: Default::default(),
         origin: Origin { sub: part(), token: 810, kept: None },
         id: "id".into(),
         created_unix_s: 0.into(),
@@ -79,6 +81,9 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("hand-over", Call::HandOver("shop".into())),
         ("restart", Call::Restart { container: "id".into(), older_than_ms: 824 }),
         ("services-down", Call::ServicesDown),
+        ("call.front", Call::Front { name: "a".into(), thumbprint: "b".into() }),
+        ("call.traffic", Call::Traffic),
+        ("call.access_log", Call::AccessLog { project: "shop".into(), count: 830 }),
         ("call.log_copies", Call::LogCopies(vec![ContainerLog::example(1, 2)])),
         ("call.logs", Call::Logs(LogFilter { tail: Some(8), after_unix_ns: 9, ..LogFilter::default() })),
     ];
@@ -124,6 +129,17 @@ fn requests_and_replies_are_encoded_as_recorded() {
     records.check_stored(vec![(
         "exit-counts",
         ExitCounts { restarts: 827, failures: 828, last_code: Some(829) },
+    )]);
+    let web =
+        WebRoutes { routes: Vec::new(), canary: Some((NodeId(831), part(), 5)), stops_first: true }.into();
+    let counted = SeenContainer {
+        requests: Requests { total: 832, answered: 833, errors: 834 }.into(),
+        ..seen().containers.remove(0)
+    };
+    let front = FrontState { listens: true, can_hold: false, proves: true };
+    records.check_stored(vec![(
+        "web-replies",
+        (ServiceRoutes { web, ..with_site(Hold::Data) }, counted, front),
     )]);
     records.finish();
 }

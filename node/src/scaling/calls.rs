@@ -24,6 +24,8 @@ pub(crate) enum Call {
     Exchange(OperationId, Memory),
     /// `Vec<Option<Seen>>`, in the same order. `since_s`: for one run, also its load since then.
     Look { runs: Vec<OperationId>, since_s: Option<u32> },
+    /// `Vec<u32>`: the requests of these containers in the last minute. Since release 0.19.0.
+    Requests(Vec<String>),
 }
 
 /// What containers on one node have used.
@@ -78,7 +80,7 @@ impl Message for Call {
 
     fn check(&self) -> Result<(), String> {
         match self {
-            Self::Usage(ids) => wire::at_most(ids.len(), CONTAINERS_MAX, "containers"),
+            Self::Usage(ids) | Self::Requests(ids) => wire::at_most(ids.len(), CONTAINERS_MAX, "containers"),
             Self::Report { load, .. } if (0.0..=LOAD_MAX).contains(load) => Ok(()),
             Self::Report { load, .. } => Err(format!("{load} is not a load")),
             Self::Share(runs) => {

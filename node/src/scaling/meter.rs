@@ -33,6 +33,8 @@ struct Count {
     /// In processors, since the count before.
     cpu: Option<f64>,
     memory_bytes: u64,
+    /// A second, over the last minute.
+    requests: Option<f64>,
 }
 
 /// The last count of each container, by its node and id.
@@ -62,6 +64,8 @@ impl Meter {
     pub(super) async fn count(&mut self, scaler: &Scaler, runs: Vec<&Kept>) {
         let is_measured =
             |kept: &&Kept| policy_of(kept).is_some_and(|it| !matches!(it.goal, Goal::Reported(_)));
+        let needs_requests =
+            runs.iter().filter_map(|it| policy_of(it)).any(|it| matches!(it.goal, Goal::Requests(_)));
         let mut by_node: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
         for copy in
             runs.into_iter().filter(is_measured).filter(|kept| !kept.stopped).flat_map(|kept| &kept.copies)
@@ -74,19 +78,25 @@ impl Meter {
         let asked = by_node.into_iter().map(|(node, mut ids)| async move {
             ids.truncate(CONTAINERS_MAX);
             let usages = scaler.usage_at(node, ids.clone()).await?;
-            Some((node, ids, usages))
+            let requests = if needs_requests { scaler.requests_at(node, ids.clone()).await } else { None };
+            Some((node, ids, usages, requests.unwrap_or_default()))
         });
         let before = std::mem::take(&mut self.0);
-        for (node, ids, Usages { incarnation, at_ms, used }) in join_all(asked).await.into_iter().flatten() {
+        for (node, ids, Usages { incarnation, at_ms, used }, requests) in
+            join_all(asked).await.into_iter().flatten()
+        {
+            let rates = BTreeMap::from_iter(
+                ids.iter().cloned().zip(requests.into_iter().map(|count| f64::from(count) / 60.0)),
+            );
             for (id, (cpu_ns, memory_bytes)) in
                 ids.into_iter().zip(used).filter_map(|(id, it)| Some((id, it?)))
             {
-                let key = (node, id);
+                let (requests, key) = (rates.get(&id).copied(), (node, id));
                 let cpu = before.get(&key).filter(|last| last.incarnation == incarnation).and_then(|last| {
                     let ms = at_ms.checked_sub(last.at_ms).filter(|ms| INTERVAL_MS.contains(ms))?;
                     Some(cpu_ns.checked_sub(last.cpu_ns)? as f64 / 1e6 / ms as f64)
                 });
-                self.0.insert(key, Count { incarnation, at_ms, cpu_ns, cpu, memory_bytes });
+                self.0.insert(key, Count { incarnation, at_ms, cpu_ns, cpu, memory_bytes, requests });
             }
         }
     }
@@ -107,16 +117,16 @@ impl Meter {
                 .0
                 .get(&(copy.node, container.clone()))
                 .filter(|_| since.0 + policy.warmup_ms <= now.0)?;
-            if let Goal::Memory(_) = policy.goal {
-                Some(count.memory_bytes as f64 / 1_048_576.0)
-            } else {
-                count.cpu
+            match policy.goal {
+                Goal::Memory(_) => Some(count.memory_bytes as f64 / 1_048_576.0),
+                Goal::Requests(_) => count.requests,
+                Goal::Cpu(_) | Goal::Reported(_) => count.cpu,
             }
         };
         let running = copies().count() as u16;
         let (load, measured) = match policy.goal {
             Goal::Reported(_) => reported.map_or((0.0, 0), |load| (load, running)),
-            Goal::Cpu(_) | Goal::Memory(_) => {
+            Goal::Cpu(_) | Goal::Memory(_) | Goal::Requests(_) => {
                 copies().filter_map(load_of).fold((0.0, 0), |(sum, count), load| (sum + load, count + 1))
             }
         };

@@ -36,7 +36,7 @@ pub(crate) use calls::{Seen, Status};
 use crate::containers::engines::ExpectedContainers;
 use crate::core::Core;
 use crate::fleet::history::History;
-use crate::fleet::ring::{PartitionRouter, PartitionRouterError, Replicas};
+use crate::fleet::ring::{PartitionReplica, PartitionRouter, PartitionRouterError, Replicas};
 use crate::ports::HostProbe;
 use track::Track;
 
@@ -52,6 +52,7 @@ pub(crate) struct ScalerParts {
     pub(crate) history: Arc<History>,
     pub(crate) host: Arc<dyn HostProbe>,
     pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) hosting: Arc<crate::containers::hosting::Hosting>,
 }
 
 /// See the module's docs. One per node.
@@ -64,6 +65,13 @@ pub(crate) struct Scaler {
 
 fn policy_of(kept: &Kept) -> Option<ScalePolicy> {
     kept.scaling.as_ref()?.policy
+}
+
+/// The runs and the services with a policy.
+fn scaled_in(replica: &PartitionReplica) -> Vec<Kept> {
+    let mut all = replica.with_state(|state| state.projects().scaled_runs(state.operations()));
+    all.retain(|it| policy_of(it).is_some());
+    all
 }
 
 impl Scaler {
@@ -125,9 +133,9 @@ impl Scaler {
         for (_, replica) in self.parts.replicas.led() {
             let is_scaled =
                 |kept: &&Kept| !kept.stopped && kept.scaling.as_ref().is_some_and(|it| it.active().is_some());
-            let runs: Vec<(OperationId, String)> = replica.with_state(|state| {
-                state.operations().kept().filter(is_scaled).map(|kept| (kept.run, kept.name())).collect()
-            });
+            let runs = Vec::from_iter(
+                scaled_in(&replica).iter().filter(is_scaled).map(|kept| (kept.run, kept.name())),
+            );
             let tracks = self.tracks.lock();
             for (run, name) in runs {
                 *all.entry(name).or_default() |= tracks.get(&run).is_none_or(Track::is_blind);

@@ -14,7 +14,7 @@ use longshore_raft::transport::Lane;
 
 use super::calls::{Call, Extent, Seen, Status, Usages};
 use super::track::Track;
-use super::{Scaler, policy_of};
+use super::{Scaler, policy_of, scaled_in};
 use crate::wire::{self, Answer, Responder};
 
 /// A round waits for the slowest node.
@@ -48,10 +48,17 @@ impl Scaler {
         self.ask(node, Call::Usage(containers)).await
     }
 
+    pub(super) async fn requests_at(&self, node: NodeId, containers: Vec<String>) -> Option<Vec<u32>> {
+        self.ask(node, Call::Requests(containers)).await
+    }
+
     async fn answer_here(&self, call: Call) -> Bytes {
         let now_ms = self.now_ms();
         match call {
             Call::Usage(containers) => wire::encode_reply(&self.usage_here(containers).await),
+            Call::Requests(ids) => wire::encode_reply(&Vec::from_iter(
+                ids.iter().map(|id| self.parts.hosting.requests_of(id).answered),
+            )),
             Call::Report { run, load } => wire::encode_reply(&self.hear(run, load).is_some()),
             Call::Share(runs) => {
                 let mut tracks = self.tracks.lock();
@@ -80,7 +87,7 @@ impl Scaler {
     /// It looks into the replica, so that a report right after a new policy counts.
     fn hear(&self, run: OperationId, load: f64) -> Option<()> {
         let replica = self.router.replica(self.router.groups().ok()?.group_of(run.partition))?;
-        let policy = replica.with_state(|state| policy_of(state.operations().kept_run(run)?));
+        let policy = scaled_in(&replica).iter().find(|it| it.run == run).and_then(policy_of);
         let policy = policy.filter(|policy| matches!(policy.goal, Goal::Reported(_)))?;
         let mut tracks = self.tracks.lock();
         let track = tracks.entry(run).or_insert_with(|| Track::new(policy));

@@ -31,6 +31,7 @@ fn requests_about_loads_match_the_records() {
     let (run, means) = ("op-5-614-0".parse().unwrap(), vec![Mean { at_s: 615, load: 5.5, copies: 616 }]);
     let samples = vec![(617, Sample { load: 6.5, wanted: 618 })];
     let calls = each![
+        ("call.requests", Call::Requests(vec!["id".into()])),
         ("usage", Call::Usage(vec!["id".into()])),
         ("report", Call::Report { run, load: 7.5 }),
         ("share", Call::Share(vec![(run, status(), Extent { means: 619, samples: 620 })])),

@@ -12,7 +12,7 @@ use longshore_model::scaling::{Decision, Mean, STEP_S, ScalePolicy, Situation, a
 use super::calls::{Extent, Status};
 use super::meter::{Meter, hindrance};
 use super::track::{Analysis, Track};
-use super::{Scaler, policy_of, store};
+use super::{Scaler, policy_of, scaled_in, store};
 use crate::fleet::history::Event;
 use crate::fleet::ring::PartitionReplica;
 
@@ -21,11 +21,6 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_hours(1);
 /// Runs whose past a new leader analyses in one round. The others have no forecast until later.
 const ANALYSES_MAX: usize = 16;
-
-fn scaled_in(replica: &PartitionReplica) -> Vec<Kept> {
-    replica
-        .with_state(|state| state.operations().kept().filter(|it| policy_of(it).is_some()).cloned().collect())
-}
 
 impl Scaler {
     /// Runs until the node stops.
@@ -54,10 +49,7 @@ impl Scaler {
     async fn follow_policies(&self) {
         let mut policies: BTreeMap<OperationId, ScalePolicy> = BTreeMap::new();
         for (_, replica) in self.parts.replicas.all() {
-            replica.with_state(|state| {
-                policies
-                    .extend(state.operations().kept().filter_map(|kept| Some((kept.run, policy_of(kept)?))));
-            });
+            policies.extend(scaled_in(&replica).iter().filter_map(|kept| Some((kept.run, policy_of(kept)?))));
         }
         let unloaded: Vec<OperationId> = {
             let mut tracks = self.tracks.lock();

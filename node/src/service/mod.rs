@@ -8,6 +8,7 @@ mod access;
 mod audit;
 mod containers;
 mod health;
+mod ingress;
 mod keys;
 mod nodes;
 mod notifications;
@@ -47,7 +48,7 @@ use crate::fleet::recovery::Surveyor;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::metrics::MetricsClient;
 use crate::points::Points;
-use crate::ports::{GitRemotes, HostProbe, Webhooks};
+use crate::ports::{Edge, GitRemotes, HostProbe, Webhooks, certificates};
 use crate::projects::Projects;
 use crate::scaling::Scaler;
 use access::caller::Caller;
@@ -69,6 +70,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(crate) struct Outside {
     pub(crate) git: Arc<dyn GitRemotes>,
     pub(crate) webhooks: Arc<dyn Webhooks>,
+    pub(crate) certifier: Arc<dyn certificates::Certifier>,
+    pub(crate) edge: Arc<dyn Edge>,
 }
 
 /// What the service needs besides the core and the replicas.
@@ -200,6 +203,7 @@ impl Service {
             Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
             Command::Secret(command) => change(&format!("secret/{}", command.name)),
             Command::Ring(_) => change("ring"),
+            Command::Ingress(command) => change(&ingress::subject_of(command)?),
             Command::Notify(command) => match &**command {
                 NotifyCommand::Set { name, .. } | NotifyCommand::Remove(name) => {
                     change(&format!("receiver/{name}"))

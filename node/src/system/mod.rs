@@ -9,8 +9,8 @@
 mod cache;
 mod cgroups;
 mod collector;
+mod edge;
 mod enforcer;
-mod fence;
 mod folders;
 mod freezer;
 mod gateway;
@@ -21,6 +21,7 @@ mod lock;
 mod network;
 mod notify;
 mod process;
+mod programs;
 mod project_data;
 mod project_files;
 mod project_secrets;

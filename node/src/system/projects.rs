@@ -217,6 +217,14 @@ impl ProjectHost for LocalHost {
         Box::pin(async move { Ok(self.engine()?.info().await?.confinement) })
     }
 
+    fn store_certificates(&self, by_hash: BTreeMap<String, String>) -> BoxFuture<'_, ()> {
+        Box::pin(self.proxy.store(by_hash))
+    }
+
+    fn access_log(&self, project: String, count: usize) -> BoxFuture<'_, Vec<proxy::LogLine<'static>>> {
+        Box::pin(self.proxy.access_log(project, count))
+    }
+
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>> {
         Box::pin(self.proxy.port_user(port))
     }

@@ -148,6 +148,17 @@ impl ProxyProcess {
         child.spawn().map(drop)
     }
 
+    pub(super) async fn store(&self, by_hash: std::collections::BTreeMap<String, String>) {
+        if let Err(error) = proxy::store(&self.data_dir.join(FOLDER), by_hash).await {
+            tracing::debug!(%error, "cannot give the proxy its certificates; retrying");
+        }
+    }
+
+    pub(super) async fn access_log(&self, project: String, count: usize) -> Vec<proxy::LogLine<'static>> {
+        let folder = self.data_dir.join(FOLDER);
+        Runtime::blocking(move || proxy::read_access_log(&folder, &project, count)).await.unwrap_or_default()
+    }
+
     pub(super) async fn port_user(&self, port: u16) -> Option<String> {
         proxy::port_user(&self.data_dir.join(FOLDER), port).await.ok()?
     }

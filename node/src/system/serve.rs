@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::cache::TcpCachePort;
 use super::collector::HttpCollector;
-use super::fence::FenceProgram;
 use super::gateway::UnixGatewayHost;
 use super::host::ProcHost;
 use super::lock::{DataDirLock, LockError};
 use super::network::UdpNetwork;
 use super::notify;
+use super::programs::Program;
 use super::projects::LocalHost;
 use super::secure_api::TlsPort;
 use super::volumes::LocalVolumes;
@@ -150,7 +150,7 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
             &config.host.data_dir,
             engine_socket.as_ref().map(BollardEngine::new),
         )),
-        fence: config.failover.fence.clone().map(|program| Arc::new(FenceProgram(program)) as _),
+        fence: config.failover.fence.clone().map(|program| Arc::new(Program::new(program, "fence", 1)) as _),
         host: Arc::new(ProcHost::new(&config.host.data_dir)),
         doors,
         secure_api: config.host.api_tls.map(|address| Arc::new(TlsPort(address)) as _),
@@ -160,6 +160,8 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         }),
         git: Arc::new(super::git::SystemGit::new(&config.host.data_dir)),
         webhooks: Arc::new(super::webhooks::HttpWebhooks),
+        certifier: Arc::new(longshore_certificates::Acme::default()),
+        edge: Arc::new(super::edge::HostEdge::new(&config.ingress, &config.proxy)),
         collector: config.traces.endpoint.clone().map(|endpoint| Arc::new(HttpCollector::new(endpoint)) as _),
         observer: None,
     };

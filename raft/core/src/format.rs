@@ -13,9 +13,9 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 18] = [
+const RELEASES: [&str; 19] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
-    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0",
+    "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0", "0.19.0",
 ];
 
 impl FormatLevel {
@@ -56,6 +56,8 @@ impl FormatLevel {
     /// Adds the history of projects, one-off containers, automatic deploys, saved logs and
     /// notifications.
     pub const V0_18: Self = Self(18);
+    /// Adds routes by host name, certificates, canaries, and the scaling of services.
+    pub const V0_19: Self = Self(19);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -165,7 +167,8 @@ mod tests {
             ("0.15.0", FormatLevel::V0_15),
             ("0.16.0", FormatLevel::V0_16),
             ("0.17.0", FormatLevel::V0_17),
-            ("0.18.0", FormatLevel::LATEST),
+            ("0.18.0", FormatLevel::V0_18),
+            ("0.19.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),

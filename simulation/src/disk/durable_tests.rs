@@ -27,6 +27,8 @@ use longshore_raft::transport::{BoxFuture, Gatekeeper, Handler, JoinHandler, Tra
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::engine::authority::Internet;
+use crate::engine::outside::Servers;
 use crate::random;
 use crate::runtime::{Context, HostClock, InContext, run, sleep_global};
 
@@ -86,8 +88,10 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
         cache: Vec::new(),
         gateway: None,
         collector: None,
-        git: Arc::new(crate::engine::outside::Servers::new(0, Arc::new(drop))),
-        webhooks: Arc::new(crate::engine::outside::Servers::new(0, Arc::new(drop))),
+        git: internet().servers.clone(),
+        webhooks: internet().servers.clone(),
+        certifier: internet(),
+        edge: internet(),
         projects: crate::engine::projects::project_host(None, Box::new(|_| false)),
         fence: None,
         volumes: None,
@@ -206,4 +210,12 @@ fn damaged_data_is_detected() {
         }
         assert!(detected > 0);
     });
+}
+
+fn internet() -> Arc<Internet> {
+    Arc::new(Internet {
+        host: 1,
+        servers: Arc::new(Servers::new(0, Arc::new(drop))),
+        proxies: Box::new(Vec::new),
+    })
 }

@@ -10,6 +10,7 @@
 //! all engines of the run.
 
 mod applications;
+pub(crate) mod authority;
 mod connection;
 mod guard;
 pub(crate) mod outside;

@@ -26,14 +26,16 @@ type Commit = (String, DeployRequest);
 pub(crate) struct Servers {
     /// By URL, oldest first.
     repositories: Mutex<BTreeMap<String, Vec<Commit>>>,
+    pub(crate) authority: Mutex<super::authority::Ledger>,
     random: Mutex<SmallRng>,
-    on_seen: OnSeen,
+    pub(super) on_seen: OnSeen,
 }
 
 impl Servers {
     pub(crate) fn new(seed: u64, on_seen: OnSeen) -> Self {
         Self {
             repositories: Mutex::default(),
+            authority: Mutex::default(),
             random: Mutex::new(random::stream(seed, "servers outside")),
             on_seen,
         }

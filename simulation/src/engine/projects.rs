@@ -10,7 +10,7 @@ use longshore_node::ports::{DataHost, HostResult, InUse, Place, ProjectHost, pro
 use longshore_storage::BlobReader;
 
 use super::HostEngine;
-use crate::observation::applications::CRASHED;
+use crate::observation::applications::{CRASHED, ERRING_LABEL};
 
 /// A container whose variable `CRASH` has this value exits at once.
 pub const AT_ONCE: &str = "at-once";
@@ -32,6 +32,34 @@ pub(super) fn program(container: &NewContainer) -> Program {
 }
 
 impl HostEngine {
+    /// Each container with a route gets ten requests a second.
+    fn take_routes(&self, mut routes: proxy::Routes) -> proxy::WebStatus {
+        let named = || routes.services.iter().filter(|it| !it.routes.is_empty());
+        let load = |backend: &proxy::Backend| {
+            let last_minute = proxy::Tally {
+                requests: 600,
+                errors: 60 * u32::from(self.is_erring(&backend.id)),
+                micros: 0,
+            };
+            (
+                backend.id.clone(),
+                proxy::Load { in_flight: 0, total: crate::runtime::global_ns() / 100_000_000, last_minute },
+            )
+        };
+        let containers = named()
+            .flat_map(|it| it.backends.iter().chain(it.canary.iter().flat_map(|it| &it.backend)))
+            .map(load)
+            .collect();
+        let (listens, mut last) = (named().next().is_some(), self.shared.routes.lock());
+        last.iter().for_each(|last| routes.ingress.prefer(&last.ingress));
+        let can_hold = last.insert(routes).ingress.float.is_some();
+        proxy::WebStatus { listens, can_hold, containers, ..proxy::WebStatus::default() }
+    }
+
+    pub fn is_erring(&self, container: &str) -> bool {
+        self.running_with(ERRING_LABEL).iter().any(|(id, ..)| id == container)
+    }
+
     /// What the proxy of the host was last told. It outlives the node, but not a loss of power.
     pub fn routes(&self) -> Option<proxy::Routes> {
         self.shared.routes.lock().clone()
@@ -173,8 +201,16 @@ impl ProjectHost for SimulatedHost {
         _: &'a proxy::Setup,
         routes: &'a proxy::Routes,
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
-        self.0.iter().for_each(|engine| *engine.shared.routes.lock() = Some(routes.clone()));
-        Box::pin(std::future::ready(Ok(proxy::Status::default())))
+        let web = self.0.as_ref().map(|engine| engine.take_routes(routes.clone())).unwrap_or_default();
+        Box::pin(std::future::ready(Ok(proxy::Status { web, ..proxy::Status::default() })))
+    }
+
+    fn store_certificates(&self, _: BTreeMap<String, String>) -> BoxFuture<'_, ()> {
+        unreachable!("a simulated proxy needs only their hashes")
+    }
+
+    fn access_log(&self, _: String, _: usize) -> BoxFuture<'_, Vec<proxy::LogLine<'static>>> {
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>> {

@@ -1,7 +1,7 @@
 //! The list of mutants.
 
-use super::applications;
 use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
+use super::{applications, ingress};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -568,6 +568,13 @@ pub const MUTANTS: &[Mutant] = &[
     applications::STOP_WITHOUT_A_VERDICT,
     applications::ADVISE_A_POINT_OF_A_DEAD_HOST,
     applications::REPLACE_COMPLETED_JOBS,
+    ingress::DEPLOY_THE_DECLARED_REPLICAS,
+    ingress::IGNORE_THE_ERRORS_OF_A_CANARY,
+    ingress::MOVE_THE_ADDRESS_WITHIN_ITS_TERM,
+    ingress::WAIT_FOR_A_DEAD_HOLDER,
+    ingress::NEVER_RENEW,
+    ingress::ORDER_AGAIN_AT_ONCE,
+    ingress::ORDER_ANEW_WITH_EACH_LEADER,
     applications::ANNOUNCE_AGAIN,
     applications::REPEAT_A_COMMIT,
     applications::CALL_A_LOST_JOB_DONE,

@@ -9,6 +9,7 @@
 //! decides how many seeds to try.
 
 mod applications;
+mod ingress;
 mod list;
 mod projects;
 mod rotation;

@@ -183,6 +183,7 @@ pub enum AppEvent {
     },
     /// The operator is about to recover groups that have lost their majority.
     Recovering,
+    Ingress(IngressEvent),
 }
 
 /// What happens to a project's database, or else to its worker, wherever that runs.
@@ -198,4 +199,38 @@ pub enum Mishap {
     NewDisk,
     /// Somebody stops the container, and runs another one on its volume for a while.
     ForeignWriter,
+}
+
+/// The containers with this label fail a tenth of their requests.
+pub const ERRING_LABEL: &str = "app.erring";
+/// The authority refuses the names that begin like this.
+pub const REFUSED_PREFIX: &str = "refused.";
+pub const CERTIFICATE_LIFETIME_MS: u64 = 90_000;
+
+/// What the authority and the clients of host names see.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum IngressEvent {
+    NewAccount,
+    /// The fleet has answered the challenge of a new order.
+    Challenged {
+        name: String,
+        is_proved: bool,
+    },
+    /// Twice a second.
+    Seen {
+        /// The names that a proxy serves without a valid certificate.
+        uncertified: Vec<(String, HostId)>,
+        /// The proxies that were told to hold the floating address, with their terms.
+        holders: Vec<(HostId, u32)>,
+        /// The hosts that serve a name, and reach no holder.
+        adrift: Vec<HostId>,
+        /// The projects in which a container with [`ERRING_LABEL`] gets a full share of requests.
+        erring: Vec<String>,
+    },
+    /// What `ls` has said of a web service, between deploys.
+    Replicas {
+        project: String,
+        wanted: u32,
+        revision: u64,
+    },
 }

@@ -54,6 +54,9 @@ pub struct ProjectShape {
     pub is_exclusive: bool,
     #[serde(default)]
     pub routine: Routine,
+    /// Its web service has host names and a canary. The fleet then has a floating address.
+    #[serde(default)]
+    pub has_names: bool,
 }
 
 /// What a project does between the operator's commands.
@@ -69,6 +72,13 @@ pub struct Routine {
     pub hook_ms: Option<u64>,
     /// It follows a Git repository.
     pub follows: bool,
+}
+
+impl ProjectShape {
+    /// Its web service runs beside its old version during an update.
+    pub fn has_canary(&self) -> bool {
+        self.has_names && !self.is_exclusive
+    }
 }
 
 impl Routine {
@@ -125,6 +135,10 @@ pub enum Order {
     Update,
     /// Of a commit, to the repository that it follows.
     Push,
+    /// Of a version whose web service fails a tenth of its requests.
+    DeployErring,
+    /// Gives that service a policy with three replicas at least.
+    Scale,
 }
 
 /// Commands that belong together.
@@ -182,6 +196,7 @@ fn project(dice: &mut Dice, number: u64, hosts: &[HostId]) -> ProjectShape {
         job_ms: dice.percent(35).then(|| dice.magnitude(100..=30_000)),
         is_exclusive: database.is_none() && dice.percent(30),
         routine: Routine::default(),
+        has_names: false,
     }
 }
 
@@ -205,6 +220,7 @@ pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
     let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
     let mut episodes = episodes(plan, &projects);
     episodes.extend(badly_timed_failover(plan, &mut projects));
+    add_names(plan, &mut projects);
     let notifies = add_routines(plan, &mut projects);
     plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings, notifies });
     plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
@@ -233,14 +249,29 @@ fn add_routines(plan: &mut Plan, projects: &mut [ProjectShape]) -> bool {
             2 | 3 if it.web => &[Order::Update],
             _ => &[],
         };
-        let mut at_ms = 0;
-        for &order in orders {
-            at_ms += dice.within(0..=plan.fault_ms / 2);
-            plan.faults
-                .push(ScheduledFault { at_ms, fault: Fault::Order { project: it.name.clone(), order } });
-        }
+        add_orders(plan, dice, it, orders);
     }
     dice.percent(60)
+}
+
+fn add_names(plan: &mut Plan, projects: &mut [ProjectShape]) {
+    let dice = &mut Dice::new(plan.seed, "applications/names");
+    let has_names = dice.percent(50);
+    for it in projects.iter_mut().filter(|it| has_names && it.web) {
+        it.has_names = true;
+        let orders: [&[Order]; 3] = [&[], &[Order::DeployErring], &[Order::Scale, Order::Deploy]];
+        let orders = dice.pick(&orders);
+        add_orders(plan, dice, it, orders);
+    }
+}
+
+fn add_orders(plan: &mut Plan, dice: &mut Dice, project: &ProjectShape, orders: &[Order]) {
+    let mut at_ms = 0;
+    for &order in orders {
+        at_ms += dice.within(0..=plan.fault_ms / 2);
+        plan.faults
+            .push(ScheduledFault { at_ms, fault: Fault::Order { project: project.name.clone(), order } });
+    }
 }
 
 fn episodes(plan: &Plan, projects: &[ProjectShape]) -> Vec<Episode> {

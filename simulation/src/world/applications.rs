@@ -10,6 +10,7 @@ use crate::engine::projects::Probe;
 use crate::observation::Seen;
 use crate::observation::applications::*;
 
+use crate::engine::authority::Internet;
 use crate::plan::{Fault, HostId};
 use crate::runtime;
 
@@ -116,6 +117,30 @@ impl World {
             let to = world.fabric.reached_from(from, address);
             to.is_some_and(|to| world.hosts.lock().get(&to).is_some_and(has_proxy))
         })
+    }
+
+    pub(crate) fn reaches(&self, from: HostId, to: HostId) -> bool {
+        from == to || self.fabric.reached_from(from, self.fabric.address_of(to)).is_some()
+    }
+
+    pub(super) fn internet_of(self: &Arc<Self>, host: HostId) -> Arc<Internet> {
+        let world = Arc::downgrade(self);
+        let proxies = Box::new(move || {
+            let Some(world) = world.upgrade() else { return Vec::new() };
+            world
+                .engines()
+                .iter()
+                .filter_map(|it| Some((it.routes()?.ingress, world.reaches(host, it.host()))))
+                .collect()
+        });
+        Arc::new(Internet { host, servers: self.servers.clone(), proxies })
+    }
+
+    /// Kills a node, and starts it again.
+    pub(crate) fn restart_node(self: &Arc<Self>, host: HostId) {
+        self.kill(host, false);
+        self.report_conditions();
+        self.start(host);
     }
 
     /// Whether the plan takes volumes away from an engine.

@@ -155,6 +155,8 @@ impl World {
             collector: None,
             git: self.servers.clone(),
             webhooks: self.servers.clone(),
+            certifier: self.internet_of(id),
+            edge: self.internet_of(id),
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
             projects: crate::engine::projects::project_host(host.engine.clone(), self.probe_from(id)),
             fence: self.fence(),

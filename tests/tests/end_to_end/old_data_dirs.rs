@@ -210,6 +210,14 @@ fn assert_projects(peer: &Peer, file: &Path) {
         let shown = peer.cli(["deploy", "ls", "wiki"]).run();
         assert!(shown.ok().contains("./rows has data"), "{shown}");
     }
+    // Since release 0.19.0.
+    if file.with_file_name("site.crt").exists() {
+        let shown = peer.cli(["ingress", "ls", "--format", "json"]).run();
+        assert!(
+            ["saved.example.com", "192.0.2.0/24", "8443"].iter().all(|it| shown.ok().contains(it)),
+            "{shown}"
+        );
+    }
     // Since release 0.18.0.
     if file.with_file_name("daily").exists() {
         for (line, text) in [

@@ -290,6 +290,20 @@ settings! {
             .kept(),
     }
 
+    /// The operator's programs for HTTPS by host name. Any node may have to run them.
+    pub struct IngressConfig {
+        /// Program for wildcards and `tls: dns`. It gets present or cleanup, the name of a TXT record
+        /// and its value, and must exit with 0 within 10 min, once the record is visible.
+        dns_command: Option<PathBuf> = optional("ingress.dns_command", parse_program)
+            .example("\"/etc/longshore/dns\"")
+            .kept(),
+
+        /// Program that gets NAME=ADDRESS of each host that serves, after each change.
+        address_command: Option<PathBuf> = optional("ingress.address_command", parse_program)
+            .example("\"/etc/longshore/addresses\"")
+            .kept(),
+    }
+
     /// Limits of one API listener. Each listener counts on its own, so that a flood on TCP leaves
     /// the unix socket usable.
     pub struct ApiLimits {
@@ -405,17 +419,7 @@ fn parse_name_servers(items: &[String]) -> Result<Vec<SocketAddr>, String> {
 }
 
 fn parse_subnets(items: &[String]) -> Result<Vec<String>, String> {
-    let is_subnet = |text: &&String| {
-        let (ip, bits) = text.split_once('/').unwrap_or((text, "0"));
-        let bits_max = ip.parse::<std::net::IpAddr>().map(|ip| if ip.is_ipv4() { 32 } else { 128 });
-        bits_max.is_ok_and(|most| bits.parse::<u8>().is_ok_and(|bits| bits <= most))
-    };
-    match items.iter().find(|text| !is_subnet(text)) {
-        Some(text) => {
-            Err(format!("{text:?} is not an address such as 10.0.0.9, or a subnet such as 10.0.0.0/24"))
-        }
-        None => Ok(items.to_vec()),
-    }
+    longshore_model::ingress::check_subnets(items).map(|()| items.to_vec())
 }
 
 impl Default for MetricsConfig {

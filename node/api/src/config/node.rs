@@ -11,8 +11,8 @@ use super::defaults::SYSTEM_DATA_DIR;
 use super::error::{ConfigError, Problem, Problems};
 use super::host::Host;
 use super::keys::{
-    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, JoinConfig, KEYS, LogConfig, MetricsConfig,
-    ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
+    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, IngressConfig, JoinConfig, KEYS, LogConfig,
+    MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use super::layers::{Settings, Source};
 use super::setting::Section;
@@ -64,6 +64,7 @@ pub struct NodeConfig {
     pub traces: TracesConfig,
     pub failover: FailoverConfig,
     pub proxy: ProxyConfig,
+    pub ingress: IngressConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
     /// The address at which other nodes reach this one. Port 0 stands for the port that the
@@ -150,6 +151,7 @@ impl Settings {
                 traces: self.section()?,
                 failover: self.section()?,
                 proxy: self.section()?,
+                ingress: self.section()?,
                 api_limits: self.section()?,
                 work_limits,
                 advertise: advertise?,

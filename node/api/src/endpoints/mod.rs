@@ -4,6 +4,7 @@
 //! To add an endpoint, declare it in its subject's [`endpoints!`](table::endpoints). The compiler
 //! then asks for it in the node and in the fake.
 
+mod ingress;
 mod notifications;
 pub(crate) mod table;
 
@@ -51,7 +52,7 @@ macro_rules! subjects {
 }
 
 subjects! {
-    access, audit, containers, health, keys, nodes, notifications, operations, points, policy, projects, ring, rotation,
+    access, audit, containers, health, ingress, keys, nodes, notifications, operations, points, policy, projects, ring, rotation,
     scaling, validation
 }
 

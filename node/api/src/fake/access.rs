@@ -12,8 +12,8 @@ fn no_such(what: &str, name: &str) -> ApiError {
 }
 
 fn grant(role: &str, limits: &GrantLimits) -> GrantView {
-    let GrantLimits { sessions, node_labels, namespaces } = limits.clone();
-    GrantView { role: role.to_owned(), sessions, node_labels, namespaces }
+    let GrantLimits { sessions, node_labels, namespaces, domains } = limits.clone();
+    GrantView { role: role.to_owned(), sessions, node_labels, namespaces, domains }
 }
 
 #[async_trait]

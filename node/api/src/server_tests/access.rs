@@ -5,6 +5,7 @@ use super::*;
 fn limits() -> GrantLimits {
     GrantLimits {
         namespaces: vec!["carts".into()],
+        domains: vec!["*.example.com".into()],
         sessions: vec!["ci-*".into()],
         node_labels: [("env".into(), "test".into())].into(),
     }
@@ -20,8 +21,11 @@ async fn every_call_of_users_and_roles_works() {
     let api = Api::full();
     let client = api.client();
     let alice = client.add_user(&user(&["developer"])).await.unwrap();
-    let GrantLimits { sessions, node_labels, namespaces } = limits();
-    assert_eq!(alice.grants, [GrantView { role: "developer".into(), sessions, node_labels, namespaces }]);
+    let GrantLimits { sessions, node_labels, namespaces, domains } = limits();
+    assert_eq!(
+        alice.grants,
+        [GrantView { role: "developer".into(), sessions, node_labels, namespaces, domains }]
+    );
     assert_eq!(client.list_users().await.unwrap(), std::slice::from_ref(&alice));
     assert_eq!(client.inspect_user("alice").await.unwrap(), alice);
     let role = "on call/2";

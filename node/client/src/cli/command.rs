@@ -202,6 +202,9 @@ Examples:
   longshore deploy --build web
   longshore deploy ls")]
     Deploy(Box<DeployArgs>),
+    /// Serve names over HTTPS from every host: certificates, settings and requests
+    #[command(subcommand)]
+    Ingress(super::ingress::IngressCommand),
     /// Keep secrets for the services of projects
     #[command(subcommand)]
     Secret(SecretCommand),
@@ -215,7 +218,7 @@ Examples:
         subcommand,
         override_usage = "longshore scale <SERVICE> <REPLICAS>\n       longshore scale <COMMAND>",
         after_help = "\
-For a service of a compose project, use `longshore up --scale web=5`.
+A service of a project is PROJECT-SERVICE. Without a policy, its next deploy sets its replicas again.
 
 Examples:
   longshore scale web 5

@@ -40,6 +40,7 @@ mod group;
 mod guard;
 mod health;
 mod help;
+mod ingress;
 mod launch;
 mod launch_hosts;
 mod leave;
@@ -211,6 +212,7 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Project(command) => points::project(session, "project", command).await,
         Command::Docker(verb) => docker_verbs::run_short(session, verb).await,
         Command::Verb(verb) => verb.run(session).await,
+        Command::Ingress(command) => ingress::ingress(session, command).await,
         Command::Notify(command) => notify::notify(session, command).await,
         Command::Up(args) => deploy::up(session, *args).await,
         Command::Down(args) => deploy::down(session, args).await,

@@ -11,6 +11,7 @@ mod options;
 pub(crate) mod ports;
 mod relations;
 mod routine;
+pub(crate) mod web;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,6 +132,7 @@ fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
     devices::add(node, &mut service)?;
     deploy::add(context, node, &mut service)?;
     relations::add(scope, name, node, &mut service)?;
+    web::add(scope, node, &mut service)?;
     routine::add(scope, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
     Ok(service)

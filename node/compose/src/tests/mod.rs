@@ -4,6 +4,7 @@ mod choices;
 mod files;
 mod parsers;
 mod refusals;
+mod routes;
 mod samples;
 mod services;
 

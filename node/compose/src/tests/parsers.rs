@@ -115,7 +115,7 @@ fn noise() -> impl Strategy<Value = String> {
     vec(select(parts.split('|').collect::<Vec<_>>()), 0..14).prop_map(|parts| parts.concat())
 }
 
-fn seeded() -> Config {
+pub(super) fn seeded() -> Config {
     Config { rng_seed: RngSeed::Fixed(25), failure_persistence: None, ..Config::default() }
 }
 

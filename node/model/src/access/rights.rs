@@ -91,6 +91,16 @@ impl Rights {
     pub fn has(&self, permission: Permission) -> bool {
         self.check(permission, Target::default()).is_ok()
     }
+
+    /// Whether a project of this client may have a route for a host name.
+    pub fn covers_domain(&self, project: &str, name: &str) -> bool {
+        let Self::Granted { user, lists } = self else { return true };
+        let covers = |(role, grant): &(Role, Grant)| {
+            let may_deploy = gives(role, grant, Permission::Run) && covers_session(grant, user, project);
+            may_deploy && (grant.domains.is_empty() || super::matches_any(&grant.domains, name))
+        };
+        lists.iter().all(|grants| grants.iter().any(covers))
+    }
 }
 
 /// Whether a role with these limits has a permission at all.

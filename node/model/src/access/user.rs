@@ -44,15 +44,19 @@ pub struct Grant {
     pub nodes: BTreeMap<String, String>,
     /// Patterns for namespaces of the cache. Empty: those of `sessions`. Since release 0.17.0.
     pub namespaces: Vec<String>,
+    /// Patterns for the host names of routes. Empty: any name. Since release 0.19.0.
+    pub domains: Vec<String>,
 }
 
-/// Marks a namespace in the stored list of sessions. No valid pattern contains it.
+/// They mark the other patterns in the stored list of sessions. No valid pattern contains them.
 const NAMESPACE_MARK: char = '\u{ffff}';
+const DOMAIN_MARK: char = '\u{fffe}';
 
 impl Encode for Grant {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let namespaces = self.namespaces.iter().map(|pattern| format!("{NAMESPACE_MARK}{pattern}"));
-        let patterns: Vec<String> = self.sessions.iter().cloned().chain(namespaces).collect();
+        let domains = self.domains.iter().map(|pattern| format!("{DOMAIN_MARK}{pattern}"));
+        let patterns: Vec<String> = self.sessions.iter().cloned().chain(namespaces).chain(domains).collect();
         (&self.role, patterns, &self.nodes).encode(encoder)
     }
 }
@@ -60,9 +64,11 @@ impl Encode for Grant {
 impl<Context> Decode<Context> for Grant {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (role, mut sessions, nodes): (_, Vec<String>, _) = Decode::decode(decoder)?;
-        let marked = sessions.extract_if(.., |pattern| pattern.starts_with(NAMESPACE_MARK));
-        let namespaces = marked.map(|pattern| pattern[NAMESPACE_MARK.len_utf8()..].to_owned()).collect();
-        Ok(Self { role, sessions, nodes, namespaces })
+        let [namespaces, domains] = [NAMESPACE_MARK, DOMAIN_MARK].map(|mark| {
+            let marked = sessions.extract_if(.., |pattern| pattern.starts_with(mark));
+            marked.map(|pattern| pattern[mark.len_utf8()..].to_owned()).collect()
+        });
+        Ok(Self { role, sessions, nodes, namespaces, domains })
     }
 }
 
@@ -71,7 +77,13 @@ bincode::impl_borrow_decode!(Grant);
 impl Grant {
     /// The role without limits.
     pub fn of(role: impl Into<String>) -> Self {
-        Self { role: role.into(), sessions: Vec::new(), nodes: BTreeMap::new(), namespaces: Vec::new() }
+        Self {
+            role: role.into(),
+            sessions: Vec::new(),
+            nodes: BTreeMap::new(),
+            namespaces: Vec::new(),
+            domains: Vec::new(),
+        }
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
@@ -79,6 +91,7 @@ impl Grant {
             return Err(format!("{pattern:?} is not a pattern for sessions such as ci-*"));
         }
         check_patterns(&self.namespaces)?;
+        check_patterns(&self.domains)?;
         let is_long = |text: &String| text.is_empty() || text.len() > TEXT_BYTES_MAX;
         if self.nodes.iter().any(|(name, value)| is_long(name) || is_long(value)) {
             return Err(format!("labels of a grant have 1 to {TEXT_BYTES_MAX} bytes"));
@@ -89,9 +102,10 @@ impl Grant {
         Ok(())
     }
 
-    /// Whether it has no sessions, labels or namespaces.
+    /// Whether it has no sessions, labels, namespaces or domains.
     pub fn is_unlimited(&self) -> bool {
-        self.sessions.is_empty() && self.nodes.is_empty() && self.namespaces.is_empty()
+        self.nodes.is_empty()
+            && [&self.sessions, &self.namespaces, &self.domains].iter().all(|it| it.is_empty())
     }
 
     /// Whether operations in this session are within the limits.
@@ -144,6 +158,7 @@ mod tests {
         let labels = |text: &str| BTreeMap::from([("env".to_owned(), text.to_owned())]);
         let grant = Grant {
             namespaces: Vec::new(),
+            domains: Vec::new(),
             role: "developer".into(),
             sessions: vec!["ci-*".into(), "a*b*c".into()],
             nodes: labels("test"),

@@ -83,16 +83,17 @@ pub struct AccessCommand {
 impl AccessChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
-        let has_namespaces = |grant: &Grant| !grant.namespaces.is_empty();
-        let is_of_0_17 = match self {
-            Self::AddUser { grants, .. } | Self::CreateToken { grants: Some(grants), .. } => {
-                grants.iter().any(has_namespaces)
-            }
-            Self::Grant { grant, .. } => has_namespaces(grant),
-            Self::SetRole { role, .. } => role.permissions.has(Permission::Restore),
-            _ => false,
+        let grants = match self {
+            Self::AddUser { grants, .. } | Self::CreateToken { grants: Some(grants), .. } => &grants[..],
+            Self::Grant { grant, .. } => std::slice::from_ref(grant),
+            _ => &[],
         };
-        if is_of_0_17 { FormatLevel::V0_17 } else { FormatLevel::V0_4 }
+        match self {
+            _ if grants.iter().any(|it| !it.domains.is_empty()) => FormatLevel::V0_19,
+            _ if grants.iter().any(|it| !it.namespaces.is_empty()) => FormatLevel::V0_17,
+            Self::SetRole { role, .. } if role.permissions.has(Permission::Restore) => FormatLevel::V0_17,
+            _ => FormatLevel::V0_4,
+        }
     }
 
     /// Whether somebody can do more after it. Such a change waits for room in the audit log; taking

@@ -118,4 +118,5 @@ pub enum Command {
         projects: Vec<String>,
     },
     Notify(Box<super::notifications::NotifyCommand>),
+    Ingress(Box<crate::ingress::IngressCommand>),
 }

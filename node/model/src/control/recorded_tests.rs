@@ -123,6 +123,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("command.lease", Command::Lease(LeaseCommand::Doubt { node: NodeId(1), epoch: 379 })),
         ("command.namespace", Command::Namespace(Box::new(namespace_commands().swap_remove(2).1))),
+        (
+            "command.ingress",
+            Command::Ingress(Box::new(crate::ingress::IngressCommand::Release("shop".into())))
+        ),
         ("command.notify", Command::Notify(Box::new(super::NotifyCommand::Remove("team".into())))),
     ]
 }
@@ -182,6 +186,7 @@ fn actors() -> Vec<(&'static str, Actor)> {
 fn access_changes() -> Vec<(&'static str, AccessChange)> {
     let (name, user, id) = ("alice".to_owned(), "alice".to_owned(), "abcd2345".to_owned());
     let grant = Grant {
+        domains: Default::default(),
         namespaces: Vec::new(),
         role: "watcher".into(),
         sessions: vec!["ci-*".into()],
@@ -260,6 +265,7 @@ fn state() -> ControlState {
     led.report(NodeId(325), BTreeMap::from([(GroupId(326), LeadershipReport { term: 327, load: 328 })]));
     ControlState {
         notifications: Default::default(),
+        ingress: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,
         tokens,

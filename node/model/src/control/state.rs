@@ -29,6 +29,7 @@ use super::troubles::Troubles;
 use crate::access::check_patterns;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
+use crate::ingress::Ingress;
 
 /// Version of the encoded state in release 0.1.0. Each format level increases it.
 const STATE_VERSION: u16 = 8;
@@ -73,6 +74,8 @@ pub struct ControlState {
     pub secret_projects: BTreeMap<String, Vec<String>>,
     /// Encoded since release 0.18.0. Older releases leave it empty.
     pub notifications: Notifications,
+    /// Encoded since release 0.19.0. Older releases leave it empty.
+    pub ingress: Ingress,
 }
 
 /// The encoded fields of a state of this level.
@@ -110,6 +113,7 @@ impl ControlState {
         self.credentials = Credentials::default();
         self.secrets.forget();
         self.notifications = Notifications::default();
+        self.ingress.forget_secrets();
         self.rotation.retired.iter_mut().for_each(|authority| authority.key_pem.clear());
         self.access.forget_secrets();
     }
@@ -199,6 +203,10 @@ impl ControlState {
                 };
                 self.notifications.apply(*command, now)?;
                 self.rotation.exposed.retain(|item| Some(item) != replaced.as_ref());
+                Ok(Reply::Done)
+            }
+            Command::Ingress(command) => {
+                self.ingress.apply(*command, now).map_err(|why| Refusal::new(RefusalKind::Conflict, why))?;
                 Ok(Reply::Done)
             }
             Command::Rotation(command) => self.rotate(*command).map(|()| Reply::Done),
@@ -359,6 +367,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_18 {
             codec::encode_into(&self.notifications, &mut bytes);
         }
+        if level >= FormatLevel::V0_19 {
+            codec::encode_into(&self.ingress, &mut bytes);
+        }
         bytes
     }
 
@@ -390,6 +401,7 @@ impl StateMachine for ControlState {
             rotation: fields.since(FormatLevel::V0_17)?,
             secret_projects: fields.since(FormatLevel::V0_17)?,
             notifications: fields.since(FormatLevel::V0_18)?,
+            ingress: fields.since(FormatLevel::V0_19)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -414,6 +426,7 @@ impl StateMachine for ControlState {
             Command::Troubles { .. } => FormatLevel::V0_16,
             Command::Rotation(_) | Command::ShareSecret { .. } => FormatLevel::V0_17,
             Command::Notify(_) => FormatLevel::V0_18,
+            Command::Ingress(_) => FormatLevel::V0_19,
             _ => FormatLevel::V0_1,
         }
     }

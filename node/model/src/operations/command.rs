@@ -58,7 +58,7 @@ impl OperationCommand {
                 submission.kind.level().max(submission.submitted_by.level())
             }
             Self::CopyNews { news: CopyNews::Exited { .. }, .. } => FormatLevel::V0_14,
-            Self::Scale { .. } => FormatLevel::V0_12,
+            Self::Scale { change, .. } => change.level(),
             Self::Cancel { by, .. } => by.level(),
             Self::ChangeRun { .. } | Self::Pin { .. } | Self::GiveUp { .. } => FormatLevel::V0_5,
             Self::CopyNews { news: CopyNews::Unhealthy | CopyNews::Healthy, .. } => FormatLevel::V0_3,

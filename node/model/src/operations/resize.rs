@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::id::{OperationId, SubOperationId};
 use super::kept::{CopyState, KEPT_COPIES_MAX, Kept, KeptCopy};
 use super::table::Operations;
-use crate::scaling::{COPIES_MAX, Decision, ScaleError, ScalePolicy};
+use crate::scaling::{COPIES_MAX, Decision, Goal, ScaleError, ScalePolicy, Scaling};
 
 /// An older decision is from a node that was paused or cut off meanwhile.
 const DECISION_AGE_MAX_MS: u64 = 30_000;
@@ -26,6 +26,26 @@ pub enum ScaleChange {
     Decide { revision: u64, decision: Decision, release: Vec<u32> },
     /// `None` removes the policy. The copies stay.
     SetPolicy { policy: Option<ScalePolicy>, is_paused: bool },
+}
+
+impl ScaleChange {
+    /// The lowest format level that includes it.
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Self::SetPolicy { policy: Some(ScalePolicy { goal: Goal::Requests(_), .. }), .. } => {
+                FormatLevel::V0_19
+            }
+            _ => FormatLevel::V0_12,
+        }
+    }
+
+    pub(crate) fn note_in(&self, scaling: &mut Scaling, decision: Option<Decision>) {
+        scaling.revision += 1;
+        if let Self::SetPolicy { policy, is_paused } = *self {
+            (scaling.policy, scaling.is_paused) = (policy, is_paused && policy.is_some());
+        }
+        decision.into_iter().for_each(|it| scaling.note(it));
+    }
 }
 
 /// What a group cannot know about a node.
@@ -75,7 +95,7 @@ impl Kept {
     }
 
     /// The change of the number that a command asks for, with the copies that it prefers to lose.
-    fn check_change<'a>(
+    pub(crate) fn check_change<'a>(
         &self,
         change: &'a ScaleChange,
         (now, unix_ms): (LogTime, u64),
@@ -159,13 +179,8 @@ impl Operations {
         if step.is_some_and(|(decision, _)| usize::from(decision.to) > room.max(kept.copies.len())) {
             return Err(ScaleError::Full);
         }
-        let scaling = kept.scaling.get_or_insert_default();
-        scaling.revision += 1;
-        if let ScaleChange::SetPolicy { policy, is_paused } = *change {
-            (scaling.policy, scaling.is_paused) = (policy, is_paused && policy.is_some());
-        }
+        change.note_in(kept.scaling.get_or_insert_default(), step.map(|(decision, _)| decision));
         let Some((decision, preferred)) = step else { return Ok(Vec::new()) };
-        scaling.note(decision);
         let released = kept.shrink(decision.to, preferred);
         kept.grow(decision.to, id, now);
         self.cancel_parts(released.iter().map(|copy| copy.part).collect(), now, unix_ms);

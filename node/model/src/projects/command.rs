@@ -113,12 +113,15 @@ pub enum Step {
     /// Stops the runs of this service. Since release 0.18.0, like the next one.
     Stop(String),
     OneOff(OneOffStep),
+    /// The canary of this service begins a step. Since release 0.19.0.
+    Canary(String, super::Canary),
 }
 
 impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,
             Self::Daily(_) => FormatLevel::V0_18,
             Self::Deploy(new) if new.provenance.is_some() => FormatLevel::V0_18,
             Self::Deploy(new) if new.services.iter().any(is_of_0_17) => FormatLevel::V0_17,
@@ -129,6 +132,10 @@ impl ProjectChange {
             _ => FormatLevel::V0_14,
         }
     }
+}
+
+fn is_of_0_19(service: &Service) -> bool {
+    service.web != Added::default() || service.elasticity != Added::default()
 }
 
 fn is_of_0_17(service: &Service) -> bool {
@@ -148,6 +155,7 @@ impl Step {
             | Self::Standby(_)
             | Self::Finish => FormatLevel::V0_14,
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
+            Self::Canary(..) => FormatLevel::V0_19,
         }
     }
 }

@@ -9,6 +9,7 @@ use super::record::{Phase, Project};
 use super::restoring::Patience;
 use super::service::{Service, set_versions};
 use crate::access::Actor;
+use crate::added::Added;
 use crate::codec;
 
 /// The good deploys whose services are kept, and their bytes together. Equal ones count once.
@@ -92,7 +93,9 @@ fn hashes(services: &[Service]) -> BTreeMap<&String, u64> {
     let of = |it: &Service| {
         let files =
             Vec::from_iter(it.setup().data.sources.iter().filter_map(|it| Some(it.archive.as_ref()?.digest)));
-        hash(&(it.version(), it.copies, &it.places, &it.needs, &it.published, &it.walls, &it.routine, files))
+        let policy: Added<_, 9> = it.elasticity.policy.into();
+        let settings = (it.declared_copies(), &it.places, &it.needs, &it.published, &it.walls, &it.routine);
+        hash(&(it.version(), settings, files, &it.web, policy))
     };
     services.iter().map(|service| (&service.name, of(service))).collect()
 }
@@ -168,6 +171,9 @@ impl Project {
 
     /// All deploys, including one from before the upgrade that is not yet recorded.
     pub fn history(&self) -> Vec<DeployEntry> {
+        if !self.daily.deploys.is_empty() {
+            return self.daily.deploys.clone();
+        }
         let mut project = self.clone();
         project.begin_history(&mut Releases::new());
         project.daily.0.deploys

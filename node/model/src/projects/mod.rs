@@ -8,6 +8,7 @@
 //! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
 
 mod automation;
+mod checks;
 mod command;
 mod daily;
 mod history;
@@ -20,6 +21,7 @@ mod record;
 mod recorded_tests;
 mod restoring;
 mod routes;
+mod scaling;
 mod schedule;
 mod service;
 mod steps;
@@ -27,9 +29,12 @@ mod stores;
 mod table;
 #[cfg(test)]
 mod tests;
+mod web;
 
 pub(crate) use self::restoring::Switched;
 pub use self::restoring::{Continuity, Patience};
+pub use self::scaling::*;
+pub use self::web::*;
 pub use automation::*;
 pub use command::*;
 pub use daily::*;

@@ -130,6 +130,9 @@ pub struct Project {
     pub owner: Added<String, 6>,
     /// Since release 0.18.0.
     pub daily: Added<Daily, 7>,
+    /// Since release 0.19.0.
+    pub canaries: Added<super::Canaries, 8>,
+    pub scaled: Added<super::ScaledServices, 9>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -167,6 +170,8 @@ impl Project {
             continuity: Added::default(),
             owner: Added::default(),
             daily: Added::default(),
+            canaries: Added::default(),
+            scaled: Added::default(),
             refusal: None,
             home: None,
             standby: None,

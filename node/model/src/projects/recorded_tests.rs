@@ -15,6 +15,7 @@ use crate::recorded::{Records, each};
 const NODE: NodeId = NodeId(701);
 const RUN: OperationId = OperationId { index: 702, position: 703, partition: PartitionId(74) };
 const COPY: CopyId = CopyId { run: RUN, copy: 705 };
+const CANARY: Canary = Canary { copy: COPY, step: 1, since: LogTime(791), total: 792, idle_steps: 2 };
 const TRIAL: Trial = Trial { kind: TrialKind::Replacing, is_hidden: true };
 const STANDBY: Standby = Standby { node: NODE, is_ready: true };
 
@@ -161,6 +162,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("fail", Step::Fail { failure: failure(), rolls_back: true }),
         ("standby", Step::Standby(STANDBY)),
         ("finish", Step::Finish),
+        ("step.canary", Step::Canary("web".into(), CANARY)),
         ("step.stop", Step::Stop("web".into())),
         ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
     ];
@@ -191,9 +193,10 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             "change.daily_steps",
             ProjectChange::Steps {
                 edits: 729,
-                steps: steps[9..].iter().map(|(_, step)| step.clone()).collect()
+                steps: steps[10..].iter().map(|(_, step)| step.clone()).collect()
             }
         ),
+        ("change.canary_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[9].1.clone()] }),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
         ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]
@@ -301,6 +304,16 @@ fn projects_are_encoded_as_recorded() {
     let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
     let (services, owner) = (vec![Service { walls, ..service() }], "ci".to_owned().into());
     records.check_stored(vec![("project.walls", Project { services, owner, ..project() })]);
+    let canary = Some(CanaryRules { steps: vec![5], each_ms: 793, errors_max: 794 });
+    let policy = Some(crate::scaling::ScalePolicy::new(9, crate::scaling::Goal::Requests(795)));
+    let (web, elasticity) = (
+        Web { routes: vec![Default::default()], canary }.into(),
+        Elasticity { policy, declared: Some(Copies::Global) }.into(),
+    );
+    let mut served = Project { services: vec![Service { web, elasticity, ..service() }], ..project() };
+    served.canaries.insert("web".into(), CANARY);
+    served.scaled.insert("web".into(), Scaled { id: COPY.run, scaling: Default::default() });
+    records.check_stored(vec![("project.web", served)]);
     let (daily, changes) = (daily_values::daily().into(), daily_values::changes());
     let mut job = Service { routine: daily_values::routine().into(), ..service() };
     job.container = job.one_off(&Overrides::default());
@@ -309,5 +322,6 @@ fn projects_are_encoded_as_recorded() {
     let from_git =
         Deployment { provenance: Some(daily_values::provenance()).into(), ..Deployment::default() };
     records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
+    records.check_standard(vec![("daily.shelve", OneOffStep::Shelve(COPY))]);
     records.finish();
 }

@@ -37,6 +37,7 @@ pub struct ServiceRoutes {
     /// `None` until all nodes know release 0.15.0.
     pub site: Added<Option<Site>, 5>,
     pub walls: Added<Walls, 6>,
+    pub web: Added<super::WebRoutes, 7>,
     pub address: Option<Ipv4Addr>,
     pub published: Vec<Published>,
     pub exposed: Vec<u16>,
@@ -100,6 +101,7 @@ impl Project {
             name: name.to_owned(),
             aliases: aliases.cloned().collect(),
             site: Some(site_of(service)).into(),
+            web: self.web_routes(service, runs).into(),
             walls: service.walls.clone(),
             address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
             published: service
@@ -135,6 +137,7 @@ impl ProjectRoutes {
                 name: name.clone(),
                 aliases: aliases.clone(),
                 site: site.clone(),
+                web: service.web.clone(),
                 walls: service.walls.clone(),
                 address: *address,
                 published: published.clone(),

@@ -31,6 +31,9 @@ pub struct Service {
     pub walls: Added<Walls, 6>,
     /// Since release 0.18.0.
     pub routine: Added<Routine, 7>,
+    /// Since release 0.19.0.
+    pub web: Added<super::Web, 8>,
+    pub elasticity: Added<super::Elasticity, 9>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -179,6 +182,11 @@ impl Service {
         self.setup().version
     }
 
+    /// Those of its containers, and the logins of its routes.
+    pub fn secrets(&self) -> impl Iterator<Item = &crate::container::SecretMount> {
+        self.setup().secrets.iter().chain(self.web.routes.iter().filter_map(|it| it.logins.as_ref()))
+    }
+
     pub fn has_replicas(&self) -> bool {
         self.copies != Copies::Replicas(0)
     }
@@ -214,14 +222,14 @@ impl Service {
         !self.pins().is_empty() || self.setup().data.sources.iter().any(|source| !source.is_file)
     }
 
-    fn is_shared_by(&self, all: &[Self]) -> bool {
+    pub(super) fn is_shared_by(&self, all: &[Self]) -> bool {
         all.iter().any(|other| other.shares.contains(&self.name))
     }
 
     /// Whether its containers are placed on their own, and not on the project's host.
     pub fn is_spread(&self, all: &[Self]) -> bool {
         let is_free = || !self.may_have_data() && self.shares.is_empty() && !self.is_shared_by(all);
-        match self.copies {
+        match self.declared_copies() {
             Copies::Global => true,
             Copies::Replicas(_) if *self.stays_home == Some(true) => false,
             Copies::Replicas(count) => {
@@ -252,9 +260,14 @@ impl Service {
         modes.any(|mode| mode.strip_prefix("container:") == Some(&owner.container_name))
     }
 
+    /// Whether the proxies lead clients to it.
+    pub fn is_served(&self) -> bool {
+        !self.published.is_empty() || self.web.routes.iter().any(|it| it.redirect.is_none())
+    }
+
     /// Whether the proxies or the engine publish a port of it.
     pub fn has_ports(&self) -> bool {
-        !self.published.is_empty() || !self.container.ports.is_empty()
+        self.is_served() || !self.container.ports.is_empty()
     }
 
     /// Whether a host can run only one of its containers.
@@ -270,7 +283,7 @@ impl Service {
         let on_host =
             container.network.as_deref().is_some_and(|it| it == "host" || it.starts_with("container:"));
         let is_forced = self.has_host_port() || has_address || on_host || self.is_shared_by(all);
-        let is_alone = matches!(self.copies, Copies::Global | Copies::Replicas(1));
+        let is_alone = matches!(self.declared_copies(), Copies::Global | Copies::Replicas(1));
         let reads_only = |name: &&str| {
             let mut mounts =
                 container.mounts.iter().filter(|it| it.source == MountSource::Volume((*name).into()));

@@ -63,11 +63,15 @@ impl Project {
             }
             Step::Fail { failure, rolls_back } => {
                 let old = self.services.clone();
-                self.fail(failure, rolls_back);
+                self.fail(failure, rolls_back, around.occasion.id);
                 self.note_jobs(&old, around.occasion.unix_ms);
             }
             Step::Stop(service) => self.stop(around, &service),
             Step::OneOff(step) => self.take_one_off_step(around, step)?,
+            Step::Canary(service, canary) => {
+                let is_known = self.service(&service).is_some();
+                self.canaries.extend(is_known.then_some((service, canary)));
+            }
             Step::Standby(standby) => self.standby = Some(standby),
             Step::Finish => self.finish(),
         }
@@ -111,7 +115,7 @@ impl Project {
         let container = around.with_present_volumes(&self.name, service.container.clone());
         let new = || {
             // It only decides whether the first container has a number.
-            let copies = if let Copies::Replicas(count) = service.copies { count } else { 2 };
+            let copies = if let Copies::Replicas(count) = service.declared_copies() { count } else { 2 };
             let spec = RunSpec {
                 container,
                 name: Some(service.container_name.clone()),
@@ -145,12 +149,13 @@ impl Project {
         Ok(())
     }
 
-    fn fail(&mut self, mut failure: Failure, rolls_back: bool) {
+    fn fail(&mut self, mut failure: Failure, rolls_back: bool, id: OperationId) {
         clip(&mut failure.why, WHY_BYTES_MAX);
         clip(&mut failure.output, OUTPUT_BYTES_MAX);
         match self.previous.clone().filter(|_| rolls_back && self.phase == Phase::Deploying) {
             Some(previous) => {
                 longshore_core::mutant!("roll-back-in-name-only" => return self.phase = Phase::RolledBack);
+                self.take_policies(&previous, id);
                 (self.phase, self.services, self.failure) = (Phase::RollingBack, previous, Some(failure));
                 self.unready.clear();
             }

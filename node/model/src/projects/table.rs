@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionRange;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::automation::AutomationChange;
 use super::command::*;
@@ -13,11 +13,14 @@ use super::daily::{Daily, DailyChange};
 use super::history::{Cause, Provenance, Release, Releases};
 use super::record::*;
 use super::restoring::Continuity;
-use super::service::{Copies, Pin, Service};
+use super::scaling::keep_replicas;
+use super::service::{Pin, Service};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
-use crate::codec;
 use crate::container::ContainerSpec;
-use crate::operations::{CopyId, CopyState, KEPT_MAX, Kept, Occasion, Operations, SessionId, SubmitError};
+use crate::operations::{
+    CopyId, CopyState, KEPT_MAX, Kept, Occasion, OperationId, Operations, ScaleChange, SessionId, SubmitError,
+};
+use crate::scaling::ScaleError;
 use crate::sessions::{Sessions, rename_volume};
 
 /// The addresses of a partition that services can get. The others end with 0 or 255, or are that of
@@ -25,9 +28,6 @@ use crate::sessions::{Sessions, rename_volume};
 fn usable_addresses() -> impl Iterator<Item = u16> {
     (1..=254).chain(257..=509)
 }
-
-/// Most bytes of an origin.
-const ORIGIN_BYTES_MAX: usize = 4_096;
 
 /// What a command may use besides its project.
 pub(crate) struct Surroundings<'a> {
@@ -64,61 +64,6 @@ pub struct Projects {
     releases: BTreeMap<SessionId, Releases>,
 }
 
-fn is_name(text: &str) -> bool {
-    (1..=200).contains(&text.len())
-        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
-}
-
-fn check_services(name: &SessionId, services: &[Service]) -> Result<(), ProjectError> {
-    if services.is_empty() || services.len() > SERVICES_MAX {
-        return Err(invalid("a project has 1 to 100 services"));
-    }
-    if !codec::encode(&services).is_ok_and(|bytes| bytes.len() <= SERVICES_BYTES_MAX) {
-        return Err(invalid("the settings and secrets of a project's services can have 512 KiB at most"));
-    }
-    let mut earlier = BTreeSet::new();
-    for service in services {
-        let of = |why: &dyn std::fmt::Display| invalid(format!("service {}: {why}", service.name));
-        let setup = service.container.service.as_deref();
-        if setup.is_none_or(|setup| setup.project != name.as_str() || setup.service != service.name) {
-            return Err(of(&"its container belongs to another service"));
-        }
-        service.container.check().map_err(|error| of(&error))?;
-        service
-            .routine
-            .pre_start
-            .iter()
-            .try_for_each(|hook| service.one_off(hook).check())
-            .map_err(|error| of(&error))?;
-        if ![&service.name, &service.container_name].into_iter().all(|name| is_name(name)) {
-            return Err(of(&"its name, and that of its container, have 1 to 200 of A-Z a-z 0-9 . _ -"));
-        }
-        if let Some((other, _)) = service.needs.iter().find(|(other, _)| !earlier.contains(other)) {
-            return Err(of(&format!("it depends on {other}, which is missing or comes later")));
-        }
-        if matches!(service.copies, Copies::Replicas(count) if count > REPLICAS_MAX) {
-            return Err(of(&"it can have 1,024 replicas at most"));
-        }
-        if !earlier.insert(&service.name) {
-            return Err(of(&"it occurs twice"));
-        }
-    }
-    Ok(())
-}
-
-impl Deployment {
-    /// Checks all that does not depend on the state of the group.
-    ///
-    /// # Errors
-    /// [`ProjectError::Invalid`], with a sentence for the user.
-    pub fn check(&self, name: &SessionId) -> Result<(), ProjectError> {
-        match self.origin.len() <= ORIGIN_BYTES_MAX {
-            true => check_services(name, &self.services),
-            false => Err(invalid("the origin of a project has 4 KiB at most")),
-        }
-    }
-}
-
 impl Projects {
     pub(crate) fn apply(
         &mut self,
@@ -139,6 +84,7 @@ impl Projects {
                 project.trials.clear();
                 project.begin_anew(around);
                 project.completed.clear();
+                project.scaled.clear();
                 project.cancel_one_offs(around, |_| true);
                 *project.daily =
                     Daily { one_offs: std::mem::take(&mut project.daily.one_offs), ..Daily::default() };
@@ -207,6 +153,8 @@ impl Projects {
         // A host may have reported a write since the deploy was prepared.
         project.stores.declare(&new.services, around.sessions.get(name));
         new.services.iter_mut().for_each(|service| project.stores.give_to(service));
+        keep_replicas(Some(&project), &mut new.services);
+        project.take_policies(&new.services, around.occasion.id);
         self.check_room(around.operations, &project, &new)?;
         let addresses = self.addresses_for(&project, &new.services)?;
         if new.abandons_data || project.revision == 0 {
@@ -343,6 +291,36 @@ impl Projects {
             addresses.insert(service.name.clone(), free.next().ok_or_else(full)?);
         }
         Ok(addresses)
+    }
+
+    /// The runs and the services that have a policy, or had one.
+    pub fn scaled_runs(&self, operations: &Operations) -> Vec<Kept> {
+        let mut all = Vec::from_iter(operations.kept().filter(|it| it.scaling.is_some()).cloned());
+        for project in self.all().filter(|it| !it.scaled.is_empty()) {
+            let runs = Vec::from_iter(operations.of_project(&project.name));
+            all.extend(project.scaled.keys().filter_map(|name| project.stand_in(name, &runs)));
+        }
+        all
+    }
+
+    /// `None`: `run` stands for no service. Otherwise like [`Operations::scale`].
+    pub(crate) fn scale(
+        &mut self,
+        operations: &Operations,
+        run: OperationId,
+        change: &ScaleChange,
+        times: (LogTime, u64),
+    ) -> Option<Result<Vec<NodeId>, ScaleError>> {
+        let named = self
+            .scaled_runs(operations)
+            .into_iter()
+            .find(|it| it.run == run)
+            .or(operations.kept_run(run).cloned())?;
+        let (project, service) = (self.records.get_mut(&named.session)?, &named.service()?.service);
+        let kept = project
+            .stand_in(service, &Vec::from_iter(operations.of_project(&named.session)))
+            .ok_or(ScaleError::Unknown);
+        Some(kept.and_then(|kept| project.scale(service, &kept, change, times)).map(|()| Vec::new()))
     }
 
     /// By name.
@@ -487,6 +465,7 @@ impl Project {
         (self.began, self.changed, self.unix_ms) = (now, now, unix_ms);
         (self.failure, self.refusal) = (None, None);
         self.unready.clear();
+        self.canaries.clear();
     }
 
     /// A deploy by another user leaves the containers as they are. Its limits hold for the next

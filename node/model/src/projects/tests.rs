@@ -27,6 +27,8 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
     container.service =
         Some(Box::new(ServiceSetup { project: "shop".into(), service: name.into(), ..Default::default() }));
     Service {
+        elasticity: Default::default(),
+        web: Default::default(),
         name: name.into(),
         container,
         container_name: format!("shop-{name}"),
@@ -172,6 +174,7 @@ impl Fleet {
             let (is_bad, id) = (is(&run.spec.container, "bad"), format!("{:?}", copy.part));
             let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
             all.entry(copy.node).or_default().containers.push(SeenContainer {
+                requests: Default::default(),
                 origin: Origin { sub: copy.part, token, kept: None },
                 id,
                 created_unix_s: 0.into(),

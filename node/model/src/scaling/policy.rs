@@ -25,6 +25,8 @@ pub enum Goal {
     Memory(u16),
     /// Thousandths of the unit in which the user reports the load.
     Reported(u64),
+    /// Thousandths of requests by host name a second. Since release 0.19.0.
+    Requests(u64),
 }
 
 /// What forecasts do.
@@ -126,7 +128,7 @@ impl Goal {
     pub fn target(self) -> f64 {
         match self {
             Self::Cpu(share) | Self::Memory(share) => f64::from(share) / 1e3,
-            Self::Reported(_) => REPORTED_TARGET,
+            Self::Reported(_) | Self::Requests(_) => REPORTED_TARGET,
         }
     }
 
@@ -138,7 +140,9 @@ impl Goal {
         let (capacity, missing) = match self {
             Self::Cpu(_) => (cpu_millis.map(|millis| f64::from(millis) / 1e3), ScaleError::NoCpus),
             Self::Memory(_) => (memory_bytes.map(|bytes| bytes as f64 / 1_048_576.0), ScaleError::NoMemory),
-            Self::Reported(load) => (Some(load as f64 / 1e3 / REPORTED_TARGET), ScaleError::Goal),
+            Self::Reported(load) | Self::Requests(load) => {
+                (Some(load as f64 / 1e3 / REPORTED_TARGET), ScaleError::Goal)
+            }
         };
         capacity.filter(|capacity| *capacity > 0.0).ok_or(missing)
     }
@@ -166,7 +170,9 @@ impl ScalePolicy {
             _ if self.warmup_ms.max(self.up_after_ms).max(self.down_after_ms) > WAIT_MAX_MS => {
                 Err(ScaleError::Wait)
             }
-            Goal::Cpu(10..=1_000) | Goal::Memory(10..=1_000) | Goal::Reported(1..) => Ok(()),
+            Goal::Cpu(10..=1_000) | Goal::Memory(10..=1_000) | Goal::Reported(1..) | Goal::Requests(1..) => {
+                Ok(())
+            }
             _ => Err(ScaleError::Goal),
         }
     }

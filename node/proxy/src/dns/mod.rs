@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use hickory_proto::op::ResponseCode;
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
 use longshore_core::Runtime;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -177,6 +178,22 @@ fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
         _ => None,
     };
     resolv_conf.lines().filter_map(server).collect()
+}
+
+/// The addresses of a name, according to `upstreams`, or else to the host's name servers. `None`:
+/// they do not answer.
+pub async fn resolve(name: &str, upstreams: &[SocketAddr]) -> Option<Vec<IpAddr>> {
+    let (resolver, name) = (Resolver::new(), Name::from_ascii(format!("{name}.")).ok()?);
+    resolver.set_upstreams(upstreams).ok()?;
+    let mut all = Vec::new();
+    for kind in [RecordType::A, RecordType::AAAA] {
+        let mut query = Message::new(Runtime::random_u64() as u16, MessageType::Query, OpCode::Query);
+        query.add_query(Query::query(name.clone(), kind)).metadata.recursion_desired = true;
+        let reply =
+            Runtime::timeout(FORWARD_TIMEOUT, resolver.forward(&query.to_vec().ok()?, Transport::Udp)).await;
+        all.extend(Message::from_vec(&reply.ok()??).ok()?.answers.iter().filter_map(|it| it.data.ip_addr()));
+    }
+    Some(all)
 }
 
 #[cfg(test)]

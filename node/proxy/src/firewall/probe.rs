@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use crate::netlink::{self, *};
+use crate::sockets::link_of;
 use crate::subnet::Subnet;
 use crate::table::{DNS_ADDRESS, DNS_PORT};
 
@@ -62,11 +63,6 @@ impl Drop for Pair {
     fn drop(&mut self) {
         let _ = self.remove();
     }
-}
-
-fn link_of(name: &str) -> io::Result<(LinkAddr, [u8; 6])> {
-    let link = |it: InterfaceAddress| it.address?.as_link_addr().and_then(|link| Some((*link, link.addr()?)));
-    getifaddrs()?.filter(|it| it.interface_name == name).find_map(link).ok_or(io::ErrorKind::NotFound.into())
 }
 
 /// Only a bridge with one of Docker's names: the gateway of a macvlan can be on any interface.

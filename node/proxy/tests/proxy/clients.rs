@@ -38,7 +38,8 @@ async fn hosts() -> (Host, Host, TcpListener) {
     let listener = within("inside", || std::net::TcpListener::bind(("::", TARGET)).unwrap());
     listener.set_nonblocking(true).unwrap();
     let way_back = Some(WayBack { subnets: vec!["172.18.0.2/24".into()], ipv6: None });
-    let backend = Backend { id: "a".into(), ip: [172, 18, 0, 2].into(), ports: [].into(), way_back };
+    let backend =
+        Backend { id: "a".into(), ip: [172, 18, 0, 2].into(), ports: [].into(), way_back, only_port: None };
     let (mut near, mut far) = Host::pair(&backend).await;
     for (host, port) in [(&mut near, PORT + 1), (&mut far, PORT)] {
         (host.web().published[0].ip, host.web().published[0].port) = (None, port);

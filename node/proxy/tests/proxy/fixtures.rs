@@ -185,7 +185,7 @@ fn serve(folder: &tempfile::TempDir) -> Process {
 /// A container whose connections the test accepts.
 pub(crate) async fn container(name: char) -> (Backend, TcpListener) {
     let ip = own_ip();
-    let backend = Backend { id: name.into(), ip, ports: Default::default(), way_back: None };
+    let backend = Backend { id: name.into(), ip, ports: Default::default(), way_back: None, only_port: None };
     (backend, TcpListener::bind((ip, TARGET)).await.unwrap())
 }
 

@@ -28,6 +28,8 @@ const SETUP_MAX: Duration = Duration::from_secs(15);
 /// How long a container may finish its open connections before it gets its stop signal. A client
 /// that keeps its connection open would hold it forever.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
+/// The same for its requests by name, if another container serves meanwhile.
+const REQUEST_DRAIN_MAX: Duration = Duration::from_secs(30);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
 /// A proxy listens on the UDP port of its node plus this: 7403 by default.
 const PORT_OFFSET: u16 = 3;
@@ -193,11 +195,13 @@ impl Hosting {
         if projects.iter().all(|project| project.services.is_empty()) && !self.promised.lock().is_awaited() {
             host.end_proxy().await;
             *self.proxy.lock() = ProxyState::default();
+            self.note_front(Default::default(), Default::default()).await;
             return Ok(proxy::Status::default());
         }
         let (setup, mut routes) = self.routes(&projects, &hosted);
         routes.keeps_forwarding = !has_listed;
         let status = host.route(&setup, &routes).await;
+        self.note_front(routes.ingress, status.as_ref().map(|it| it.web.clone()).unwrap_or_default()).await;
         let mut state = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
         state.problems.extend(status.iter().flat_map(|status| self.way_problems(status)));
         *self.proxy.lock() = state;
@@ -248,6 +252,7 @@ impl Hosting {
         let nodes: BTreeSet<NodeId> = all()
             .flat_map(|(_, service)| &service.admitted)
             .map(|(node, _)| *node)
+            .chain(all().filter_map(|(_, service)| Some(service.web.canary?.0)))
             .chain(self.following_nodes())
             .collect();
         let own = self.parts.address;
@@ -267,6 +272,8 @@ impl Hosting {
         let services = all().map(|(project, service)| {
             let mut routes = self.service_routes(&project.name, service, hosted, &local);
             routes.nodes.retain(|node| peers.contains_key(node));
+            routes.shares.retain(|node| peers.contains_key(node));
+            routes.routes = self.site_routes(&project.name, &service.web.routes, projects);
             routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
             routes
         });
@@ -299,6 +306,7 @@ impl Hosting {
                 udp_ports,
                 forwarding,
                 keeps_forwarding: false,
+                ingress: self.ingress(default_ip),
                 default_ip: *self.local.default_ip.lock(),
                 is_transparent: self.parts.proxy.is_transparent,
                 // The rules of nodes that share a host would lead to each other's listeners.
@@ -332,7 +340,20 @@ impl Hosting {
         let mut own = hosted.iter().filter(|it| {
             [PROJECT_LABEL, SERVICE_LABEL].map(|name| it.label(name)) == [project, &service.name]
         });
+        let canary = service.web.canary.map(|(node, part, percent)| {
+            let here = hosted
+                .iter()
+                .find(|it| it.origin.sub == part && it.is_healthy() && !withdrawn.contains(&it.container.id));
+            proxy::Canary {
+                percent,
+                backend: here.and_then(Hosted::backend),
+                node: (node != me).then_some(node.0),
+            }
+        });
         proxy::ServiceRoutes {
+            routes: Vec::new(),
+            shares: service.admitted.iter().map(|(node, _)| node.0).collect(),
+            canary,
             default_ip: own.find_map(|it| it.details.default_ip),
             project: project.to_owned(),
             name: service.name.clone(),
@@ -359,12 +380,29 @@ impl Hosting {
             return;
         }
         self.withdrawn.lock().insert(container.id.clone());
-        let deadline = Instant::now() + DRAIN_MAX;
-        let is_busy =
-            |status: proxy::Status| status.connections.get(&container.id).is_some_and(|count| *count > 0);
-        while self.table.was_used() && self.route().await.is_ok_and(is_busy) && Instant::now() < deadline {
-            Runtime::sleep(DRAIN_POLL).await;
+        let (began, id) = (Instant::now(), &container.id);
+        // The routes with its successor may still be on their way.
+        let for_requests = || if self.has_successor(container) { REQUEST_DRAIN_MAX } else { DRAIN_MAX };
+        let is_busy = |status: proxy::Status| {
+            let has_requests = status.web.containers.get(id).is_some_and(|it| it.in_flight > 0);
+            let has_connections = status.connections.get(id).is_some_and(|count| *count > 0);
+            has_requests && began.elapsed() < for_requests() || has_connections && began.elapsed() < DRAIN_MAX
+        };
+        while self.table.was_used() && self.route().await.is_ok_and(is_busy) {
+            Runtime::sleep(DRAIN_POLL.max(began.elapsed() / 40)).await;
         }
+    }
+
+    /// Whether its service goes on in another container, which does not wait for this one's end.
+    fn has_successor(&self, container: &Container) -> bool {
+        let (groups, label) = (self.table.groups(), |name| container.labels.get(name));
+        let own =
+            self.last_hosted().iter().find(|it| it.container.id == container.id).map(|it| it.origin.sub);
+        let projects =
+            groups.iter().flat_map(|it| &it.projects).filter(|it| Some(&it.name) == label(PROJECT_LABEL));
+        let mut services =
+            projects.flat_map(|it| &it.services).filter(|it| Some(&it.name) == label(SERVICE_LABEL));
+        services.any(|it| !it.web.stops_first && it.admitted.iter().any(|(_, part)| Some(*part) != own))
     }
 
     /// Undoes [`Self::withdraw`].

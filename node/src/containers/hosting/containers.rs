@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::operations::{Origin, SubOperationId};
-use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, SeenContainer};
+use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, Requests, SeenContainer};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -86,7 +86,14 @@ impl Hosted {
         let on_loopback = self.details.loopback_ports.iter().filter(|_| is_rootless);
         let ports = on_loopback.map(|(port, there)| (*port, (Ipv4Addr::LOCALHOST, *there).into())).collect();
         let way_back = self.details.way_back.clone().filter(|_| !is_rootless);
-        Some(proxy::Backend { id: self.container.id.clone(), ip: self.details.address?, ports, way_back })
+        let only_port = if let [port] = self.details.exposed[..] { Some(port) } else { None };
+        Some(proxy::Backend {
+            id: self.container.id.clone(),
+            ip: self.details.address?,
+            ports,
+            way_back,
+            only_port,
+        })
     }
 
     pub(super) fn awaited_name(&self) -> Option<&str> {
@@ -97,6 +104,7 @@ impl Hosted {
     fn seen(
         &self,
         ExitCounts { restarts, last_code: last_exit, .. }: ExitCounts,
+        requests: Requests,
         knows_0_18: bool,
     ) -> SeenContainer {
         let (created_unix_s, restarts) =
@@ -107,6 +115,7 @@ impl Hosted {
             id: container.id.clone(),
             created_unix_s: created_unix_s.into(),
             restarts: restarts.into(),
+            requests: requests.into(),
             awaits_name: self.awaited_name().is_some(),
             running_ms: details.running_ms.map(|ms| ms.saturating_sub(self.start_ms)),
             has_exited: details.has_exited,
@@ -245,7 +254,12 @@ impl Hosting {
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
         let hosted = self.look_at(project).await?;
         let knows_0_18 = self.parts.core.formats.agreed() >= FormatLevel::V0_18;
-        Ok(hosted.iter().map(|it| it.seen(self.exit_counts(&it.container.id), knows_0_18)).collect())
+        Ok(hosted
+            .iter()
+            .map(|it| {
+                it.seen(self.exit_counts(&it.container.id), self.requests_of(&it.container.id), knows_0_18)
+            })
+            .collect())
     }
 
     /// Whether the engine has run ever since the container's last start. Then neither a reboot nor

@@ -15,6 +15,7 @@
 //! | [`table`] | the routes that leaders have sent |
 //! | [`stable`] | the stable addresses of names, and where they lead |
 //! | [`walls`] | which containers may reach which services |
+//! | [`ingress`] | routes by host name, and their certificates |
 //! | [`remarks`] | what the proxy has found, in words |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
@@ -27,6 +28,7 @@ mod data;
 pub(crate) mod exits;
 mod failed;
 mod health;
+mod ingress;
 mod logs;
 mod namespaces;
 mod options;
@@ -53,6 +55,7 @@ pub(crate) use longshore_model::container::PROJECT_LABEL;
 pub(crate) use self::agent::ProxyState;
 pub(crate) use self::data::{Survey, VolumeOwner};
 pub(crate) use self::failed::ServiceNames;
+pub(crate) use self::ingress::{FrontState, LoggedRequest, RoutedName};
 pub(crate) use self::logs::{ContainerLog, LogFilter, newest_within};
 pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::remarks::{PortRemark, RemarkKind};
@@ -103,6 +106,7 @@ pub(crate) struct Hosting {
     data: data::DataState,
     checks: health::Checks,
     exits: exits::Exits,
+    front: ingress::Front,
     logs: logs::Logs,
     failures: Mutex<failed::Failures>,
     /// Containers that get no connections, because they are about to be stopped.
@@ -135,6 +139,7 @@ impl Hosting {
             data: Default::default(),
             checks: Default::default(),
             exits: Default::default(),
+            front: Default::default(),
             logs: Default::default(),
             failures: Mutex::default(),
             withdrawn: Mutex::default(),

@@ -61,6 +61,11 @@ pub(super) fn port_remarks(mut caveats: Vec<PortCaveat>) -> Vec<PortRemark> {
                 format!("the firewall drops connections to {ports}"),
                 format!("open it with {}, or publish it on 127.0.0.1", opening(chain.as_deref(), &span)),
             ),
+            Caveat::Refused(service) => (
+                RemarkKind::Closed,
+                format!("{service} does not listen on {ports}"),
+                "let it listen on 0.0.0.0, or name its port with `x-longshore: {port: NUMBER}`".to_owned(),
+            ),
             Caveat::Unfiltered => (
                 RemarkKind::Exposed,
                 format!("the rules in DOCKER-USER do not protect {ports}"),

@@ -89,6 +89,7 @@ impl Base<'_> {
             Runtime::run_loop("traces of former leaders", service.clone().take_over_traces(tasks.clone()));
         }
         run_until_stopped("automatic deploys", tasks, service.clone().automate());
+        run_until_stopped("ingress", tasks, service.clone().keep_ingress());
         let notifier = Notifier::new(service.clone());
         intake.responders.open(&notifier);
         run_until_stopped("notifications", tasks, notifier.run());
@@ -97,7 +98,11 @@ impl Base<'_> {
         service
     }
 
-    pub(super) fn serve_metrics(&self, Work { usage, scaler, pools, .. }: Work, service: &Arc<Service>) {
+    pub(super) fn serve_metrics(
+        &self,
+        Work { usage, scaler, pools, projects, .. }: Work,
+        service: &Arc<Service>,
+    ) {
         self.intake.metrics.serve(Sources {
             core: self.core.clone(),
             replicas: self.replicas.clone(),
@@ -106,6 +111,7 @@ impl Base<'_> {
             disk: self.disk.clone(),
             host: self.host.clone(),
             usage: (usage, self.options.metrics.containers),
+            projects,
             scaler,
             pools,
             requests_max: self.options.api_limits.requests_max,

@@ -93,7 +93,12 @@ pub(super) async fn assemble(
     let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
-    let outside = crate::service::Outside { git: ports.git, webhooks: ports.webhooks };
+    let outside = crate::service::Outside {
+        git: ports.git,
+        webhooks: ports.webhooks,
+        certifier: ports.certifier,
+        edge: ports.edge,
+    };
     let dependencies =
         base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure, outside);
     let service = base.start_service(dependencies, Arc::clone(&left), ports.collector);

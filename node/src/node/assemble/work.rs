@@ -110,8 +110,10 @@ impl Base<'_> {
         if let Some(reconciler) = reconciler {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
-        let (points, scaler) =
-            (self.start_points(volumes, leases.clone(), lifecycle.clone()), self.start_scaler());
+        let (points, scaler) = (
+            self.start_points(volumes, leases.clone(), lifecycle.clone()),
+            self.start_scaler(hosting.clone()),
+        );
         self.keep_contexts(&points);
         let pools = self.start_operations(leases, lifecycle);
         intake.responders.open(&projects);
@@ -199,8 +201,9 @@ impl Base<'_> {
         points
     }
 
-    fn start_scaler(&self) -> Arc<Scaler> {
+    fn start_scaler(&self, hosting: Arc<Hosting>) -> Arc<Scaler> {
         let scaler = Scaler::new(ScalerParts {
+            hosting,
             core: self.core.clone(),
             replicas: self.replicas.clone(),
             transport: self.transport.clone(),

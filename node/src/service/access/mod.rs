@@ -86,8 +86,7 @@ impl AccessService for Service {
         role: String,
         limits: GrantLimits,
     ) -> Result<UserView, ApiError> {
-        let GrantLimits { sessions, node_labels, namespaces } = limits;
-        let grant = Grant { role, sessions, nodes: node_labels, namespaces };
+        let grant = grants_of(vec![role], &limits).remove(0);
         self.change_access(AccessChange::Grant { user: user.clone(), grant }).await?;
         self.changed_user(&user).await
     }
@@ -255,13 +254,14 @@ impl Service {
 
 /// One grant for each role, all with these limits.
 fn grants_of(roles: Vec<String>, limits: &GrantLimits) -> Vec<Grant> {
-    let GrantLimits { sessions, node_labels, namespaces } = limits;
+    let GrantLimits { sessions, node_labels, namespaces, domains } = limits;
     let roles: BTreeSet<String> = roles.into_iter().collect();
     let grant = |role| Grant {
         role,
         sessions: sessions.clone(),
         nodes: node_labels.clone(),
         namespaces: namespaces.clone(),
+        domains: domains.iter().map(|it| it.to_ascii_lowercase()).collect(),
     };
     roles.into_iter().map(grant).collect()
 }

@@ -11,6 +11,7 @@ pub(super) fn grant_views(grants: &[Grant]) -> Vec<GrantView> {
         sessions: grant.sessions.clone(),
         node_labels: grant.nodes.clone(),
         namespaces: grant.namespaces.clone(),
+        domains: grant.domains.clone(),
     };
     grants.iter().map(view).collect()
 }

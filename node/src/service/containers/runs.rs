@@ -179,7 +179,7 @@ impl Service {
             [] => {
                 let message = format!("there is no run {name:?} that the fleet keeps up");
                 Err(ApiError::new(ErrorCode::NotFound, message)
-                    .hint("`longshore op runs` lists them; they need --restart-on-failure"))
+                    .hint("`longshore op runs` lists them; they need --restart-on-failure, or are named PROJECT-SERVICE"))
             }
             [kept] => Ok(kept.clone()),
             _ => {

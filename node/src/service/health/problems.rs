@@ -57,9 +57,11 @@ codes! {
     PointFailed "point-failed" Work Warning "The last recovery point of a project has failed.";
     SourceFails "source-fails" Work Warning "Automatic deploys cannot use their repository or registry.";
     NotifyFails "notify-fails" Work Warning "A receiver has accepted no notification for an hour.";
+    CertificateMissing "certificate-missing" Work Warning "A name has no valid certificate, and the fleet cannot get one.";
+    CertificateExpires "certificate-expires" Work Warning "A certificate has less than a sixth of its lifetime left.";
     ProjectsApart "projects-apart" Work Warning "Projects that share a network are on different hosts.";
     PortUnserved "port-unserved" Work Warning "A host cannot listen on a published port of a project.";
-    PortClosed "port-closed" Work Warning "The firewall of a host drops connections to a published port.";
+    PortClosed "port-closed" Work Warning "The firewall of a host drops connections to a published port, or a container refuses those of its route.";
     PortExposed "port-exposed" Work Warning "Rules in DOCKER-USER do not protect a published port.";
     ProxyFails "proxy-fails" Work Warning "A part of a host's proxy does not work.";
     ForeignWriter "foreign-writer" Work Error "Another container can write to the data of a project.";
@@ -82,6 +84,8 @@ impl Code {
                 | Self::ServicesShort
                 | Self::ProjectsApart
                 | Self::NotifyFails
+                | Self::CertificateMissing
+                | Self::CertificateExpires
         ) || self.is_of_a_project()
     }
 

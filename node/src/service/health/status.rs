@@ -187,6 +187,7 @@ impl Service {
         problems.extend(self.project_problems());
         problems.extend(self.broken_links());
         problems.extend(self.receiver_problems());
+        problems.extend(self.certificate_problems());
         let afar = self.troubles_afar(&problems);
         problems.extend(afar);
         let waiting = self.waiting_work();

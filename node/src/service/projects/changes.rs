@@ -189,6 +189,9 @@ fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
         ];
         details.extend(parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned()));
         details.extend((before.published != new.published).then(|| "ports".to_owned()));
+        details.extend((before.web.routes != new.web.routes).then(|| "routes".to_owned()));
+        details.extend((before.web.canary != new.web.canary).then(|| "canary".to_owned()));
+        details.extend((before.elasticity.policy != new.elasticity.policy).then(|| "scaling".to_owned()));
         details.extend((before.walls != new.walls).then(|| "allowed projects".to_owned()));
         details.extend((before.places != new.places).then(|| "placement".to_owned()));
     }

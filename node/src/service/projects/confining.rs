@@ -251,11 +251,11 @@ impl Service {
                 &format!("`ports = [\"{port}\"]`, with the project's other ports,"),
             ));
         }
-        for secret in service.setup().secrets.iter().filter(|it| it.is_external).map(|it| &it.name) {
+        for secret in service.secrets().filter(|it| it.is_external).map(|it| &it.name) {
             // `secret_mount` has compared the patterns.
             let is_shared = self.core.group.with_state(|state| state.secret_projects.contains_key(secret));
             if !is_shared
-                && !before().flat_map(|it| &it.setup().secrets).any(|it| it.is_external && it.name == *secret)
+                && !before().flat_map(|it| it.secrets()).any(|it| it.is_external && it.name == *secret)
             {
                 return Err(("secrets".to_owned(), super::secrets::foreign(secret, name.as_str(), &[])));
             }

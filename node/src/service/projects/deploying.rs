@@ -99,6 +99,9 @@ impl Service {
         if request.services.iter().any(|it| it.routine != ServiceRoutine::default()) {
             self.until_daily_is_known().await?;
         }
+        if request.services.iter().any(|it| it.web != ServiceWeb::default()) {
+            self.until_ingress_is_known().await?;
+        }
         self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {
@@ -197,6 +200,15 @@ impl Service {
         set_versions(&mut deployment.services);
         deployment.check(name).map_err(|error| project_error(name, error))?;
         check_unique(name, &deployment.services, &all)?;
+        super::web::check(
+            name.as_str(),
+            &deployment.services,
+            request.failover == ProjectFailover::Manual,
+            &all,
+        )?;
+        model::keep_replicas(known, &mut deployment.services);
+        let notes =
+            notes.chain(Box::pin(self.claim_names(name, &deployment.services, &all, request.dry_run)).await?);
         let open = walls::still_open(name, &deployment.services, &all).into_iter();
         let open = open.filter(|_| self.core.formats.agreed() >= FormatLevel::V0_17);
         let notes = notes.chain(open.map(|(what, remedy)| format!("{what}; {remedy}")));

@@ -25,6 +25,7 @@ mod services;
 mod stores;
 mod views;
 mod walls;
+mod web;
 
 use longshore_api::service::ProjectService;
 use longshore_api::types::*;
@@ -97,6 +98,7 @@ impl ProjectService for Service {
         let change = ProjectChange::Remove { forgets_data: removal.forget_data };
         self.change_project(&name, change, policy).await?.map_err(|error| project_error(&name, error))?;
         self.tell_hosts_of_one_offs(&info);
+        self.release_names(name.as_str()).await;
         Ok(before)
     }
 
@@ -119,7 +121,7 @@ impl ProjectService for Service {
 }
 
 impl Service {
-    async fn project_named(&self, name: &str) -> Result<ProjectInfo, ApiError> {
+    pub(super) async fn project_named(&self, name: &str) -> Result<ProjectInfo, ApiError> {
         let session: SessionId = name.parse().map_err(|_| no_project(name))?;
         self.router.project(&session).await.map_err(router_error)?.ok_or_else(|| no_project(name))
     }
@@ -156,7 +158,11 @@ impl Service {
     }
 
     /// The service with the client's present rights, and a project to which these allow a change.
-    async fn to_change(&self, name: &str, needs: &[Permission]) -> Result<(Self, ProjectInfo), ApiError> {
+    pub(super) async fn to_change(
+        &self,
+        name: &str,
+        needs: &[Permission],
+    ) -> Result<(Self, ProjectInfo), ApiError> {
         let this = self.confirmed().await?.unwrap_or_else(|| self.clone());
         let session: SessionId = name.parse().map_err(|_| no_project(name))?;
         for need in needs {

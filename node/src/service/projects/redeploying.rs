@@ -213,6 +213,8 @@ impl Service {
         }
         walls::check_names(name, services, &all)?;
         check_unique(name, services, &all)?;
+        model::keep_replicas(Some(project), services);
+        Box::pin(self.claim_names(name, services, &all, false)).await?;
         let (others, pins) =
             (neighbours::others(name, &all), services.iter().flat_map(model::Service::pins).collect());
         networks::check_settings(services, Some(info), &others)?;

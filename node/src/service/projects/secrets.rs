@@ -76,8 +76,9 @@ pub(super) fn secret_mount(
 }
 
 fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
-    let services = all.iter().flat_map(|info| info.project.services.iter().map(|service| service.setup()));
-    let users = services.filter(|setup| setup.secrets.iter().any(|it| it.is_external && it.name == name));
+    let services = all.iter().flat_map(|info| &info.project.services);
+    let users =
+        services.filter(|it| it.secrets().any(|it| it.is_external && it.name == name)).map(|it| it.setup());
     let is_named = |it: &GitSource| {
         [&it.repository.key_secret, &it.repository.env_secret].iter().any(|it| it.as_deref() == Some(name))
     };
@@ -110,7 +111,19 @@ impl Service {
         until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
         self.linearize().await?;
         let sealed = self.core.group.with_state(|state| seal(state, &name, base64))?;
-        let used_by = users_of(&name, &self.router.projects().await.map_err(router_error)?);
+        let all = self.router.projects().await.map_err(router_error)?;
+        let mut logins = all
+            .iter()
+            .flat_map(|it| &it.project.services)
+            .flat_map(|it| &it.web.routes)
+            .filter_map(|it| it.logins.as_ref());
+        if logins.any(|it| it.is_external && it.name == name) {
+            self.core
+                .group
+                .with_state(|state| super::web::check_logins(state, &name, &sealed))
+                .map_err(super::invalid)?;
+        }
+        let used_by = users_of(&name, &all);
         let (bytes, unix_ms) = (base64.trim_end_matches('=').len() as u64 * 3 / 4, Runtime::unix_time_ms());
         self.propose(Command::Secret(Box::new(SecretCommand {
             name: name.clone(),

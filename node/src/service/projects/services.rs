@@ -197,6 +197,9 @@ impl Service {
                 share(&mut request.container, &request.shares, &names)?;
                 let mut service =
                     self.core.group.with_state(|state| self.read_service(state, project, &request))?;
+                self.core.group.with_state(|state| {
+                    super::web::add(state, project.as_str(), &request.web, &mut service)
+                })?;
                 if let Some(setup) = &mut service.container.service {
                     setup.compose = inputs.into();
                 }
@@ -247,6 +250,8 @@ impl Service {
             container: container(state, project, request, &container_name)?,
             stays_home: Default::default(),
             walls: Default::default(),
+            web: Default::default(),
+            elasticity: Default::default(),
             routine: super::routines::read(request)?.into(),
             ties: ties(request)?.into(),
             copies: if request.global {

@@ -174,6 +174,9 @@ impl Service {
             wanted,
             ready: if info.project.has_completed(service, info.runs.iter()) { wanted } else { ready },
             ports: ports::describe(service),
+            urls: self.core.group.with_state(|state| {
+                service.web.routes.iter().map(|it| state.ingress.settings.url_of(it)).collect()
+            }),
             containers,
             waiting: None,
             stopped: info.project.is_stopped(service, &info.runs),
@@ -187,8 +190,12 @@ impl Service {
         project: &Project,
         proxies: &BTreeMap<NodeId, ProxyState>,
     ) {
-        let ports: BTreeSet<u16> =
+        let mut ports: BTreeSet<u16> =
             project.services.iter().flat_map(|it| &it.published).map(|it| it.port).collect();
+        if project.services.iter().any(|it| !it.web.routes.is_empty()) {
+            ports.extend(self.core.group.with_state(|state| state.ingress.settings.ports));
+            view.problems.extend(self.ingress_remarks(project));
+        }
         let uses_names = project.services.iter().any(|service| service.setup().uses_names);
         let (mut problems, mut served) = (BTreeMap::<String, Vec<String>>::new(), BTreeSet::new());
         for (node, proxy) in proxies {

@@ -1,5 +1,6 @@
 //! The number of copies of runs: by hand, and by a policy.
 
+mod services;
 mod views;
 
 use std::collections::BTreeMap;
@@ -57,7 +58,10 @@ fn edited(before: Option<ScalePolicy>, edit: &ScaleEdit, name: &str) -> Result<S
     let goal = edit.goal.map(Goal::from).or(before.map(|policy| policy.goal));
     let goal = goal.ok_or_else(|| match edit.paused {
         Some(_) => refusal(ScaleError::NoPolicy, name),
-        None => missing("a measure", "add --cpu 70%, --memory 80%, or --load with the load of one copy"),
+        None => missing(
+            "a measure",
+            "add --cpu 70%, --memory 80%, --requests 50, or --load with the load of one copy",
+        ),
     })?;
     let max = edit.max.or(before.map(|policy| policy.max));
     let max = max.ok_or_else(|| missing("a maximum", "add --max, such as --max 10"))?;
@@ -67,7 +71,7 @@ fn edited(before: Option<ScalePolicy>, edit: &ScaleEdit, name: &str) -> Result<S
 #[service]
 impl ScaleService for Service {
     async fn list_scaling(&self) -> Result<Vec<ScaleView>, ApiError> {
-        let mut runs = self.kept().await?;
+        let mut runs = self.scalable().await?;
         runs.retain(|kept| kept.scaling.as_ref().is_some_and(|scaling| scaling.policy.is_some()));
         let ids: Vec<_> = runs.iter().map(|kept| kept.run).collect();
         let mut seen = self.work.scaler.look(&ids, None).await;
@@ -75,7 +79,7 @@ impl ScaleService for Service {
     }
 
     async fn inspect_scaling(&self, run: String, query: ScaleQuery) -> Result<ScaleView, ApiError> {
-        let kept = self.kept_named(&run).await?;
+        let kept = self.scalable_named(&run).await?;
         let since_s = query.span_ms.map(|ms| (Runtime::unix_time_ms().saturating_sub(ms) / 1_000) as u32);
         let seen = match kept.scaling.as_ref().and_then(|scaling| scaling.policy) {
             Some(_) => self.work.scaler.look(&[kept.run], since_s).await.remove(&kept.run),
@@ -88,7 +92,7 @@ impl ScaleService for Service {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.edit_scaling(run, edit).await;
         }
-        let kept = self.kept_named(&run).await?;
+        let kept = self.scalable_named(&run).await?;
         let before = kept.scaling.as_deref().cloned().unwrap_or_default();
         let policy = Some(edited(before.policy, &edit, &run)?);
         let change = ScaleChange::SetPolicy { policy, is_paused: edit.paused.unwrap_or(before.is_paused) };
@@ -100,7 +104,7 @@ impl ScaleService for Service {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.remove_scaling(run).await;
         }
-        let kept = self.kept_named(&run).await?;
+        let kept = self.scalable_named(&run).await?;
         if kept.scaling.as_ref().is_none_or(|scaling| scaling.policy.is_none()) {
             return Err(refusal(ScaleError::NoPolicy, &run).hint("`longshore scale ls` lists the policies"));
         }
@@ -112,10 +116,13 @@ impl ScaleService for Service {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.resize_run(run, to).await;
         }
-        let kept = self.kept_named(&run).await?;
+        let kept = self.scalable_named(&run).await?;
         let release = self.work.scaler.to_release(&kept, to);
         self.scale(&kept, ScaleChange::Resize { to, release }, to > kept.count()).await?;
-        self.inspect_run(kept.run.to_string()).await
+        match kept.service() {
+            Some(_) => self.resized_service(&kept, to).await,
+            None => self.inspect_run(kept.run.to_string()).await,
+        }
     }
 
     async fn report_load(&self, run: String, load: f64) -> Result<(), ApiError> {
@@ -130,7 +137,7 @@ impl ScaleService for Service {
             return Ok(());
         }
         until_agreed(&self.core, FormatLevel::V0_12).await.map_err(group_error)?;
-        let kept = self.kept_named(&run).await?;
+        let kept = self.scalable_named(&run).await?;
         if !self.give_load(&kept, load).await? {
             let message = format!("{run} has no policy that follows a reported load");
             let hint = format!("`longshore scale set {run} --max 10 --load 100`, with the load of one copy");
@@ -156,15 +163,7 @@ impl Service {
 
     /// `may_add`: further copies may follow, so the checks of a start apply.
     async fn scale(&self, kept: &Kept, change: ScaleChange, may_add: bool) -> Result<(), ApiError> {
-        if let Some(setup) =
-            kept.service().or(kept.spec.container.service.as_deref().filter(|_| kept.is_one_off()))
-        {
-            let message =
-                format!("{} is the service {} of the project {}", kept.name(), setup.service, setup.project);
-            return Err(ApiError::new(ErrorCode::Conflict, message)
-                .hint("set `deploy.replicas` in its file, and deploy it"));
-        }
-        until_agreed(&self.core, FormatLevel::V0_12).await.map_err(group_error)?;
+        self.check_scalable(kept, &change).await?;
         let (name, is_resize) = (kept.name(), matches!(change, ScaleChange::Resize { .. }));
         if may_add || !is_resize {
             self.permit_start(kept).await?;

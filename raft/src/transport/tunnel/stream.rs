@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use longshore_core::{Instant, NodeId, Runtime};
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 /// Most bytes of an opening.
@@ -131,6 +131,15 @@ pub struct Stream {
 impl Stream {
     fn new(link: Arc<Link>, (send, recv): Halves) -> Self {
         Self { reader: Reader { recv, left_in_frame: 0 }, writer: Writer(send), link }
+    }
+
+    /// The stream without frames, for a protocol that has its own. Both sides must choose that.
+    ///
+    /// The future resolves when the peer has all data of the ended stream, or is lost. The connection
+    /// stays open for as long as the future exists.
+    pub fn into_raw(self) -> (impl AsyncRead + AsyncWrite + Unpin, impl Future<Output = ()> + Send) {
+        let (stopped, link) = (self.writer.0.stopped(), self.link);
+        (tokio::io::join(self.reader.recv, self.writer.0), async move { drop((stopped.await, link)) })
     }
 
     /// Waits until the peer has all data, or is lost. Dropping a stream may lose its last data.

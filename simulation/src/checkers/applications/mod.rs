@@ -2,6 +2,7 @@
 
 mod data;
 mod hints;
+mod names;
 mod once;
 mod picture;
 mod routines;
@@ -59,6 +60,10 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         of::<routines::Results>,
         of::<routines::Commits>,
         of::<routines::Messages>,
+        of::<names::Orders>,
+        of::<names::Certificates>,
+        of::<names::FloatingAddress>,
+        of::<names::Rollouts>,
     ];
     all.into_iter().map(|of| of(plan)).collect()
 }

@@ -41,6 +41,8 @@ pub(super) struct Picture {
     shapes: Vec<ProjectShape>,
     /// The plan itself drains or removes nodes, which may move any project at any time.
     pub(super) has_departures: bool,
+    /// A wall clock jumps, or is off by more than a few seconds.
+    pub(super) has_wrong_clocks: bool,
     /// Each change of the hosts.
     conditions: Vec<(u64, Vec<HostCondition>)>,
     pub(super) running: BTreeMap<u64, Start>,
@@ -89,6 +91,8 @@ impl Picture {
         Self {
             shapes,
             projects,
+            has_wrong_clocks: plan.faults.iter().any(|it| matches!(it.fault, Fault::StepWallClock { .. }))
+                || plan.fleet.hosts.iter().any(|it| it.wall_ahead_ms.abs() > 3_000),
             has_departures: plan.faults.iter().any(|it| departs(&it.fault)),
             ..Self::default()
         }

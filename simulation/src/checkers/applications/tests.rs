@@ -33,6 +33,7 @@ impl Story {
     fn new() -> Self {
         let mut plan = expand(0, &Options { profile: Profile::Applications, ..Options::default() });
         let project = ProjectShape {
+            has_names: false,
             routine: Default::default(),
             name: shop(),
             on: 1,

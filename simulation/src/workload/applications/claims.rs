@@ -31,6 +31,7 @@ impl Operator<'_> {
         }
         let asked_ms = now_ms();
         let Ok(views) = client.list_projects().await else { return };
+        views.iter().for_each(|view| self.tell_replicas(view));
         views.iter().flat_map(|view| self.claims_of(view)).for_each(|claim| tell(asked_ms, claim));
         for project in views.into_iter().filter(|view| !view.data.is_empty()).map(|view| view.name) {
             let asked_ms = now_ms();

@@ -3,6 +3,7 @@
 
 mod claims;
 mod hints;
+mod names;
 mod orders;
 mod request;
 mod routines;
@@ -89,6 +90,7 @@ impl Operator<'_> {
     async fn phases(&self) -> Result<(), String> {
         try_join_all(self.load.projects.iter().map(|shape| self.set_up(shape))).await?;
         self.add_receiver().await?;
+        self.set_ingress().await?;
         let rest = async {
             self.world.inject_faults().await;
             self.world.heal();
@@ -103,6 +105,7 @@ impl Operator<'_> {
             biased;
             () = rest => Ok(()),
             never = self.ask() => never,
+            never = self.watch_names() => never,
             never = self.list_activities() => never,
         }
     }

@@ -86,6 +86,7 @@ impl Operator<'_> {
         match order {
             Order::Deploy
             | Order::DeployCrashing
+            | Order::DeployErring
             | Order::DeployFailingJob
             | Order::DeployAnotherVolume
             | Order::DeployAnotherSecret => {
@@ -134,6 +135,15 @@ impl Operator<'_> {
             Order::Drain => self.drain(client, name).await,
             Order::Restart => client.restart_project(name, &ServiceChoice::default()).await.map(drop),
             Order::RollBack => client.roll_back(name, &RollbackRequest::default()).await.map(drop),
+            Order::Scale => {
+                let edit = ScaleEdit {
+                    min: Some(3),
+                    max: Some(4),
+                    goal: Some(ScaleGoal::Requests(20.0)),
+                    ..ScaleEdit::default()
+                };
+                client.edit_scaling(&format!("{name}-{WEB}"), &edit).await.map(drop)
+            }
             Order::Update => self.update(client, name).await,
             Order::Push => self.push(client, shape).await,
         }
@@ -146,7 +156,13 @@ impl Operator<'_> {
             notes.file.secret += u32::from(order == Order::DeployAnotherSecret);
             let (crashes, job_fails) = (order == Order::DeployCrashing, order == Order::DeployFailingJob);
             notes.may_be_down |= crashes || job_fails;
-            Version { number: notes.deploys, crashes, job_fails, ..notes.file }
+            Version {
+                number: notes.deploys,
+                errs: order == Order::DeployErring,
+                crashes,
+                job_fails,
+                ..notes.file
+            }
         })
     }
 

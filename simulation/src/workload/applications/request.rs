@@ -18,6 +18,7 @@ pub(super) struct Version {
     pub(super) number: u32,
     pub(super) crashes: bool,
     pub(super) job_fails: bool,
+    pub(super) errs: bool,
     pub(super) has_second_volume: bool,
     /// The value of the database's secret.
     pub(super) secret: u32,
@@ -90,7 +91,9 @@ impl Version {
         services.extend(shape.web.then(|| {
             let port = 8_000 + shape.name.bytes().find(u8::is_ascii_digit).map_or(0, u16::from);
             let published = vec![ServicePort { port, target: 80, ..ServicePort::default() }];
-            ServiceRequest { replicas: Some(2), published, ..self.service(shape, WEB) }
+            let mut web = ServiceRequest { replicas: Some(2), published, ..self.service(shape, WEB) };
+            web.container.labels.extend(self.errs.then(|| (ERRING_LABEL.to_owned(), String::new())));
+            ServiceRequest { web: super::names::web_of(shape), ..web }
         }));
         services.extend(shape.sidecar.then(|| {
             let share =

@@ -35,11 +35,14 @@ fn end_jobs(engine: &HostEngine) {
     }
 }
 
-/// The hosts whose proxy has no way to a container of the project's port.
+/// The hosts whose proxy has no way to a container of the project's port, or of its names.
 fn unserved(operator: &Operator<'_>, engines: &[HostEngine], project: &str) -> Vec<HostId> {
     let routes_of = |engine: &HostEngine| {
         let routes = engine.routes()?;
         let web = routes.services.iter().find(|it| it.project == project && it.name == WEB)?;
+        if web.routes.is_empty() && operator.world.plan.load.project(project)?.has_names {
+            return None;
+        }
         let running = engine.running_containers();
         let is_local = web.backends.iter().any(|backend| running.iter().any(|(_, id)| *id == backend.id));
         let peers: Vec<_> = web.nodes.iter().filter_map(|node| Some(routes.peers.get(node)?.ip())).collect();

@@ -17,6 +17,9 @@ pub struct GrantLimits {
     /// Patterns for the allowed namespaces of the cache. Default: those of `sessions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
+    /// Patterns for the allowed host names of routes. Default: all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<String>,
 }
 
 /// A role that a user or token has, with its limits.
@@ -27,6 +30,8 @@ pub struct GrantView {
     pub node_labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<String>,
 }
 
 /// A user to add.

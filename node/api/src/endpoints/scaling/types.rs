@@ -16,6 +16,8 @@ pub enum ScaleGoal {
     Memory(f64),
     /// In the unit of `PUT /v1/runs/{run}/load`; at least 0.001.
     Load(f64),
+    /// Requests by host name a second, for a service with a route.
+    Requests(f64),
 }
 
 /// What forecasts do.
@@ -219,6 +221,7 @@ impl From<ScaleGoal> for Goal {
         match goal {
             ScaleGoal::Cpu(share) => Self::Cpu((share * 1e3).round() as u16),
             ScaleGoal::Memory(share) => Self::Memory((share * 1e3).round() as u16),
+            ScaleGoal::Requests(rate) => Self::Requests((rate * 1e3).round() as u64),
             ScaleGoal::Load(load) => Self::Reported((load * 1e3).round() as u64),
         }
     }
@@ -230,6 +233,7 @@ impl From<ScalePolicy> for ScalePolicyView {
         let goal = match policy.goal {
             Goal::Cpu(_) => ScaleGoal::Cpu(policy.goal.target()),
             Goal::Memory(_) => ScaleGoal::Memory(policy.goal.target()),
+            Goal::Requests(rate) => ScaleGoal::Requests(rate as f64 / 1e3),
             Goal::Reported(load) => ScaleGoal::Load(load as f64 / 1e3),
         };
         let forecast = match policy.forecast {

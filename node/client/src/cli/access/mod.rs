@@ -81,6 +81,9 @@ pub(crate) struct LimitArgs {
     /// Only namespaces that match this pattern; may be repeated [default: those of --session]
     #[arg(long = "namespace", value_name = "PATTERN")]
     namespaces: Vec<String>,
+    /// Only routes for names that match this pattern, such as '*.example.com'; may be repeated
+    #[arg(long = "domain", value_name = "PATTERN")]
+    domains: Vec<String>,
 }
 
 impl LimitArgs {
@@ -88,6 +91,7 @@ impl LimitArgs {
         GrantLimits {
             sessions: self.sessions,
             namespaces: self.namespaces,
+            domains: self.domains,
             node_labels: self.node_labels.into_iter().collect(),
         }
     }
@@ -185,6 +189,7 @@ fn grants_text(grants: &[GrantView]) -> String {
             ("sessions", grant.sessions.join(" ")),
             ("nodes", labels.join(" ")),
             ("namespaces", grant.namespaces.join(" ")),
+            ("domains", grant.domains.join(" ")),
         ];
         let limits = limits.iter().filter(|(_, limit)| !limit.is_empty());
         let limits: Vec<String> = limits.map(|(what, limit)| format!("{what} {limit}")).collect();

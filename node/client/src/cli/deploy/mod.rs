@@ -16,6 +16,7 @@ mod secrets;
 mod short_forms;
 mod show;
 mod source;
+mod web;
 
 use clap::{Args, Subcommand};
 use longshore_compose::Failover;
@@ -28,8 +29,9 @@ pub(super) use self::logs::{LogsArgs, logs};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
 pub(super) use self::short_forms::{exec, ps, restart, start, stop};
-pub(super) use self::show::{LsArgs, ls, whereabouts};
+pub(super) use self::show::{LsArgs, ls, printable, whereabouts};
 use self::source::SourceArgs;
+pub(super) use self::source::project_or_own;
 use super::args::{Format, FormatArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
@@ -58,6 +60,9 @@ pub(super) struct UpArgs {
     /// Accept this unknown or unsupported key, without effect; may be repeated
     #[arg(long, value_name = "KEY")]
     ignore: Vec<String>,
+    /// Serve the names that the labels for Traefik have; an unknown label is an error
+    #[arg(long)]
+    routes_from_labels: bool,
     /// Build images instead of pulling them, and look for newer base images
     #[arg(long)]
     build: bool,
@@ -210,6 +215,7 @@ fn load(session: &mut Session<'_>, args: &UpArgs) -> Result<Project, CliError> {
         replicas: args.scale.iter().cloned().collect(),
         profiles: args.profiles.clone(),
         ignore: args.ignore.clone(),
+        routes_from_labels: args.routes_from_labels,
         root: args.within.clone(),
         ..args.source.input(session.terminal)?
     };

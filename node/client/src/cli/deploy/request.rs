@@ -31,6 +31,7 @@ pub(super) async fn services(
         };
         let mut request = plain(project, name, service);
         request.secrets = secrets(project, service).map_err(at)?;
+        request.web = super::web::web(project, &service.web).map_err(at)?;
         builds.add(session, &mut packer, service, &mut request).await.map_err(at)?;
         packer.mount(session, service, &mut request).await.map_err(at)?;
         for variable in request.secrets.iter().filter_map(|secret| secret.variable.as_ref()) {

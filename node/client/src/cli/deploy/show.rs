@@ -11,7 +11,7 @@ use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// Text of containers and files must not control the terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(in crate::cli) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect()
 }
 
@@ -74,7 +74,7 @@ fn data(view: &ProjectView) -> String {
     view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Where the relative paths and the anonymous volumes of a project are, a line for each.
+/// Where the relative paths, the anonymous volumes and the routes of a project are, a line for each.
 pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
     let line = |store: &StoreView| {
         let StoreView { mount, node, location, .. } = store;
@@ -94,7 +94,9 @@ pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
         };
         printable(&text) + "\n"
     };
-    view.stores.iter().map(line).collect()
+    let urls =
+        view.services.iter().flat_map(|it| it.urls.iter().map(|url| format!("{} is at {url}\n", it.name)));
+    view.stores.iter().map(line).chain(urls).collect()
 }
 
 fn warnings(view: &ProjectView) -> String {

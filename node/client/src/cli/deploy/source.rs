@@ -108,7 +108,7 @@ pub(super) async fn of_folder(session: &mut Session<'_>) -> Option<(ProjectView,
 }
 
 /// The project with this name, or else that of the working folder.
-pub(super) async fn project_or_own(
+pub(in crate::cli) async fn project_or_own(
     session: &mut Session<'_>,
     name: Option<String>,
 ) -> Result<String, CliError> {

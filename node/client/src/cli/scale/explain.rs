@@ -37,13 +37,14 @@ pub(super) fn load(goal: ScaleGoal, load: f64) -> String {
         ScaleGoal::Cpu(_) => format!("{} of a processor", percent(load)),
         ScaleGoal::Memory(_) => output::bytes((load * 1_048_576.0) as u64),
         ScaleGoal::Load(_) => number(load),
+        ScaleGoal::Requests(_) => format!("{} requests a second", number(load)),
     }
 }
 
 fn target(goal: ScaleGoal) -> String {
     match goal {
         ScaleGoal::Cpu(share) | ScaleGoal::Memory(share) => percent(share),
-        ScaleGoal::Load(load) => number(load),
+        ScaleGoal::Load(load) | ScaleGoal::Requests(load) => number(load),
     }
 }
 
@@ -52,6 +53,7 @@ pub(super) fn goal(goal: ScaleGoal) -> String {
         ScaleGoal::Cpu(_) => format!("{} of its processors", target(goal)),
         ScaleGoal::Memory(_) => format!("{} of its memory", target(goal)),
         ScaleGoal::Load(_) => format!("a load of {}", target(goal)),
+        ScaleGoal::Requests(_) => format!("{} requests a second", target(goal)),
     }
 }
 
@@ -59,7 +61,7 @@ pub(super) fn goal(goal: ScaleGoal) -> String {
 fn each(goal: ScaleGoal, load: f64, capacity: f64, copies: u16) -> String {
     match goal {
         ScaleGoal::Cpu(_) | ScaleGoal::Memory(_) => percent(load / capacity),
-        ScaleGoal::Load(_) => number(load / f64::from(copies)),
+        ScaleGoal::Load(_) | ScaleGoal::Requests(_) => number(load / f64::from(copies)),
     }
 }
 
@@ -87,7 +89,7 @@ pub(super) fn because(decision: &DecisionView, goal: Option<ScaleGoal>) -> Strin
         (ScaleCause::LastHour, _) => "for the peaks of the last hour".to_owned(),
         (ScaleCause::Forecast, _) => "for the forecast".to_owned(),
         (ScaleCause::Now, _) if capacity == 0.0 => "for the load".to_owned(),
-        (ScaleCause::Now, Some(goal @ ScaleGoal::Load(_))) => {
+        (ScaleCause::Now, Some(goal @ (ScaleGoal::Load(_) | ScaleGoal::Requests(_)))) => {
             format!("because each copy had a load of {}", each(goal, load, capacity, from))
         }
         (ScaleCause::Now, _) => format!("because the copies were {} used", percent(load / capacity)),

@@ -14,6 +14,7 @@ pub(super) fn render(view: &ScaleView, colour: bool) -> String {
     if steps.len() > 1 {
         let unit = match goal {
             Some(ScaleGoal::Cpu(_)) => ", in processors",
+            Some(ScaleGoal::Requests(_)) => ", in requests a second",
             Some(ScaleGoal::Memory(_)) => ", in MiB",
             _ => "",
         };

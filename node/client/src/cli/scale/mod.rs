@@ -130,6 +130,9 @@ pub(super) struct SetArgs {
     /// The share of its --memory that each container should use, such as 80%
     #[arg(long, value_name = "PERCENT", value_parser = parse_share, conflicts_with = "load")]
     memory: Option<f64>,
+    /// The requests by host name that each container should get in a second
+    #[arg(long, value_name = "NUMBER", value_parser = parse_load, conflicts_with_all = ["cpu", "memory", "load"])]
+    requests: Option<f64>,
     #[command(flatten)]
     rule: RuleArgs,
     /// Time after its start in which the usage of a container does not count [default: 1m]
@@ -190,8 +193,12 @@ pub(super) fn scale(
 async fn in_fleet(session: &mut Session<'_>, command: FleetCommand) -> Result<(), CliError> {
     let paused = |paused| ScaleEdit { paused: Some(paused), ..ScaleEdit::default() };
     match command {
-        FleetCommand::Set(SetArgs { cpu, memory, rule, warmup, run }) => {
-            let goal = cpu.map(ScaleGoal::Cpu).or(memory.map(ScaleGoal::Memory)).or(rule.edit().goal);
+        FleetCommand::Set(SetArgs { cpu, memory, requests, rule, warmup, run }) => {
+            let goal = cpu
+                .map(ScaleGoal::Cpu)
+                .or(memory.map(ScaleGoal::Memory))
+                .or(requests.map(ScaleGoal::Requests))
+                .or(rule.edit().goal);
             let asked = ScaleEdit { goal, warmup_ms: warmup.map(millis), ..rule.edit() };
             if asked == ScaleEdit::default() {
                 return Err(CliError::new(Exit::Usage, "no setting is given")

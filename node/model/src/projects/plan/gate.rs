@@ -46,7 +46,7 @@ fn exit_of(seen: &SeenContainer) -> String {
 impl Entrant<'_> {
     pub(super) fn judge(&self, now: LogTime) -> Gate {
         let is_job = self.project.is_job(&self.service.name);
-        let is_server = self.kind == TrialKind::Replacing || !self.service.published.is_empty();
+        let is_server = self.kind == TrialKind::Replacing || self.service.is_served();
         match (&self.copy.state, self.seen) {
             (CopyState::Completed, _) if is_job || !is_server => Gate::Passed,
             (CopyState::Completed, _) => Gate::Failed("exited with code 0".to_owned()),
@@ -54,6 +54,10 @@ impl Entrant<'_> {
             (CopyState::Down { why, .. }, _) if self.copy.failures >= self.starts_max() => {
                 Gate::Failed(format!("cannot start: {why}"))
             }
+            (_, Some(seen)) if self.lacks_its_port(seen) => Gate::Failed(format!(
+                "has {} ports in the EXPOSE of its image; set `x-longshore: {{port: NUMBER}}`",
+                seen.exposed.len()
+            )),
             (CopyState::Up { since, .. }, Some(seen)) => {
                 let tried_ms = now.0.saturating_sub(since.0.max(self.trial_start_ms()));
                 let may_wait = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
@@ -66,6 +70,12 @@ impl Entrant<'_> {
             }
             _ => Gate::Pending("is starting".to_owned()),
         }
+    }
+
+    /// Whether a route means the only port of its image, and there is none or several.
+    fn lacks_its_port(&self, seen: &SeenContainer) -> bool {
+        seen.exposed.len() != 1
+            && self.service.web.routes.iter().any(|it| it.port.is_none() && it.redirect.is_none())
     }
 
     fn trial_start_ms(&self) -> u64 {

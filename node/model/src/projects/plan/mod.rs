@@ -2,6 +2,7 @@
 //!
 //! Must never: take a step for which it lacks a host's answer. It asks for that instead.
 
+mod canary;
 mod gate;
 mod handover;
 mod home;

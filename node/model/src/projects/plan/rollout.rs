@@ -128,6 +128,8 @@ impl<'a> Planner<'a> {
             let seen = (placed.trial.is_some() || has_failed).then(|| self.container_of(&placed)).flatten();
             let held = self.renew(lineup, at, seen).map(Gate::Pending);
             let Some(gate) = held.or_else(|| self.judge(lineup, &placed, seen)) else { continue };
+            let gate =
+                if matches!(gate, Gate::Passed) { self.judge_canary(lineup, &placed, seen) } else { gate };
             let known = project.exposed.get(&service.name).map_or(&[][..], Vec::as_slice);
             if let Some(ports) =
                 seen.map(|it| &it.exposed[..it.exposed.len().min(EXPOSED_MAX)]).filter(|it| *it != known)

@@ -63,6 +63,8 @@ pub struct SeenContainer {
     /// When it was created, since 1970, and how often it was restarted. Since release 0.18.0.
     pub created_unix_s: Added<u64, 2>,
     pub restarts: Added<u32, 3>,
+    /// Since release 0.19.0.
+    pub requests: Added<crate::projects::Requests, 4>,
     /// It still has the name under which it started beside its predecessor.
     pub awaits_name: bool,
     /// Since its last start. `None`: it does not run.

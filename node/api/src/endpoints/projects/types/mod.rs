@@ -3,7 +3,9 @@
 mod daily;
 mod project_data;
 mod projects;
+mod web;
 
 pub use daily::*;
 pub use project_data::*;
 pub use projects::*;
+pub use web::*;

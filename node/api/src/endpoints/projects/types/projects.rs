@@ -146,6 +146,8 @@ pub struct ServiceRequest {
     pub arch: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub routine: ServiceRoutine,
+    #[serde(skip_serializing_if = "is_default")]
+    pub web: super::ServiceWeb,
 }
 
 /// How hosts build the image of a service.
@@ -449,6 +451,9 @@ pub struct ServiceView {
     /// A user has stopped it.
     #[serde(default)]
     pub stopped: bool,
+    /// Those of its routes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
 }
 
 /// A container of a service.

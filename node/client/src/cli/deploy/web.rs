@@ -1,0 +1,56 @@
+//! Turns the routes, the canary and the scaling of a compose file's service into those of a request.
+
+use longshore_api::types::*;
+use longshore_compose::{Canary, Content, Logins, Project, Route, Scale, Web};
+
+use super::secrets::value_of;
+use crate::cli::error::CliError;
+
+fn secret(project: &Project, logins: Logins) -> Result<ServiceSecret, CliError> {
+    let (content, key) = match logins {
+        Logins::Secret(key) => (project.secrets[&key].clone(), key),
+        Logins::Lines(lines) => (Content::Value(lines), "basicauth.users".to_owned()),
+    };
+    let value = value_of(&key, &content)?;
+    Ok(ServiceSecret {
+        name: if let Content::External(name) = content { name } else { key },
+        value,
+        ..ServiceSecret::default()
+    })
+}
+
+pub(super) fn web(project: &Project, given: &Web) -> Result<ServiceWeb, CliError> {
+    let route = |it: Route| {
+        let (forward_auth, headers) = it.forward_auth.unzip();
+        Ok(ServiceRoute {
+            domain: it.domain,
+            path: it.path,
+            strip: it.strips,
+            port: it.port,
+            protocol: it.protocol,
+            tls: it.tls,
+            max_body_bytes: it.body_bytes_max,
+            redirect: it.redirect,
+            allow: it.allow,
+            basic_auth: it.logins.map(|it| secret(project, it)).transpose()?,
+            forward_auth,
+            forward_auth_headers: headers.unwrap_or_default(),
+        })
+    };
+    let Web { routes, canary, scale } = given.clone();
+    Ok(ServiceWeb {
+        routes: routes.into_iter().map(route).collect::<Result<_, CliError>>()?,
+        canary: canary.map(|Canary { steps, each_ms, errors_per_mille }| ServiceCanary {
+            steps,
+            each_ms,
+            max_errors_per_mille: errors_per_mille,
+        }),
+        scale: scale.map(|Scale { min, max, cpu_per_mille, memory_per_mille, requests }| ServiceScale {
+            min,
+            max,
+            cpu_per_mille,
+            memory_per_mille,
+            requests,
+        }),
+    })
+}

@@ -1,0 +1,111 @@
+//! `longshore ingress cert`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use longshore_api::types::NewSiteCertificate;
+use longshore_core::{Instant, Runtime};
+
+use super::{read_text, show};
+use crate::cli::deploy::printable;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+
+const POLL: Duration = Duration::from_millis(500);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum CertCommand {
+    /// Serve your own certificate for its names, until it expires
+    #[command(after_help = "\
+Examples:
+  longshore ingress cert add fullchain.pem key.pem")]
+    Add {
+        /// The certificate with its intermediates, in PEM format
+        chain: PathBuf,
+        /// Its key [default: in the same file]
+        key: Option<PathBuf>,
+    },
+    /// Remove the certificates that were added for a name
+    #[command(after_help = "\
+Examples:
+  longshore ingress cert rm '*.example.com'")]
+    #[command(alias = "remove")]
+    Rm {
+        /// One of its names
+        name: String,
+    },
+    /// Get a new certificate now, also during a pause after failures
+    #[command(after_help = "\
+Examples:
+  longshore ingress cert renew shop.example.com")]
+    Renew {
+        /// Host name
+        name: String,
+    },
+    /// Print the certificate of the authority for names such as shop.internal
+    #[command(after_help = "\
+Examples:
+  longshore ingress cert root > root.crt")]
+    Root,
+}
+
+async fn renew(session: &mut Session<'_>, name: &str) -> Result<String, CliError> {
+    let (before, began) = (session.client.renew_certificate(name).await?, Instant::now());
+    session.terminal.report(&format!("getting a certificate for {}\n", before.name));
+    while began.elapsed() < RENEWAL_TIMEOUT {
+        Runtime::sleep(POLL).await;
+        let Some(now) =
+            session.client.inspect_ingress().await?.names.into_iter().find(|it| it.name == before.name)
+        else {
+            break;
+        };
+        if let Some(new) = now.certificate.filter(|it| Some(it) != before.certificate.as_ref()) {
+            return Ok(format!("got {}", show::certificate(&new)));
+        }
+        if let Some(why) = now.error {
+            return Err(CliError::new(
+                Exit::Failed,
+                format!("{} has no new certificate: {}", now.name, printable(&why)),
+            ));
+        }
+    }
+    Err(CliError::new(Exit::Partial, "the order has not ended; the fleet goes on with it")
+        .hint("longshore ingress ls"))
+}
+
+pub(super) async fn run(session: &mut Session<'_>, command: CertCommand) -> Result<(), CliError> {
+    let said = match command {
+        CertCommand::Add { chain, key } => {
+            // Together, so that their order does not matter.
+            let both = [chain]
+                .iter()
+                .chain(&key)
+                .map(|path| read_text(path))
+                .collect::<Result<Vec<_>, _>>()?
+                .join("\n");
+            format!(
+                "added {}",
+                show::certificate(
+                    &session
+                        .client
+                        .add_certificate(&NewSiteCertificate { chain: both.clone(), key: both })
+                        .await?
+                )
+            )
+        }
+        CertCommand::Rm { name } => session
+            .client
+            .remove_certificate(&name)
+            .await?
+            .iter()
+            .map(|it| format!("removed {}", show::certificate(it)))
+            .collect(),
+        CertCommand::Renew { name } => renew(session, &name).await?,
+        CertCommand::Root => session.client.inspect_ingress().await?.root.ok_or_else(|| {
+            CliError::new(Exit::Failed, "the fleet has no local authority yet")
+                .hint("it creates one for its first name such as shop.internal; see `longshore ingress ls`")
+        })?,
+    };
+    session.print(&said)
+}

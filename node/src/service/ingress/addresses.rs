@@ -1,0 +1,158 @@
+//! Leads clients to living hosts: moves the floating address, and runs `ingress.address_command`.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use longshore_core::detector::PeerState;
+use longshore_core::{Instant, NodeId, Runtime};
+use longshore_model::ingress::{FloatAction, HolderCondition, IngressCommand};
+
+use super::{INTERVAL, NODES_AT_ONCE, UNUSED_INTERVAL};
+use crate::containers::hosting::FrontState;
+use crate::ports::EdgeProgram;
+use crate::service::Service;
+
+/// Within a LAN.
+const NEAR_TIMEOUT: Duration = Duration::from_millis(500);
+const FAR_TIMEOUT: Duration = Duration::from_secs(2);
+const ADDRESSES_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRAM_PAUSE: Duration = Duration::from_secs(10);
+
+impl Service {
+    /// Whether a proxy of this fleet answers there.
+    pub(super) async fn ask_up(
+        &self,
+        address: SocketAddr,
+        name: &str,
+        limit: Duration,
+    ) -> Result<(), String> {
+        let answer = Runtime::timeout(limit, self.work.outside.edge.ask_up(address, name)).await;
+        let fleet = answer.map_err(|_| format!("nothing answers on port {}", address.port()))??;
+        (fleet == self.work.projects.hosting().fleet_mark())
+            .then_some(())
+            .ok_or_else(|| "another server answers".to_owned())
+    }
+
+    async fn front_of(&self, node: NodeId, limit: Duration) -> Option<FrontState> {
+        (self.core.peer_state(node) == PeerState::Alive).then_some(())?;
+        Runtime::timeout(limit, self.work.projects.front(node, "", "")).await.ok()?
+    }
+
+    /// The members that are not drained, with the address of their port for HTTP.
+    fn active_hosts(&self) -> Vec<(NodeId, SocketAddr)> {
+        self.core.group.with_state(|state| {
+            let active = state.membership.members().filter(|it| !it.is_draining());
+            active
+                .map(|it| (it.id, (it.profile.address.ip(), state.ingress.settings.ports[0]).into()))
+                .collect()
+        })
+    }
+
+    /// Never returns. Followers watch the holder too, since the leader may die with it.
+    pub(super) async fn keep_float(&self) {
+        let mut silent: Option<(NodeId, Instant)> = None;
+        loop {
+            let (address, holder, term) = self.ingress(|it| {
+                (it.settings.float.map(|ip| SocketAddr::from((ip, it.settings.ports[0]))), it.holder, it.term)
+            });
+            let suspect = holder.filter(|it| self.core.peer_state(*it) != PeerState::Alive);
+            silent = suspect
+                .map(|node| silent.filter(|(known, _)| *known == node).unwrap_or((node, Instant::now())));
+            let mut pause = if address.is_some() { INTERVAL } else { UNUSED_INTERVAL };
+            if let Some(address) = address.filter(|_| self.leads_ingress())
+                && self.must_move(address, holder, silent.map(|it| it.1)).await
+            {
+                match self.next_holder().await.filter(|it| Some(*it) != holder) {
+                    Some(node)
+                        if self
+                            .change_ingress(IngressCommand::Hold { term: term + 1, node })
+                            .await
+                            .is_ok() =>
+                    {
+                        tracing::info!(%node, "the floating address has a new holder")
+                    }
+                    _ => pause = UNUSED_INTERVAL,
+                }
+            }
+            Runtime::sleep(pause).await;
+        }
+    }
+
+    async fn must_move(
+        &self,
+        address: SocketAddr,
+        holder: Option<NodeId>,
+        silent_since: Option<Instant>,
+    ) -> bool {
+        let condition = match (
+            holder.filter(|node| self.active_hosts().iter().any(|(it, _)| it == node)),
+            silent_since,
+        ) {
+            (None, _) => HolderCondition::Unfit,
+            (_, Some(since)) => HolderCondition::Silent(since.elapsed().as_millis() as u64),
+            (Some(node), None)
+                if self.front_of(node, NEAR_TIMEOUT).await.is_none_or(|it| it.listens && it.can_hold) =>
+            {
+                HolderCondition::Serves
+            }
+            _ => HolderCondition::Unfit,
+        };
+        match condition.action() {
+            FloatAction::Keep => false,
+            FloatAction::MoveUnlessItAnswers => self.ask_up(address, "up", NEAR_TIMEOUT).await.is_err(),
+            FloatAction::Move => true,
+        }
+    }
+
+    async fn next_holder(&self) -> Option<NodeId> {
+        let ask = |(node, _)| async move {
+            self.front_of(node, FAR_TIMEOUT).await.filter(|it| it.listens && it.can_hold).map(|_| node)
+        };
+        stream::iter(self.active_hosts())
+            .map(ask)
+            .buffer_unordered(NODES_AT_ONCE)
+            .filter_map(std::future::ready)
+            .next()
+            .await
+    }
+
+    /// As `NAME=ADDRESS`. The proxy of a silent node may still serve.
+    async fn serving_hosts(&self) -> BTreeSet<String> {
+        let ask = |(node, address): (NodeId, SocketAddr)| async move {
+            let serves = match self.front_of(node, FAR_TIMEOUT).await {
+                Some(front) => front.listens,
+                None => self.ask_up(address, "up", FAR_TIMEOUT).await.is_ok(),
+            };
+            serves.then(|| format!("{}={}", self.node_name(node), address.ip()))
+        };
+        stream::iter(self.active_hosts())
+            .map(ask)
+            .buffer_unordered(NODES_AT_ONCE)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+
+    pub(super) async fn keep_addresses(&self) {
+        let (edge, mut told) = (&self.work.outside.edge, BTreeSet::new());
+        while edge.has(EdgeProgram::Addresses) {
+            Runtime::sleep(ADDRESSES_INTERVAL).await;
+            let hosts = if self.leads_ingress() { self.serving_hosts().await } else { BTreeSet::new() };
+            if std::mem::replace(&mut told, hosts.clone()) == hosts || hosts.is_empty() {
+                continue;
+            }
+            // To a leader that is cut off, all others seem dead.
+            let run = async {
+                self.linearize().await.map_err(|error| error.message)?;
+                edge.run(EdgeProgram::Addresses, Vec::from_iter(hosts)).await
+            };
+            if let Err(why) = run.await {
+                tracing::warn!(why, "ingress.address_command has not succeeded; retrying");
+                told.clear();
+                Runtime::sleep(PROGRAM_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Gives each name one project. Deploys of two groups can race, so the control log decides first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_api::types::{ApiError, ErrorCode};
+use longshore_core::Runtime;
+use longshore_model::access::{Permission, Target};
+use longshore_model::container::Protocol;
+use longshore_model::ingress::{IngressCommand, NAMES_MAX, Owner, Source, Tls, wildcard_of};
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{self as model, ProjectInfo};
+
+use crate::service::Service;
+use crate::service::keys::router_error;
+use crate::service::views::list_names;
+
+/// By then a deploy is on record, or has failed.
+const CLAIM_MS: u64 = 60_000;
+
+fn names_of<'a>(services: impl IntoIterator<Item = &'a model::Service>) -> BTreeSet<String> {
+    services.into_iter().flat_map(|it| &it.web.routes).map(|it| it.domain.clone()).collect()
+}
+
+fn note_on_dropped(before: &BTreeSet<String>, now: &BTreeSet<String>) -> Option<String> {
+    let dropped = Vec::from_iter(before.difference(now).map(String::as_str));
+    (!dropped.is_empty()).then(|| format!("this deploy stops serving {}", list_names(&dropped)))
+}
+
+/// Refuses these services if one has a route, and one publishes one of the ports for that.
+pub(super) fn check_ports<'a>(
+    mut all: impl Iterator<Item = &'a model::Service> + Clone,
+    ports: [u16; 2],
+) -> Result<(), ApiError> {
+    let routed = all.clone().find_map(|it| it.web.routes.first());
+    let published = all.find_map(|service| {
+        let of_engine = service
+            .container
+            .ports
+            .iter()
+            .filter(|it| it.protocol == Protocol::Tcp)
+            .filter_map(|it| it.host_port);
+        Some((
+            service.setup(),
+            service.published.iter().map(|it| it.port).chain(of_engine).find(|it| ports.contains(it))?,
+        ))
+    });
+    let Some((route, (setup, port))) = routed.zip(published) else { return Ok(()) };
+    let message = format!(
+        "service {} of the project {} publishes port {port}, which every host needs for {}",
+        setup.service, setup.project, route.domain
+    );
+    let hint = "remove that port; or, to serve names behind that service: longshore ingress set --ports 8080,8443 --trust 172.16.0.0/12";
+    Err(ApiError::new(ErrorCode::Conflict, message).hint(hint))
+}
+
+impl Service {
+    /// Returns notes for the user. `is_dry`: it only checks.
+    pub(in crate::service) async fn claim_names(
+        &self,
+        project: &SessionId,
+        services: &[model::Service],
+        all: &[ProjectInfo],
+        is_dry: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let (own, others): (Vec<_>, Vec<_>) =
+            all.iter().map(|it| &it.project).partition(|it| it.name == *project);
+        let foreign = Vec::from_iter(others.iter().flat_map(|it| &it.services));
+        check_ports(foreign.iter().copied().chain(services), self.ingress(|it| it.settings.ports))?;
+        let (names, before) = (names_of(services), names_of(own.iter().flat_map(|it| &it.services)));
+        let mut notes = Vec::from_iter(note_on_dropped(&before, &names));
+        if names.is_empty() {
+            return Ok(notes);
+        }
+        let routed = BTreeMap::from_iter(
+            foreign
+                .iter()
+                .flat_map(|it| it.web.routes.iter().map(|route| (&route.domain, &it.setup().project))),
+        );
+        let freed = self.needless_claims(project.as_str(), &names, all).await?;
+        for name in &names {
+            let claimed = self
+                .ingress(|it| it.owners.get(name).map(|it| it.project.clone()))
+                .filter(|it| it != project.as_str() && !freed.contains_key(name));
+            if let Some(other) = routed.get(name).copied().or(claimed.as_ref()) {
+                let why = if routed.contains_key(name) {
+                    ""
+                } else {
+                    ", whose rollback or present deploy may need it"
+                };
+                let hint = format!("choose another name, or free it with `longshore down {other}`");
+                return Err(ApiError::new(
+                    ErrorCode::Conflict,
+                    format!("{name} belongs to the project {other}{why}"),
+                )
+                .hint(hint));
+            }
+            if !before.contains(name) {
+                self.permit_name(project.as_str(), name, routed.get(&wildcard_of(name)).copied()).await?;
+            }
+        }
+        let wants_root = |it: &&longshore_model::ingress::Route| {
+            it.tls != Tls::Off
+                && !before.contains(&it.domain)
+                && self
+                    .ingress(|all| all.source_for(&it.domain, Runtime::unix_time_ms()) == Some(Source::Local))
+        };
+        let note = services.iter().flat_map(|it| &it.web.routes).find(wants_root).map(|it| {
+            format!(
+                "clients of {} must trust the local authority: `longshore ingress cert root` prints it",
+                it.domain
+            )
+        });
+        if !is_dry {
+            let (project, revision) = (project.to_string(), own.first().map_or(0, |it| it.revision));
+            self.change_ingress(IngressCommand::Claim { project, revision, names, freed }).await?;
+        }
+        notes.extend(note);
+        Ok(notes)
+    }
+
+    /// `above`: the other project whose wildcard has the name.
+    async fn permit_name(&self, project: &str, name: &str, above: Option<&String>) -> Result<(), ApiError> {
+        let (message, hint) = match above {
+            _ if !self.caller.rights.covers_domain(project, name) => (
+                format!("{name} is not among the domains of this user"),
+                "an admin can grant it with --domain",
+            ),
+            Some(other) => (
+                format!("{name} is under a wildcard of the project {other}"),
+                "an admin can deploy it the first time",
+            ),
+            None => return Ok(()),
+        };
+        let permitted =
+            self.permit(Permission::Admin, Target { session: Some(project), ..Target::default() }).await;
+        permitted.map_err(|error| ApiError { message, ..error }.hint(hint))
+    }
+
+    /// Of the claims that are in the way, those that no route, rollback or deploy needs.
+    async fn needless_claims(
+        &self,
+        project: &str,
+        names: &BTreeSet<String>,
+        all: &[ProjectInfo],
+    ) -> Result<BTreeMap<String, Owner>, ApiError> {
+        let mut claims = self.ingress(|it| it.owners.clone());
+        let (is_full, now) = (claims.len() + names.len() > NAMES_MAX, self.core.group.log_time());
+        claims.retain(|name, it| {
+            let is_on_record = all
+                .iter()
+                .any(|info| info.project.name.as_str() == it.project && info.project.revision > it.revision);
+            let is_in_the_way = if names.contains(name) { it.project != project } else { is_full };
+            is_in_the_way && (is_on_record || now.0 > it.since.0 + CLAIM_MS)
+        });
+        for ProjectInfo { project, .. } in all {
+            let mut kept = Vec::from_iter(
+                project.daily.deploys.iter().filter(|it| it.archives.is_some()).map(|it| it.revision),
+            );
+            let (mut needed, is_its) =
+                (names_of(project.all_services()), |it: &Owner| it.project == project.name.as_str());
+            loop {
+                claims.retain(|name, it| !is_its(it) || !needed.contains(name));
+                let Some(revision) = kept.pop().filter(|_| claims.values().any(is_its)) else { break };
+                let release = self.router.release(&project.name, revision).await.map_err(router_error)?;
+                needed = names_of(release.iter().flat_map(|it| &it.services));
+            }
+        }
+        Ok(claims)
+    }
+
+    /// If it fails, the next project that wants one of them finds that it is needless.
+    pub(in crate::service) async fn release_names(&self, project: &str) {
+        if self.ingress(|it| {
+            it.paused.contains_key(project) || it.owners.values().any(|it| it.project == project)
+        }) {
+            let _ = self.change_ingress(IngressCommand::Release(project.to_owned())).await;
+        }
+    }
+}

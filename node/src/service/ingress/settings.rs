@@ -1,0 +1,118 @@
+//! Reads the settings of `longshore ingress set`.
+
+use std::net::Ipv4Addr;
+
+use data_encoding::BASE64URL_NOPAD;
+use hyper::Uri;
+use longshore_api::types::{ApiError, IngressEdit};
+use longshore_certificates::tls::has_certificates;
+use longshore_model::ingress::{Authority, FILE_BYTES_MAX, Settings, check_subnets};
+
+use super::invalid;
+use crate::service::Service;
+
+const NAMED: [(&str, &str); 2] = [
+    ("letsencrypt", "https://acme-v02.api.letsencrypt.org/directory"),
+    ("letsencrypt-staging", "https://acme-staging-v02.api.letsencrypt.org/directory"),
+];
+const NONE: &str = "none";
+const TRUSTED_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 1_000;
+
+/// The id, and the key in base64url.
+fn binding(text: &str) -> Option<(String, String)> {
+    let [id, key] = Vec::from_iter(text.split([':', ' ', '\t', '\r', '\n']).filter(|it| !it.is_empty()))[..]
+    else {
+        return None;
+    };
+    let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    (text.len() <= TEXT_BYTES_MAX && BASE64URL_NOPAD.decode(key.as_bytes()).is_ok())
+        .then(|| (id.to_owned(), key))
+}
+
+impl Service {
+    fn authority(&self, name: &str, edit: &IngressEdit) -> Result<Authority, ApiError> {
+        let directory =
+            NAMED.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map_or(name, |it| it.1).to_owned();
+        let is_url = directory.parse::<Uri>().is_ok_and(|it| it.scheme_str() == Some("https"))
+            && !directory.contains('@');
+        if !is_url || directory.len() > TEXT_BYTES_MAX {
+            return Err(invalid(
+                "--acme takes letsencrypt, letsencrypt-staging, none, or the https:// URL of a directory",
+            ));
+        }
+        if !edit.accept_terms {
+            return Err(invalid(format!(
+                "an account needs your consent to the terms that {directory} names"
+            ))
+            .hint("read them, and add --accept-terms"));
+        }
+        if edit.acme_ca.as_ref().is_some_and(|it| {
+            it.len() > FILE_BYTES_MAX || it.contains("PRIVATE KEY") || !has_certificates(it)
+        }) {
+            return Err(invalid("--acme-ca takes only certificates in PEM format, of at most 32 KiB"));
+        }
+        let sealed = |text: &String| {
+            let (id, key) = binding(text)
+                .ok_or("the file of --eab-file must have KEY_ID:HMAC_KEY, as the authority has given them")?;
+            self.seal_key(&key.into()).map(|sealed| (id, sealed))
+        };
+        Ok(Authority {
+            directory,
+            roots: edit.acme_ca.clone().unwrap_or_default(),
+            binding: edit.eab.as_ref().map(sealed).transpose().map_err(invalid)?,
+        })
+    }
+
+    fn floating_address(&self, text: &str) -> Result<Ipv4Addr, ApiError> {
+        let is_usable = |it: &Ipv4Addr| (1..224).contains(&it.octets()[0]) && !it.is_loopback();
+        let address = text.parse().ok().filter(is_usable).ok_or_else(|| {
+            invalid("--float takes none, or a free IPv4 address in the subnet of the hosts, without a prefix")
+        })?;
+        let owner = self.core.group.with_state(|state| {
+            state
+                .membership
+                .members()
+                .find(|it| it.profile.address.ip() == address)
+                .map(|it| it.profile.name.clone())
+        });
+        owner.map_or(Ok(address), |name| {
+            Err(invalid(format!("{address} is the address of {name}")).hint("choose one that no machine has"))
+        })
+    }
+
+    pub(super) fn edited_settings(
+        &self,
+        mut settings: Settings,
+        edit: &IngressEdit,
+    ) -> Result<Settings, ApiError> {
+        match edit.acme.as_deref() {
+            None if edit.acme_ca.is_some() || edit.eab.is_some() => {
+                return Err(invalid("--acme-ca and --eab-file need --acme"));
+            }
+            None => {}
+            Some(name) => {
+                settings.authority = (name != NONE).then(|| self.authority(name, edit)).transpose()?
+            }
+        }
+        match edit.ports.as_deref() {
+            None => {}
+            Some(&[http @ 1..=u16::MAX, https @ 1..=u16::MAX]) if http != https => {
+                settings.ports = [http, https]
+            }
+            Some(_) => return Err(invalid("--ports takes two different ports, such as 8080,8443")),
+        }
+        if let Some(trusted) = &edit.trust {
+            settings.trusted =
+                trusted.iter().map(|it| it.trim().to_owned()).filter(|it| it != NONE).collect();
+            if trusted.len() > TRUSTED_MAX {
+                return Err(invalid("--trust takes 256 subnets at most"));
+            }
+            check_subnets(&settings.trusted).map_err(invalid)?;
+        }
+        if let Some(text) = &edit.float {
+            settings.float = (text != NONE).then(|| self.floating_address(text)).transpose()?;
+        }
+        Ok(settings)
+    }
+}

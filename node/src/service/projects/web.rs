@@ -1,0 +1,232 @@
+//! Reads and checks the routes, the canary and the scaling of a request's services.
+
+use std::collections::BTreeSet;
+
+use hyper::Uri;
+use hyper::header::HeaderName;
+use longshore_api::types::*;
+use longshore_model::control::ControlState;
+use longshore_model::ingress::{ForwardAuth, Protocol, Route, Tls, check_subnets, domain_name, read_logins};
+use longshore_model::projects::{CanaryRules, Elasticity, ProjectInfo, Service, Web};
+use longshore_model::scaling::{Goal, ScalePolicy};
+
+use super::invalid;
+use super::secrets::secret_mount;
+use crate::core::credentials::open_project_secret;
+
+const CANARY_STEPS_MAX: usize = 10;
+const CANARY_STEP_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+
+/// The client finds the line by this key.
+fn mistake(why: impl std::fmt::Display) -> ApiError {
+    invalid(format!("x-longshore: {why}"))
+}
+
+fn path(given: &str) -> Result<String, String> {
+    let path = given.trim().trim_end_matches("/*").trim_matches('/');
+    let is_segment = |it: &str| {
+        !it.trim_matches('.').is_empty()
+            && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~@:+=,".contains(&it))
+    };
+    match path {
+        "" => Ok(String::new()),
+        _ if path.len() <= 200 && path.split('/').all(is_segment) => Ok(format!("/{path}")),
+        _ => Err(format!("{given:.80} is not a plain path such as /api")),
+    }
+}
+
+/// The first one is the default.
+fn choice<T: Copy>(key: &str, given: Option<&String>, all: [(&str, T); 3]) -> Result<T, String> {
+    let found = all.iter().find(|(word, _)| given.is_none_or(|it| it.eq_ignore_ascii_case(word)));
+    found
+        .map(|(_, value)| *value)
+        .ok_or_else(|| format!("`{key}` is {}, {} or {}", all[0].0, all[1].0, all[2].0))
+}
+
+fn gate(project: &str, url: &str, headers: &[String]) -> Result<ForwardAuth, String> {
+    let uri = url.parse::<Uri>().ok().filter(|it| it.scheme_str() == Some("http"));
+    let uri = uri.ok_or(
+        "`forward_auth` needs a URL such as http://SERVICE:9091/verify or http://SERVICE.PROJECT:9091/verify",
+    )?;
+    if let Some(name) = headers.iter().find(|it| HeaderName::try_from(*it).is_err()) {
+        return Err(format!("{name:?} is not the name of a header"));
+    }
+    let host = uri.host().unwrap_or_default().trim_end_matches(".internal");
+    let (service, project) = host.rsplit_once('.').unwrap_or((host, project));
+    let path = format!("{}{}", uri.path(), uri.query().map(|it| format!("?{it}")).unwrap_or_default());
+    Ok(ForwardAuth {
+        project: project.to_owned(),
+        service: service.to_owned(),
+        port: uri.port_u16().unwrap_or(80),
+        path,
+        headers: headers.to_vec(),
+    })
+}
+
+fn route(project: &str, service: &Service, given: &ServiceRoute) -> Result<Route, String> {
+    let (domain, redirect) =
+        (domain_name(&given.domain)?, given.redirect.as_deref().map(domain_name).transpose()?);
+    if redirect.as_ref().is_some_and(|it| *it == domain || it.starts_with('*')) {
+        return Err(format!("{domain} can only redirect to one other name"));
+    }
+    let of_engine = service
+        .container
+        .ports
+        .iter()
+        .filter(|it| it.protocol == longshore_model::container::Protocol::Tcp)
+        .map(|it| it.port);
+    let ports = BTreeSet::from_iter(
+        service.published.iter().map(|it| it.target).chain(service.exposed.clone()).chain(of_engine),
+    );
+    if given.port == Some(0) || given.port.is_none() && redirect.is_none() && ports.len() > 1 {
+        return Err(format!(
+            "the service has {} ports; say with `port` which one serves {domain}",
+            ports.len()
+        ));
+    }
+    check_subnets(&given.allow)?;
+    Ok(Route {
+        domain,
+        redirect,
+        path: path(&given.path)?,
+        strips: given.strip,
+        port: given.port.or(ports.first().copied()),
+        protocol: choice(
+            "protocol",
+            given.protocol.as_ref(),
+            [("http", Protocol::Http), ("h2c", Protocol::H2c), ("https", Protocol::Https)],
+        )?,
+        tls: choice("tls", given.tls.as_ref(), [("on", Tls::On), ("off", Tls::Off), ("dns", Tls::Dns)])?,
+        body_bytes_max: given.max_body_bytes.filter(|it| *it > 0),
+        allow: given.allow.clone(),
+        logins: None,
+        forward_auth: given
+            .forward_auth
+            .as_ref()
+            .map(|url| gate(project, url, &given.forward_auth_headers))
+            .transpose()?,
+    })
+}
+
+fn canary(given: &ServiceCanary) -> Result<CanaryRules, ApiError> {
+    let (steps, each_ms) = (
+        if given.steps.is_empty() { vec![5, 25] } else { given.steps.clone() },
+        given.each_ms.unwrap_or(120_000),
+    );
+    let are_steps =
+        steps.len() <= CANARY_STEPS_MAX && steps.is_sorted() && steps.iter().all(|it| (1..=100).contains(it));
+    match are_steps && CANARY_STEP_MS.contains(&each_ms) {
+        true => Ok(CanaryRules { steps, each_ms, errors_max: given.max_errors_per_mille.unwrap_or(20) }),
+        false => Err(mistake("a canary has up to 10 rising percentages, for 1 s to 24 h each")),
+    }
+}
+
+fn policy(service: &Service, given: &ServiceScale) -> Result<ScalePolicy, ApiError> {
+    let goal = match (given.cpu_per_mille, given.memory_per_mille, given.requests) {
+        (Some(share), None, None) if service.container.cpu_millis.is_some() => Goal::Cpu(share),
+        (None, Some(share), None) if service.container.memory_bytes.is_some() => Goal::Memory(share),
+        (None, None, Some(rate)) if !service.web.routes.is_empty() => Goal::Requests(u64::from(rate) * 1_000),
+        _ => {
+            return Err(mistake(
+                "`scale` needs one of: `cpu` with the service's `cpus`, `memory` with its `mem_limit`, `requests` with a `domain`",
+            ));
+        }
+    };
+    let policy = ScalePolicy { min: given.min.unwrap_or(1), ..ScalePolicy::new(given.max, goal) };
+    policy.check().map(|()| policy).map_err(mistake)
+}
+
+/// Checks the value of a secret that a route names.
+pub(super) fn check_logins(state: &ControlState, name: &str, sealed: &[u8]) -> Result<(), String> {
+    let read = read_logins(&open_project_secret(state, name, sealed).unwrap_or_default());
+    read.map(drop).map_err(|why| {
+        format!("`basic_auth` cannot use {name}: {why}; make each line with `htpasswd -nB USER`")
+    })
+}
+
+pub(super) fn add(
+    state: &ControlState,
+    project: &str,
+    given: &ServiceWeb,
+    service: &mut Service,
+) -> Result<(), ApiError> {
+    let mut routes = Vec::new();
+    for given in &given.routes {
+        let logins = given.basic_auth.as_ref().map(|it| secret_mount(state, project, it)).transpose()?;
+        logins.iter().try_for_each(|it| check_logins(state, &it.name, &it.sealed)).map_err(mistake)?;
+        routes.push(Route { logins, ..route(project, service, given).map_err(mistake)? });
+    }
+    let ports = BTreeSet::from_iter(
+        routes.iter().filter_map(|it| it.port).filter(|it| !service.exposed.contains(it)),
+    );
+    service.exposed.extend(ports);
+    *service.web = Web { routes, canary: given.canary.as_ref().map(canary).transpose()? };
+    *service.elasticity = Elasticity {
+        policy: given.scale.as_ref().map(|it| policy(service, it)).transpose()?,
+        declared: None,
+    };
+    Ok(())
+}
+
+fn check_gate(
+    gate: &ForwardAuth,
+    (project, own): (&str, &[Service]),
+    all: &[ProjectInfo],
+) -> Result<(), String> {
+    let other =
+        || all.iter().find(|it| it.project.name.as_str() == gate.project)?.project.service(&gate.service);
+    match if gate.project == project { own.iter().find(|it| it.name == gate.service) } else { other() } {
+        None => Err(format!(
+            "`forward_auth`: the project {} has no service {}; write SERVICE or SERVICE.PROJECT",
+            gate.project, gate.service
+        )),
+        Some(it) if gate.project == project || it.walls.admit(project, true) => Ok(()),
+        Some(it) => Err(format!(
+            "`forward_auth`: {} of {} needs `x-longshore: {{allow: [{project}]}}`",
+            it.name, gate.project
+        )),
+    }
+}
+
+fn is_on_a_bridge(service: &Service) -> bool {
+    let mut networks = service.setup().networks.iter().map(|it| &it.network);
+    networks.any(|it| !it.is_internal && it.driver.as_deref().is_none_or(|it| it == "bridge"))
+        || service.container.network.as_deref() == Some("bridge")
+}
+
+/// What depends on the other services. `is_exclusive`: none of them may run twice.
+pub(super) fn check(
+    project: &str,
+    services: &[Service],
+    is_exclusive: bool,
+    all: &[ProjectInfo],
+) -> Result<(), ApiError> {
+    let mut taken = BTreeSet::new();
+    let mut check = |service: &Service| {
+        let Web { routes, canary } = &*service.web;
+        if let Some(twice) =
+            routes.iter().map(|it| it.domain.clone() + &it.path).find(|it| !taken.insert(it.clone()))
+        {
+            return Err(format!("{twice} has two routes"));
+        }
+        if routes.iter().any(|it| it.redirect.is_none()) && !is_on_a_bridge(service) {
+            return Err("a route needs a bridge network that is not `internal`".to_owned());
+        }
+        if canary.is_some() && routes.is_empty() {
+            return Err("a canary needs a `domain`".to_owned());
+        }
+        if canary.is_some() && (is_exclusive || service.stops_first(services)) {
+            return Err("a canary runs beside the old version, but this service must stop first".to_owned());
+        }
+        if let Some(why) = service.elasticity.policy.and_then(|_| service.rigidity(services)) {
+            return Err(format!("it cannot scale: {why}"));
+        }
+        routes
+            .iter()
+            .filter_map(|it| it.forward_auth.as_ref())
+            .try_for_each(|gate| check_gate(gate, (project, services), all))
+    };
+    services.iter().try_for_each(|it| {
+        check(it).map_err(|why| invalid(format!("service {}: x-longshore: {why}", it.name)))
+    })
+}

@@ -1,0 +1,164 @@
+//! The promises Once and Uptime for host names: orders, certificates, the floating address, canaries
+//! and scaling.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Promise;
+use super::picture::{HEALTHY_AFTER, Picture, is_sound};
+use crate::observation::Property;
+use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS, IngressEvent};
+use crate::plan::HostId;
+
+/// The first pause after a failure, with room for clocks that differ.
+const PAUSE_MS: u64 = 100_000;
+const CERTIFIED_WITHIN_MS: u64 = 25_000;
+/// As for a port. Some simulated networks are far slower than a LAN.
+const MOVED_WITHIN_MS: u64 = 15_000;
+
+/// The fleet has one account. It proves a name again only for a renewal, or after its pause.
+#[derive(Default)]
+pub(super) struct Orders {
+    has_account: bool,
+    not_before: BTreeMap<String, u64>,
+}
+
+impl Promise for Orders {
+    const NAME: &'static str = "once (orders)";
+    const PROPERTY: Property = Property::Safety;
+    const CHECKED: &'static str = "orders were needed";
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        match event {
+            _ if picture.has_recovered => Ok(false),
+            AppEvent::Ingress(IngressEvent::NewAccount) if std::mem::replace(&mut self.has_account, true) => {
+                Err("the fleet has a second account".to_owned())
+            }
+            AppEvent::Ingress(IngressEvent::Challenged { name, is_proved }) if !picture.has_wrong_clocks => {
+                let next = picture.now + if *is_proved { CERTIFICATE_LIFETIME_MS / 3 } else { PAUSE_MS };
+                let early =
+                    self.not_before.insert(name.clone(), next).and_then(|at| at.checked_sub(picture.now));
+                early.map_or(Ok(true), |ms| Err(format!("{name} was ordered again, {ms} ms too early")))
+            }
+            _ => Ok(false),
+        }
+    }
+}
+
+/// In a calm fleet, each proxy has a valid certificate for each name that the authority accepts.
+#[derive(Default)]
+pub(super) struct Certificates {
+    refused: BTreeSet<String>,
+    lacking: BTreeMap<(String, HostId), u64>,
+}
+
+impl Promise for Certificates {
+    const NAME: &'static str = "uptime (certificates)";
+    const PROPERTY: Property = Property::Liveness;
+    const CHECKED: &'static str = "looks have found no certificate overdue";
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        if let AppEvent::Ingress(IngressEvent::Challenged { name, is_proved: false }) = event {
+            self.refused.insert(name.clone());
+        }
+        let AppEvent::Ingress(IngressEvent::Seen { uncertified, .. }) = event else { return Ok(false) };
+        let is_owed = picture.is_calm_for(0) && !picture.has_wrong_clocks;
+        let since =
+            |key: &(String, HostId)| (key.clone(), self.lacking.get(key).copied().unwrap_or(picture.now));
+        self.lacking = uncertified
+            .iter()
+            .filter(|(name, _)| is_owed && !self.refused.contains(name))
+            .map(since)
+            .collect();
+        let late = self.lacking.iter().find(|(_, since)| {
+            **since + CERTIFIED_WITHIN_MS < picture.now && picture.is_calm_for(CERTIFIED_WITHIN_MS)
+        });
+        late.map_or(Ok(is_owed), |((name, host), _)| {
+            Err(format!("h{host} has no valid certificate for {name}"))
+        })
+    }
+}
+
+/// A term has one holder, so that of two one yields. The majority soon reaches a holder.
+#[derive(Default)]
+pub(super) struct FloatingAddress {
+    terms: BTreeMap<u32, HostId>,
+    adrift_since: Option<u64>,
+}
+
+impl Promise for FloatingAddress {
+    const NAME: &'static str = "uptime (floating address)";
+    const PROPERTY: Property = Property::Liveness;
+    const CHECKED: &'static str = "looks have found the floating address in time";
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        let AppEvent::Ingress(IngressEvent::Seen { holders, adrift, .. }) = event else { return Ok(false) };
+        for (host, term) in holders.iter().filter(|_| !picture.has_recovered) {
+            if let Some(other) = self.terms.insert(*term, *host).filter(|other| other != host) {
+                return Err(format!("h{other} and h{host} hold the floating address in term {term}"));
+            }
+        }
+        let sound = Vec::from_iter(
+            picture.hosts().filter(|host| picture.held(*host, picture.last(HEALTHY_AFTER), is_sound)),
+        );
+        let is_adrift = !sound.is_empty() && sound.iter().all(|host| adrift.contains(host));
+        self.adrift_since = is_adrift.then(|| self.adrift_since.unwrap_or(picture.now));
+        match self.adrift_since.is_some_and(|since| since + MOVED_WITHIN_MS < picture.now) {
+            true => Err("the majority reaches no holder of the floating address".to_owned()),
+            false => Ok(true),
+        }
+    }
+}
+
+/// A bad version does not get past its canary, and a deploy keeps the replicas that scaling has added.
+#[derive(Default)]
+pub(super) struct Rollouts {
+    /// By project: its replicas and its revision.
+    last: BTreeMap<String, (u32, u64)>,
+    /// The projects that have had a reason to differ.
+    excused: BTreeSet<String>,
+}
+
+impl Promise for Rollouts {
+    const NAME: &'static str = "uptime (rollouts)";
+    const PROPERTY: Property = Property::Safety;
+    const CHECKED: &'static str = "looks at canaries and replicas";
+
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
+        match event {
+            AppEvent::Removed { project } | AppEvent::Allowed { project, .. } => {
+                _ = self.excused.insert(project.clone())
+            }
+            AppEvent::Ingress(IngressEvent::Seen { erring, .. }) => {
+                // Without an old container that serves, any version is better than none.
+                let was_served = |project: &String| {
+                    picture.hosts().all(|host| {
+                        picture.held(host, picture.last(60_000), |it| {
+                            it.has_engine && it.is_reachable && !it.is_lost
+                        })
+                    }) && picture.shape(project).has_canary()
+                };
+                let passed = erring.iter().find(|project| {
+                    self.excused.insert((*project).clone())
+                        && was_served(project)
+                        && picture.is_calm_for(HEALTHY_AFTER)
+                });
+                return passed.map_or(Ok(true), |project| {
+                    Err(format!("a version of {project} that fails requests has passed its canary"))
+                });
+            }
+            AppEvent::Ingress(IngressEvent::Replicas { project, wanted, revision })
+                if !self.excused.contains(project) =>
+            {
+                let more = self
+                    .last
+                    .insert(project.clone(), (*wanted, *revision))
+                    .filter(|(before, then)| before > wanted && then < revision);
+                return more.map_or(Ok(true), |(before, _)| {
+                    Err(format!("deploy {revision} has taken {project} from {before} to {wanted} replicas"))
+                });
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+}
