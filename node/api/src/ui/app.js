@@ -3,6 +3,7 @@
 
 import { $, clock, count, digits, make, set, setWithCommands, sync } from "./dom.js";
 import { askForToken, call, isLoggedIn, logIn } from "./login.js";
+import { refreshNames } from "./names.js";
 import { drawProjects, outages } from "./projects.js";
 
 const PERIOD_MS = 1000;
@@ -321,6 +322,8 @@ async function ask() {
       tag = reply.headers.get("ETag") ?? "";
     }
     answered = Date.now();
+    if ($(".project")) refreshNames();
+    else $("#names").hidden = true;
     $("#banner").hidden = true;
   } catch (error) {
     if (error.status === 401) return askForToken(error.message);

@@ -43,3 +43,10 @@ export function sync(parent, items, key, create, update) {
 export const clock = (at) => [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":");
 export const digits = (number) => String(number).replace(/\B(?=(\d{3})+$)/g, ",");
 export const count = (number, singular) => `${digits(number)} ${singular}${number === 1 ? "" : "s"}`;
+
+const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
+
+export function span(ms) {
+  const [size, unit] = UNITS.find(([seconds]) => ms >= seconds * 1000) ?? UNITS.at(-1);
+  return `${Math.max(0, Math.floor(ms / 1000 / size))} ${unit}`;
+}

@@ -1,21 +1,15 @@
 // Draws the projects. The open one also shows its deploys, jobs and output, and has the buttons.
 
-import { $, count, make, set, setWithCommands, sync } from "./dom.js";
+import { $, count, make, set, setWithCommands, span, sync } from "./dom.js";
 import { call, isLoggedIn, may } from "./login.js";
 
 const PERIOD_MS = 2000;
 const DEPLOYS_SHOWN = 5;
 const LOG_CHARACTERS_MAX = 100000;
-const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
 
 let page = null;
 /** The open project: its `name`, its `view` and `activity`, and what ends its `logs`. */
 let open = {};
-
-function span(ms) {
-  const [size, unit] = UNITS.find(([seconds]) => ms >= seconds * 1000) ?? UNITS.at(-1);
-  return `${Math.max(0, Math.floor(ms / 1000 / size))} ${unit}`;
-}
 
 /** `away`: the hosts that do not respond. That is known sooner than the state of containers. */
 function stateOf(project, away) {
@@ -83,7 +77,7 @@ function serviceRow({ name }, one) {
   return {
     name: one.name,
     state: one.stopped ? ["stopped", "plain"] : [`${one.ready} of ${one.wanted}`, one.ready >= one.wanted ? "good" : "bad"],
-    about: [one.image, ...one.ports, ...one.containers.slice(0, 6).map(container), one.waiting],
+    about: [one.image, ...(one.urls ?? []).slice(0, 6), ...one.ports, ...one.containers.slice(0, 6).map(container), one.waiting],
     action: {
       label: "Restart", needs: ["run"], question: `Restart ${one.name} of ${name}?`,
       path: `projects/${name}/restart`, json: { services: [one.name] }, said: hasBegun,
