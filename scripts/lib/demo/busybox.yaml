@@ -12,6 +12,7 @@ services:
     <<: *server
     ports:
       - "8000:8000"
+    x-longshore: {domain: notes.test}
     command:
       - sh
       - -c

@@ -13,6 +13,7 @@ services:
     restart: always
     ports:
       - "8000:8000"
+    x-longshore: {domain: notes.test}
     environment:
       DATABASE_URL: &url postgresql://postgres:demo@db/postgres
       VERSION: ${VERSION}
