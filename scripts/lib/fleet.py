@@ -64,7 +64,7 @@ class Fleet:
         until("all nodes", lambda: len(self.show("node", "ls")["nodes"]) == len(self.engines))
         until("the ring to settle", lambda: self.show("ring", "show")["settled"])
         # Leaders are spread some seconds later.
-        until("the leaders to be spread", lambda: len({line.split()[2] for line in self.ask("group", "ls").splitlines()[1:]}) >= 3)
+        until("the leaders to be spread", lambda: len({line.split()[2] for line in self.ask("group", "ls").splitlines()[1:]}) >= min(3, len(self.engines)))
 
 
 @contextlib.contextmanager

@@ -50,6 +50,9 @@ class Hosts(Fleet):
         self.addresses = [host["address"] for host in state["hosts"]]
         self.numbers = range(1, len(self.addresses) + 1)
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        # Variables for the nodes, and the programs that run beside the hosts.
+        self.settings: dict[str, str] = {}
+        self.others: list[subprocess.Popen[bytes]] = []
 
     def host_folder(self, number: int) -> Path:
         return Path(self.folder, "h", f"host-{number}")
@@ -64,7 +67,9 @@ class Hosts(Fleet):
         with open(self.folder / f"{number}.log", "a") as log:
             entered = [*self.within(number), *limited, *command]
             # A session of its own, as a service has: Linux shares the processors between sessions first.
-            process = subprocess.Popen(entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(
+                entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, env=os.environ | self.settings
+            )
         self.processes.append(process)
         return process
 
@@ -73,6 +78,12 @@ class Hosts(Fleet):
 
     def start_guard(self, number: int) -> None:
         self.start_unit(number, "longshore-guard.service", self.longshore, "guard", "--data-dir", self.folder / str(number))
+
+    def spawn(self, name: str, *command: str | Path) -> subprocess.Popen[bytes]:
+        """Starts a program that outlives a power cut. Its output goes to NAME.log."""
+        with open(self.folder / f"{name}.log", "w") as log:
+            self.others.append(subprocess.Popen(["setpriv", "--pdeathsig=KILL", *command], stdout=log, stderr=log))
+        return self.others[-1]
 
     def attempt(self, *command: str | Path, cwd: Path | None = None, limit_s: float = COMMAND_LIMIT_S) -> Finished:
         """Runs a program. One that takes too long is killed, and has the exit code 124."""
@@ -146,7 +157,7 @@ class Hosts(Fleet):
 
 
 @contextlib.contextmanager
-def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0) -> Iterator[Hosts]:
+def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0, kind: type[Hosts] = Hosts) -> Iterator[Hosts]:
     """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data."""
     # A short name: the path of a unix socket has at most 107 bytes.
     folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir="/tmp"))
@@ -154,7 +165,7 @@ def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0) 
     try:
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
         options += ["--disk-gib", str(disk_gib)]
-        hosts = Hosts(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
+        hosts = kind(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
         try:
             for number in hosts.numbers if disk_gib else ():
                 (hosts.host_folder(number) / "node").mkdir(0o700)
@@ -164,6 +175,9 @@ def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0) 
                 hosts.start_guard(number)
             yield hosts
         finally:
+            for process in hosts.others:
+                process.kill()
+                process.wait()
             hosts.cut_power()
     except BaseException:
         print(f"the logs are kept in {folder}", flush=True)

@@ -144,22 +144,35 @@ install_redis_clients() {
 REDIS_PY=8.2.1
 IOREDIS=6.2.0
 
-# Installs Docker Compose from conda-forge, if micromamba is there. Sets LONGSHORE_TEST_COMPOSE to the program.
-install_compose() {
+# install_from_conda FOLDER PROGRAM: installs the package of that name from conda-forge, in this folder of the cache.
+install_from_conda() {
     local folder
-    folder="$(cache_directory)/compose"
+    folder="$(cache_directory)/$1"
     if [[ ! -e "$folder/complete" ]]; then
-        missing="micromamba, to install conda-forge's docker-compose"
+        missing="micromamba, to install conda-forge's $2"
         have micromamba || return 1
-        missing="conda-forge's docker-compose"
+        missing="conda-forge's $2"
         say "    installing $missing"
         rm -rf "$folder"
-        micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge docker-compose >&2 || return 1
-        "$folder/bin/docker-compose" version >/dev/null || return 1
+        micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge "$2" >&2 || return 1
+        "$folder/bin/$2" version >/dev/null || return 1
         touch "$folder/complete"
     fi
     missing=''
-    export LONGSHORE_TEST_COMPOSE="$folder/bin/docker-compose"
+}
+
+# Installs Docker Compose from conda-forge, if micromamba is there. Sets LONGSHORE_TEST_COMPOSE to the program.
+install_compose() {
+    install_from_conda compose docker-compose || return 1
+    LONGSHORE_TEST_COMPOSE="$(cache_directory)/compose/bin/docker-compose"
+    export LONGSHORE_TEST_COMPOSE
+}
+
+# Installs what tests/ingress needs.
+install_web_clients() {
+    local modules=/usr/lib/python3/dist-packages
+    install_missing pebble=pebble h2load=nghttp2-client htpasswd=apache2-utils curl=curl openssl=openssl \
+        "$modules/grpc=python3-grpcio" "$modules/h2=python3-h2" "$modules/websocket=python3-websocket"
 }
 
 # Installs shellcheck, ruff and mypy, with the types that docs/examples needs. Sets LONGSHORE_TEST_LINTERS to the folder of the

@@ -42,6 +42,12 @@ install_test_tools() {
         without+=(ssh)
         skip "tests over ssh; they need $missing"
     fi
+    if install_web_clients; then
+        good "pebble, h2load, clients for gRPC and WebSockets"
+    else
+        without+=(web)
+        skip "tests of HTTPS by host name; they need $missing"
+    fi
     if install_missing strace=strace; then
         good "strace"
     else

@@ -27,7 +27,7 @@ def hide_network_changes():
 
 
 @contextlib.contextmanager
-def chromium():
+def chromium(*flags):
     hide_network_changes()
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox", "--no-proxy-server"])
+        yield playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox", "--no-proxy-server", *flags])

@@ -42,6 +42,7 @@ mod heterogeneous_hosts;
 mod history;
 mod hostile;
 mod idle;
+mod ingress;
 mod inventory;
 mod large_fleet;
 mod load;
