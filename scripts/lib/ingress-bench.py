@@ -129,6 +129,7 @@ def idle_kib(hosts: Hosts, context: ssl.SSLContext, number: int, protocol: str) 
             client.sendall(request)
             while b"xxxxxxxx" not in (part := client.recv(4096)):
                 require(part, "a connection has ended")
+        require(len(os.listdir(status.parent / "fd")) > IDLE_CONNECTIONS, "the first connections have timed out")
         first, last = (int(re.findall(r"RssAnon:\s*(\d+)", text)[0]) for text in (before, status.read_text()))
     each = (last - first) / IDLE_CONNECTIONS
     print(f"{IDLE_CONNECTIONS} idle connections with {protocol}: {each:.1f} KiB each", flush=True)
