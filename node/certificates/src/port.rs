@@ -96,7 +96,8 @@ pub trait Certifier: Send + Sync {
 
     fn sign(&self, root: (&str, &Secret), name: &str) -> Result<Checked, String>;
 
-    /// The same key gets the same account. `binding`: the id and the key that the authority has given.
+    /// The same key gets the same account. `binding`: the id and the key that the authority has
+    /// given.
     async fn register(
         &self,
         login: &Login,

@@ -127,7 +127,8 @@ fn address(interface: u32, ip: Ipv4Addr) -> Vec<u8> {
         .concat()
 }
 
-/// Gives an interface an address that other hosts can use, for so many seconds. 0 removes it. Blocks.
+/// Gives an interface an address that other hosts can use, for so many seconds. 0 removes it.
+/// Blocks.
 pub(crate) fn lend(interface: u32, ip: Ipv4Addr, seconds: u32) -> Result<(), Errno> {
     let (socket, mut body) = (netlink::open()?, address(interface, ip));
     if seconds == 0 {

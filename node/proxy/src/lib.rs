@@ -9,7 +9,8 @@
 //!   addresses, and `replies` what containers send to their clients;
 //! - `flows` resets the flows that would miss a new container;
 //! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
-//! - `http` serves requests by host name, `certificates` keeps their files, and `traffic` counts them;
+//! - `http` serves requests by host name, `certificates` keeps their files, and `traffic` counts
+//!   them;
 //! - `float` holds the floating address;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket;

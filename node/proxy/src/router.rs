@@ -248,8 +248,8 @@ impl Router {
         Runtime::timeout(limit, self.search(opening, choice)).await.ok()?
     }
 
-    /// Whose turn a request is: all containers have one, on whichever host. One of this host is busy
-    /// from now on.
+    /// Whose turn a request is: all containers have one, on whichever host. One of this host is
+    /// busy from now on.
     pub(crate) fn choose(
         &self,
         opening: &Opening,

@@ -101,7 +101,8 @@ impl Sites {
         self.trusted.iter().any(|it| it.contains(client))
     }
 
-    /// Refuses a path that a server could read as that of another route, which may have other checks.
+    /// Refuses a path that a server could read as that of another route, which may have other
+    /// checks.
     pub(crate) fn find(&self, host: &str, path: &str) -> Result<&Arc<Site>, StatusCode> {
         let wildcard =
             || self.by_domain.get(&format!("*.{}", host.split_once('.').filter(|it| !it.0.is_empty())?.1));

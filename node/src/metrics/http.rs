@@ -1,4 +1,5 @@
-//! Metrics of requests by host name. Users choose the names of services, so the number of series is limited.
+//! Metrics of requests by host name. Users choose the names of services, so the number of series is
+//! limited.
 
 use std::collections::BTreeMap;
 

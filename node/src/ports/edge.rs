@@ -1,4 +1,5 @@
-//! The port to what lies between a client and the fleet: DNS, the network, and the operator's programs.
+//! The port to what lies between a client and the fleet: DNS, the network, and the operator's
+//! programs.
 
 use std::net::{IpAddr, SocketAddr};
 

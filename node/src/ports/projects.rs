@@ -127,7 +127,8 @@ pub trait ProjectHost: Send + Sync + 'static {
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>>;
     /// Whether another host's proxy answers this host's. False if this host has none.
     fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool>;
-    /// Gives the proxy the certificates that its status has asked for. It asks again after a failure.
+    /// Gives the proxy the certificates that its status has asked for. It asks again after a
+    /// failure.
     fn store_certificates(&self, by_hash: BTreeMap<String, String>) -> BoxFuture<'_, ()>;
     /// The last requests for a project's names that the proxy has accepted.
     fn access_log(&self, project: String, count: usize) -> BoxFuture<'_, Vec<proxy::LogLine<'static>>>;

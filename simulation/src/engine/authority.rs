@@ -1,5 +1,5 @@
-//! An ACME authority, and the network between clients and a simulated fleet. Keys and certificates are
-//! plain words.
+//! An ACME authority, and the network between clients and a simulated fleet. Keys and certificates
+//! are plain words.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

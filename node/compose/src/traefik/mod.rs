@@ -1,5 +1,5 @@
-//! Turns Traefik's labels into routes. One that it does not know is an error: without it, the service
-//! might be open to all.
+//! Turns Traefik's labels into routes. One that it does not know is an error: without it, the
+//! service might be open to all.
 
 mod rule;
 

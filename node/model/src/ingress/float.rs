@@ -1,7 +1,7 @@
 //! When the floating address leaves its holder.
 //!
-//! The node lease is not used: it would take the address down with the majority, and two holders for
-//! a moment harm no data.
+//! The node lease is not used: it would take the address down with the majority, and two holders
+//! for a moment harm no data.
 
 /// A node is suspect half a second after it was last heard, so this makes 2 s.
 const PROBED_AFTER_MS: u64 = 1_500;

@@ -1,6 +1,7 @@
 //! Lets the replicas of a service follow its load. Since release 0.19.0.
 //!
-//! Each version of a service is another run. So the scaler sees a stand-in, whose id and history last.
+//! Each version of a service is another run. So the scaler sees a stand-in, whose id and history
+//! last.
 
 use std::collections::BTreeMap;
 

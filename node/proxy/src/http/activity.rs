@@ -1,4 +1,5 @@
-//! The time limits of a client's connection. One timer serves them all, and a request does not set it.
+//! The time limits of a client's connection. One timer serves them all, and a request does not set
+//! it.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};

@@ -70,8 +70,8 @@ impl Http {
         Ok(Lease { link, flight })
     }
 
-    /// A connection for the next turn. A peer can refuse only a new stream before it has got a byte,
-    /// so a request that cannot be repeated gets one.
+    /// A connection for the next turn. A peer can refuse only a new stream before it has got a
+    /// byte, so a request that cannot be repeated gets one.
     pub(super) async fn lease(
         &self,
         opening: &Opening,

@@ -76,7 +76,8 @@ impl Sender {
         Self { ip, text: HeaderValue::try_from(ip.to_string()).expect("an address is plain text"), has_https }
     }
 
-    /// The client of a trusted proxy: the last address that no trusted one has. `None`: that is no address.
+    /// The client of a trusted proxy: the last address that no trusted one has. `None`: that is no
+    /// address.
     pub(super) fn behind(&self, headers: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Option<Self> {
         let (mut ip, mut earlier) = (self.ip, items(headers, &FORWARDED_FOR).rev());
         while trusts(ip)

@@ -26,7 +26,8 @@ use crate::table::Target;
 use crate::traffic::Flight;
 use crate::web::{Protocol, UP_PATH};
 
-/// Servers close idle connections after as little as 2 s. A POST that meets that cannot be repeated.
+/// Servers close idle connections after as little as 2 s. A POST that meets that cannot be
+/// repeated.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 /// Idle connections with the same key.
 const IDLE_LINKS_MAX: usize = 256;

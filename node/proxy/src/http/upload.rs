@@ -53,7 +53,8 @@ impl Upload {
     }
 }
 
-/// Discards the rest for a while. Otherwise the stream is reset, and curl then drops its 401 or 413.
+/// Discards the rest for a while. Otherwise the stream is reset, and curl then drops its 401 or
+/// 413.
 impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(mut rest) = self.0.take().filter(|it| it.is_http2 && !it.body.is_end_stream()) {

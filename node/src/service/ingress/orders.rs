@@ -1,5 +1,5 @@
-//! Gets one certificate. It begins from the record and from what the authority says, so it completes
-//! what an earlier leader has begun.
+//! Gets one certificate. It begins from the record and from what the authority says, so it
+//! completes what an earlier leader has begun.
 
 use std::time::Duration;
 

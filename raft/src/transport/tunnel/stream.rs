@@ -135,8 +135,8 @@ impl Stream {
 
     /// The stream without frames, for a protocol that has its own. Both sides must choose that.
     ///
-    /// The future resolves when the peer has all data of the ended stream, or is lost. The connection
-    /// stays open for as long as the future exists.
+    /// The future resolves when the peer has all data of the ended stream, or is lost. The
+    /// connection stays open for as long as the future exists.
     pub fn into_raw(self) -> (impl AsyncRead + AsyncWrite + Unpin, impl Future<Output = ()> + Send) {
         let (stopped, link) = (self.writer.0.stopped(), self.link);
         (tokio::io::join(self.reader.recv, self.writer.0), async move { drop((stopped.await, link)) })

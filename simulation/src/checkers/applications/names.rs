@@ -1,5 +1,5 @@
-//! The promises Once and Uptime for host names: orders, certificates, the floating address, canaries
-//! and scaling.
+//! The promises Once and Uptime for host names: orders, certificates, the floating address,
+//! canaries and scaling.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +109,8 @@ impl Promise for FloatingAddress {
     }
 }
 
-/// A bad version does not get past its canary, and a deploy keeps the replicas that scaling has added.
+/// A bad version does not get past its canary, and a deploy keeps the replicas that scaling has
+/// added.
 #[derive(Default)]
 pub(super) struct Rollouts {
     /// By project: its replicas and its revision.

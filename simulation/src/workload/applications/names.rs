@@ -1,5 +1,5 @@
-//! Host names: sets an authority and a floating address, kills leaders in their orders, and tells the
-//! checkers what clients would find.
+//! Host names: sets an authority and a floating address, kills leaders in their orders, and tells
+//! the checkers what clients would find.
 
 use std::time::Duration;
 

@@ -74,7 +74,8 @@ fn data(view: &ProjectView) -> String {
     view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Where the relative paths, the anonymous volumes and the routes of a project are, a line for each.
+/// Where the relative paths, the anonymous volumes and the routes of a project are, a line for
+/// each.
 pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
     let line = |store: &StoreView| {
         let StoreView { mount, node, location, .. } = store;

@@ -1,4 +1,5 @@
-//! Turns the routes, the canary and the scaling of a compose file's service into those of a request.
+//! Turns the routes, the canary and the scaling of a compose file's service into those of a
+//! request.
 
 use longshore_api::types::*;
 use longshore_compose::{Canary, Content, Logins, Project, Route, Scale, Web};
