@@ -62,6 +62,7 @@ impl Handler for MessageHandler {
             }
             Some(Kind::Traces) => self.tracer.receive(&body),
             Some(Kind::Engine) => return self.rpc_server.receive(&body, replier),
+            Some(Kind::NumberedEngine) => return self.rpc_server.receive_numbered(&body, replier),
             Some(Kind::Build) => return self.contexts.receive(&body, replier),
             Some(Kind::Recovery) => return self.surveyor.receive(&body, replier),
             Some(Kind::History) => return self.history.receive(&body, replier),

@@ -59,6 +59,23 @@ pub(crate) enum Call {
     AccessLog { project: String, count: u16 },
 }
 
+impl Call {
+    /// Whether a user's command fails, or has another result, without its answer. Loops send the
+    /// others again anyway, and a failover should not wait for them.
+    pub(super) fn decides_a_command(&self) -> bool {
+        matches!(
+            self,
+            Self::Survey { .. }
+                | Self::Resolve { .. }
+                | Self::Volumes(_)
+                | Self::Locate(_)
+                | Self::Tend { stops: false, .. }
+                | Self::Logs(_)
+                | Self::AccessLog { .. }
+        )
+    }
+}
+
 /// For each name with requests: their number, their errors, and their microseconds together.
 pub(crate) type LastMinute = Vec<(String, u32, u32, u64)>;
 

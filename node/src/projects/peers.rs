@@ -53,11 +53,15 @@ impl Projects {
             Call::Survey { .. } => SURVEY_TIMEOUT,
             _ => CALL_TIMEOUT,
         };
-        let reply = match node == self.parts.core.me {
-            true => Runtime::timeout(timeout, self.answer_here(call)).await.ok()?,
-            false => {
-                self.parts.transport.request(node, Lane::Control, wire::encode(&call), timeout).await.ok()?
-            }
+        let transport = &self.parts.transport;
+        let reply = if node == self.parts.core.me {
+            Runtime::timeout(timeout, self.answer_here(call)).await.ok()?
+        } else if call.decides_a_command() {
+            wire::send_until_answered(transport, node, Lane::Control, wire::encode(&call), timeout)
+                .await
+                .ok()?
+        } else {
+            transport.request(node, Lane::Control, wire::encode(&call), timeout).await.ok()?
         };
         wire::decode_reply(&reply).ok()
     }

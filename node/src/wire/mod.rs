@@ -4,12 +4,14 @@
 //! Owns the list of kinds, and the limit on the memory that a decoded message may take. Must never:
 //! interpret a message.
 
+mod resending;
 mod responders;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_model::codec;
 
+pub(crate) use self::resending::send_until_answered;
 pub(crate) use self::responders::{Answer, Responder, Responders};
 
 /// Memory limit of a decoded message. An encoded one has 4 MiB at most (`Lane::max_body_bytes`),
@@ -65,10 +67,12 @@ pub(crate) enum Kind {
     Projects = 0xE5,
     /// A request for the problems that only the receiver sees.
     Problems = 0xE6,
+    /// Like `Engine`, with a number, so that it can be sent again. Since release 0.19.0.
+    NumberedEngine = 0xE7,
 }
 
 impl Kind {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -91,6 +95,7 @@ impl Kind {
         Self::Validation,
         Self::Projects,
         Self::Problems,
+        Self::NumberedEngine,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -216,7 +221,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE7]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE8]] {
             assert_eq!(Kind::of(other), None);
         }
     }

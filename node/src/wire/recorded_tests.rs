@@ -28,6 +28,7 @@ fn first_bytes_are_as_recorded() {
         ("validation", Kind::Validation),
         ("projects", Kind::Projects),
         ("problems", Kind::Problems),
+        ("numbered-engine", Kind::NumberedEngine),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

@@ -102,6 +102,8 @@ fn project_is_restarted_stopped_moved_and_rolled_back_from_its_folder() {
         "the job's own volume has moved too"
     );
 
+    exec_outlasts_a_pause_of_its_node(&hosts);
+
     assert!(sh("rm -r site && longshore rollback >&2 && longshore history").ok().contains("rollback to 1"));
     assert_eq!(
         (hosts.get(1, 8080, "/").as_deref(), sh("longshore exec db cat /d/schema").ok()),
@@ -113,8 +115,23 @@ fn project_is_restarted_stopped_moved_and_rolled_back_from_its_folder() {
     );
 }
 
+/// The first node suspects the second one meanwhile, which fails all requests between them.
+fn exec_outlasts_a_pause_of_its_node(hosts: &Hosts) {
+    let [asked, paused] = &hosts.fleet.peers[..] else { panic!("two hosts") };
+    let script = "echo begun; until [ -e /go ]; do sleep 0.1; done; echo ended";
+    let running = Running::start(asked.cli(["exec", "shop", "web", "sh", "-c", script]).command());
+    eventually("its first line", WAIT, || running.stdout() == "begun\n");
+    let suspicions = || asked.stderr().matches("to=Suspect").count();
+    let before = suspicions();
+    paused.freeze();
+    eventually("the suspicion", WAIT, || suspicions() > before);
+    paused.thaw();
+    hosts.run(1, "exec shop web busybox touch /go").ok();
+    assert_eq!(running.wait(WAIT).ok(), "begun\nended\n");
+}
+
 /// Answers the next request, and returns it.
-fn receive(listener: &TcpListener) -> String {
+fn receive(listener: &TcpListener, answer: &str) -> String {
     let mut stream = longshore_tests::eventually_value("a notification", WAIT, || {
         listener.accept().map_err(|it| it.to_string())
     })
@@ -122,7 +139,7 @@ fn receive(listener: &TcpListener) -> String {
     let mut text = String::new();
     stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
     let _ = stream.read_to_string(&mut text);
-    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+    write!(stream, "HTTP/1.1 {answer}\r\nContent-Length: 0\r\n\r\n").unwrap();
     text
 }
 
@@ -165,7 +182,7 @@ jobs:
         )
         .ok();
     }
-    let message = receive(&team);
+    let message = receive(&team, "200 OK");
     assert!(
         message.contains("ops/app keeps crashing on p3")
             && message.contains("job-failed")
@@ -173,6 +190,9 @@ jobs:
         "{message}"
     );
     hosts.run(0, "notify test hanging").fails(1, &["no reply within 8 s"], &[]);
+    let tested = Running::start(hosts.fleet.peers[0].cli(["notify", "test", "team"]).command());
+    receive(&team, &format!("307 Temporary Redirect\r\nLocation: http://{}/", hanging.local_addr().unwrap()));
+    tested.wait(WAIT).fails(1, &["307"], &[]);
 
     hosts.fleet.peers[2].kill9();
     let logs = hosts.run(0, "logs ops app --previous");

@@ -63,6 +63,25 @@ pub(crate) enum EngineCall {
     },
 }
 
+/// The place of a call among those that open, read and close one stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Turn {
+    /// Random.
+    pub(super) conversation: u64,
+    pub(super) number: u64,
+}
+
+/// A call that takes effect once, however often it arrives.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct NumberedCall {
+    pub(super) turn: Turn,
+    pub(super) call: EngineCall,
+}
+
+impl Message for NumberedCall {
+    const KIND: Kind = Kind::NumberedEngine;
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ContainerUsage {
     pub(crate) id: String,

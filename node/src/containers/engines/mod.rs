@@ -9,6 +9,7 @@
 
 mod calls;
 mod container_reconciler;
+mod conversations;
 mod expected_containers;
 mod fleet;
 mod lifecycle;

@@ -103,6 +103,8 @@ fn check<T: PartialEq + Encode + Decode<()>>(records: &mut Records, values: Vec<
 fn calls_and_replies_match_the_recorded_encoding() {
     let mut records = Records::beside(file!());
     records.check(calls(), |call| wire::encode(call).into(), wire::decode);
+    let numbered = NumberedCall { turn: Turn { conversation: 327, number: 328 }, call: EngineCall::Usage };
+    records.check(vec![("numbered", numbered)], |call| wire::encode(call).into(), wire::decode);
     check(&mut records, replies());
     let ends = each![
         ("end.done", StreamEnd::Done),

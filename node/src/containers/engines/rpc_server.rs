@@ -11,9 +11,10 @@ use longshore_raft::transport::Replier;
 use tokio::sync::Semaphore;
 
 use super::calls::{
-    CallError, CallErrorKind, ContainerUsage, EngineCall, EngineReply, LISTED_BYTES_MAX, Listing, Staleness,
-    StreamEnd,
+    CallError, CallErrorKind, ContainerUsage, EngineCall, EngineReply, LISTED_BYTES_MAX, Listing,
+    NumberedCall, Staleness, StreamEnd,
 };
+use super::conversations::Conversations;
 use super::streams::Streams;
 use crate::containers::confinement::{self, ContainerAccess};
 use crate::core::Core;
@@ -39,6 +40,7 @@ pub(crate) struct EngineRpcServer {
     /// Unset while the node starts.
     core: OnceLock<Arc<Core>>,
     streams: Streams,
+    conversations: Conversations,
     permits: Semaphore,
 }
 
@@ -112,6 +114,7 @@ impl EngineRpcServer {
             local,
             core: OnceLock::new(),
             streams: Streams::new(),
+            conversations: Conversations::default(),
             permits: Semaphore::new(CALLS_MAX),
         })
     }
@@ -154,6 +157,20 @@ impl EngineRpcServer {
         Runtime::run_task("engine call", async move {
             replier.reply(wire::encode_reply(&this.answer(call).await))
         });
+    }
+
+    /// The same for a call that may arrive again.
+    pub(crate) fn receive_numbered(self: &Arc<Self>, body: &Bytes, replier: Replier) {
+        let NumberedCall { turn, call } = match wire::decode(body) {
+            Ok(numbered) => numbered,
+            Err(error) => return replier.refuse(error),
+        };
+        let this = Arc::clone(self);
+        let answer = Box::pin(async move { wire::encode_reply(&this.answer(call).await) });
+        match self.conversations.reply(turn, answer) {
+            Some(reply) => Runtime::run_task("engine call", async move { replier.reply(reply.await) }),
+            None => replier.refuse("a later call has overtaken it"),
+        }
     }
 
     pub(crate) async fn answer(&self, call: EngineCall) -> EngineReply {

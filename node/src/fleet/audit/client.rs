@@ -66,7 +66,8 @@ impl AuditClient {
             return Err("it cannot be reached".to_owned());
         }
         let timeout = if matches!(call, AuditCall::Check { .. }) { CHECK_TIMEOUT } else { REPLY_TIMEOUT };
-        let sent = self.transport.request(node, Lane::Bulk, wire::encode(&call), timeout).await;
+        let sent =
+            wire::send_until_answered(&self.transport, node, Lane::Bulk, wire::encode(&call), timeout).await;
         sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
     }
 

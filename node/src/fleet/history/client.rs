@@ -80,7 +80,14 @@ impl HistoryClient {
         let reply = if node == self.me {
             Ok(self.history.answer(call).await)
         } else {
-            let sent = self.transport.request(node, Lane::Control, wire::encode(&call), REPLY_TIMEOUT).await;
+            let sent = wire::send_until_answered(
+                &self.transport,
+                node,
+                Lane::Control,
+                wire::encode(&call),
+                REPLY_TIMEOUT,
+            )
+            .await;
             sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
         };
         match reply {

@@ -116,7 +116,8 @@ impl OutputService for Service {
         self.record_entry(entry_of(&container.name, &process)).await?;
         let talk = Talk { process, terminal: terminal.map(size) };
         let call = EngineCall::Talk { container: container.id.clone(), talk };
-        let stream = self.work.engines.open(node, call).await.map_err(call_error)?;
+        let stream =
+            self.work.engines.open(node, call, self.core.formats.agreed()).await.map_err(call_error)?;
         Runtime::run_task("process input", forward_input(input, stream.typist()));
         let output = Box::pin(self.output_views(stream, node, &container));
         Ok(self.while_permitted(Permission::Exec, output))
@@ -207,7 +208,8 @@ impl Service {
         container: &Container,
         call: EngineCall,
     ) -> Result<impl futures_util::Stream<Item = Result<OutputView, ApiError>> + Send + use<>, ApiError> {
-        let stream = self.work.engines.open(node, call).await.map_err(call_error)?;
+        let stream =
+            self.work.engines.open(node, call, self.core.formats.agreed()).await.map_err(call_error)?;
         Ok(self.output_views(stream, node, container))
     }
 
