@@ -12,15 +12,17 @@ use hyper::header::{self, HeaderValue};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Method, Request};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use longshore_core::Runtime;
 use tokio::net::TcpStream;
 
 use super::activity::{Activity, HEAD_TIMEOUT, Watched};
+use super::cork::Cork;
 use super::download::Answer;
 use super::headers::Sender;
 use super::links::Socket;
 use super::requests::Client;
+use super::streams::Streams;
 use super::{Http, pages};
 use crate::header::Ends;
 use crate::sockets;
@@ -96,20 +98,21 @@ impl Http {
         head_bytes_max: usize,
         handler: Handler,
     ) -> BoxFuture<'_, ()> {
-        let (socket, service) = (TokioIo::new(socket), service_fn(handler));
+        let service = service_fn(handler);
         if is_http2 {
-            let mut server = http2::Builder::new(TokioExecutor::new());
+            let (streams, cork) = (Streams::default(), Cork::new(socket));
+            let mut server = http2::Builder::new(streams.clone());
             server.max_concurrent_streams(STREAMS_MAX).max_header_list_size(head_bytes_max as u32);
             server
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW);
-            return self
-                .run(Box::pin(server.serve_connection(socket, service)), Duration::ZERO, |it| {
-                    it.graceful_shutdown()
-                })
-                .boxed();
+            let connection = Box::pin(server.serve_connection(TokioIo::new(cork.clone()), service));
+            let served = self.run(connection, Duration::ZERO, |it| it.graceful_shutdown());
+            return cork.send_for(streams.run_with(served.boxed())).boxed();
         }
-        let connection = http1::Builder::new().max_buf_size(head_bytes_max).serve_connection(socket, service);
+        let connection = http1::Builder::new()
+            .max_buf_size(head_bytes_max)
+            .serve_connection(TokioIo::new(socket), service);
         self.run(Box::pin(connection.with_upgrades()), IDLE_AFTER, |it| it.graceful_shutdown()).boxed()
     }
 

@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `clients`, `peers` | the connections of clients, and the streams of other proxies |
+//! | `streams`, `cork` | let a connection of HTTP/2 answer many requests with one write |
 //! | `activity` | their time limits |
 //! | `requests` | routes and checks a request on the host that has accepted it |
 //! | `headers`, `logins`, `pages`, `access_log` | parts of that |
@@ -13,6 +14,7 @@
 mod access_log;
 mod activity;
 mod clients;
+mod cork;
 mod download;
 mod forwarding;
 mod headers;
@@ -21,6 +23,7 @@ mod logins;
 mod pages;
 mod peers;
 mod requests;
+mod streams;
 mod upload;
 
 use std::io;
