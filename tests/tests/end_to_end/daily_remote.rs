@@ -2,8 +2,9 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use longshore_tests::cli::Running;
+use longshore_tests::cli::{CommandOutput, Running};
 use longshore_tests::hosts::Hosts;
+use longshore_tests::peer::Start;
 use longshore_tests::protected::start_guard;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{eventually, machine};
@@ -36,6 +37,49 @@ fn sshd(hosts: &Hosts) -> Running {
     running
 }
 
+/// The folder `site` with [`SITE`], and a key for the first host.
+struct Laptop<'a>(&'a Hosts);
+
+impl<'a> Laptop<'a> {
+    fn of(hosts: &'a Hosts) -> Self {
+        let home = hosts.fleet.sandbox.dir().display();
+        let options = format!(
+            "-F /dev/null -i {home}/key -o UserKnownHostsFile={home}/known -o StrictHostKeyChecking=accept-new"
+        );
+        hosts.write("bin/ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh {options} \"$@\"\n"));
+        hosts.write("site/pages/index.html", "one");
+        hosts.write("site/compose.yaml", SITE);
+        Self(hosts).sh("chmod +x ../bin/ssh; ssh-keygen -qt ed25519 -N '' -f ../key").ok();
+        Self(hosts)
+    }
+
+    fn address(&self) -> String {
+        format!("ssh://root@{}{}", self.0.engines.address(0), self.0.fleet.peers[0].socket().display())
+    }
+
+    /// Talks to the node's socket.
+    fn sh(&self, line: &str) -> CommandOutput {
+        let line = format!("IMAGE={}/site:1; {line}", self.0.engines.registry());
+        shell(self.0, &self.0.fleet.sandbox.path("site"), &line)
+    }
+
+    /// Has only ssh.
+    fn remote(&self, line: &str) -> CommandOutput {
+        let home = self.0.fleet.sandbox.dir().display();
+        self.sh(&format!("unset LONGSHORE_HOST; export XDG_CONFIG_HOME={home} PATH={home}/bin:$PATH; {line}"))
+    }
+
+    /// Moves the tag of the image.
+    fn publish(&self, number: u32) {
+        let (docker, base) = (
+            format!("docker -H unix://{}", self.0.engines.socket(0).display()),
+            self.0.engines.small_image(),
+        );
+        let commit = format!("{docker} commit -c 'ENV BUILD={number}' $({docker} create {base} true) $IMAGE");
+        self.sh(&format!("{commit} && {docker} push $IMAGE")).ok();
+    }
+}
+
 #[test]
 fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     if !have(Tool::Docker) || !have(Tool::Ssh) {
@@ -44,32 +88,19 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     let (_machine, hosts) = (machine::lock_shared(), Hosts::of(1, "laptop"));
     let (home, ip, node) =
         (hosts.fleet.sandbox.dir().display(), hosts.engines.address(0), &hosts.fleet.peers[0]);
-    hosts.write("site/pages/index.html", "one");
-    hosts.write("bin/ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh -F /dev/null -i {home}/key -o UserKnownHostsFile={home}/known -o StrictHostKeyChecking=accept-new \"$@\"\n"));
-    let (folder, image) = (
-        hosts.write("site/compose.yaml", SITE).with_file_name(""),
-        format!("{}/site:1", hosts.engines.registry()),
-    );
-    let sh = |line: &str| shell(&hosts, &folder, &format!("IMAGE={image}; {line}"));
-    let laptop = |line: &str| {
-        sh(&format!("unset LONGSHORE_HOST; export XDG_CONFIG_HOME={home} PATH={home}/bin:$PATH; {line}"))
-    };
-    let publish = |number: u32| {
-        let (docker, base) =
-            (format!("docker -H unix://{}", hosts.engines.socket(0).display()), hosts.engines.small_image());
-        sh(&format!("{docker} commit -c 'ENV BUILD={number}' $({docker} create {base} true) $IMAGE && {docker} push $IMAGE")).ok();
-    };
-    publish(1);
+    let site = Laptop::of(&hosts);
+    let (sh, laptop) = (|line: &str| site.sh(line), |line: &str| site.remote(line));
+    site.publish(1);
     let url = format!("ssh://root@{ip}{home}/site");
-    sh(&format!("chmod +x ../bin/ssh; ssh-keygen -qt ed25519 -N '' -f ../key; git init -q && git remote add origin {url} && {COMMIT}")).ok();
+    sh(&format!("git init -q && git remote add origin {url} && {COMMIT}")).ok();
     let (server, silent, _guard) =
         (sshd(&hosts), TcpListener::bind("127.0.0.1:0").unwrap(), start_guard(node));
     let logins = |word| server.stderr().matches(word).count();
 
     laptop(&format!(
-        "longshore context add prod ssh://root@{} ssh://root@{ip}{}",
+        "longshore context add prod ssh://root@{} {}",
         silent.local_addr().unwrap(),
-        node.socket().display()
+        site.address()
     ))
     .ok();
     drop(silent);
@@ -78,7 +109,18 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     laptop("\"$0\" logs -f & sleep 3; kill -9 $!").ok();
     eventually("no ssh to stay", WAIT, || logins("Accepted publickey") == logins("Disconnected from user"));
 
-    publish(2);
+    let other = hosts.fleet.sandbox.spec(9).start(&Start::Init);
+    let contexts = format!("{home}/longshore/contexts.toml");
+    laptop(&format!(
+        "sed -i.good s,{},{}, {contexts} && longshore ls",
+        node.socket().display(),
+        other.socket().display()
+    ))
+    .fails(1, &["belongs to another fleet"], &["longshore context add"]);
+    sh(&format!("mv {contexts}.good {contexts}")).ok();
+    drop(other);
+
+    site.publish(2);
     assert!(sh("longshore outdated >&2 && longshore update 2>&1").ok().contains("longshore point restore"));
     assert_eq!(sh("longshore exec web sh -c 'echo $BUILD'").ok(), "2\n");
     assert_eq!(
@@ -91,6 +133,7 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     sh("longshore secret set key < ../key && echo IMAGE=$IMAGE | longshore secret set env").ok();
     sh(&format!("longshore follow {url} --key-secret key --env-secret env")).ok();
     let before = hosts.processes();
+    site.publish(3);
     sh(&format!("echo text > README && {COMMIT} && longshore sync")).ok();
     for (mistake, said) in [
         ("ln -s /etc pages/etc", "pages/etc is a link that leaves"),
@@ -120,4 +163,37 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
     sh("longshore resume").fails(1, &["host key of the Git server has changed"], &[]);
     laptop("longshore ls").fails(1, &["host key", "has changed"], &["ssh-keygen -R"]);
     assert_eq!(hosts.get(0, 8080, "/").as_deref(), Ok("two"));
+}
+
+#[test]
+fn update_without_a_point_needs_consent_and_thirty_services_need_one_login() {
+    if !have(Tool::Docker) || !have(Tool::Ssh) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::of(1, "consent"));
+    let laptop = Laptop::of(&hosts);
+    let media = hosts.write("media/picture", "").with_file_name("");
+    let idle = (0..29).map(|it| format!("  idle{it}: {{image: '${{IMAGE}}', deploy: {{replicas: 0}}}}\n"));
+    let file = SITE.replace("data:/data", &format!("{}:/media", media.display()));
+    let jobs = "jobs: {purge: {image: '${IMAGE}', triggers: {manual: false, schedule: '@yearly'}}}\n";
+    hosts.write(
+        "site/compose.yaml",
+        &file.replace("volumes: {data: {}}\n", &(String::from_iter(idle) + jobs)),
+    );
+    laptop.publish(1);
+    let server = sshd(&hosts);
+    laptop.remote(&format!("longshore --host {} up", laptop.address())).ok();
+    assert_eq!(server.stderr().matches("Accepted publickey").count(), 1);
+
+    laptop.sh("longshore deploy run purge").fails(1, &["`manual: false`"], &[]);
+    laptop.publish(2);
+    let before = hosts.processes();
+    let refused = laptop.sh("longshore update web");
+    assert!(refused.fails(1, &["no recovery point can hold the folder"], &[]).stderr.contains("--no-point"));
+    assert_eq!(hosts.processes(), before);
+    assert!(!laptop.sh("longshore health").stdout.contains("source-fails"));
+    assert_eq!(
+        laptop.sh("longshore update web --no-point >&2 && longshore exec web sh -c 'echo $BUILD'").ok(),
+        "2\n"
+    );
 }

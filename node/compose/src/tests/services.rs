@@ -250,3 +250,10 @@ fn dependencies_can_be_optional_or_restart_their_dependants() {
     let service = Folder::with_web(keys, "  a: {image: a}\n  b: {image: a}").web();
     assert_eq!([service.optional, service.restarts_with], ["a", "b"].map(|name| [name.to_owned()].into()));
 }
+
+#[test]
+fn pre_deploy_of_uncloud_is_a_hook() {
+    let hooks = |keys| web(keys).routine.pre_start;
+    assert_eq!(hooks("x-pre_deploy: {command: [migrate]}"), hooks("pre_start: [{command: [migrate]}]"));
+    assert_eq!(hooks("x-pre_deploy: {command: [migrate]}").len(), 1);
+}

@@ -121,11 +121,21 @@ impl PartitionState {
 
     /// Lets the project follow a command that may have switched the runs of its session, or ended
     /// its job. `job`: from before the command, if that has switched.
-    fn follow_job(&mut self, name: &SessionId, job: Option<Job>, occasion: (OperationId, LogTime, u64)) {
+    fn follow_job(
+        &mut self,
+        name: &SessionId,
+        job: Option<Job>,
+        occasion: (OperationId, LogTime, u64),
+        level: FormatLevel,
+    ) {
         let Some((project, session)) = self.projects.get_mut(name).zip(self.sessions.get_mut(name)) else {
             return;
         };
         if let Some(Job { task, step, source, .. }) = job {
+            if matches!(task, Task::Restore | Task::Undo) && level >= FormatLevel::V0_19 {
+                let restored = source.as_ref().filter(|_| task == Task::Restore && step == Step::Switch);
+                project.set_hooks_back(restored.map(|point| point.taken));
+            }
             let switched = match (step, source) {
                 (Step::Switch, Some(point)) if task.is_failover() => Switched::FailedOver(point.taken),
                 _ if task == Task::Move || task.is_failover() => Switched::Moved,
@@ -175,7 +185,7 @@ impl PartitionState {
             self.projects.follow_session(&name, &mut self.operations, &self.sessions);
         }
         if at.level >= FormatLevel::V0_16 {
-            self.follow_job(&name, job.filter(|_| has_switched), (id, at.time, unix_ms));
+            self.follow_job(&name, job.filter(|_| has_switched), (id, at.time, unix_ms), at.level);
         }
         self.record_ended(at.time, unix_ms);
         replied

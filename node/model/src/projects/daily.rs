@@ -34,6 +34,10 @@ pub struct HookProgress {
     pub at: LogTime,
 }
 
+/// As [`HookProgress::passed`]: all had passed, and a restore has brought back data from before
+/// that. The user may have wanted to undo them, so only the next deploy of a file runs them again.
+const UNDONE: u32 = u32::MAX;
+
 /// See the module's docs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Daily {
@@ -103,6 +107,24 @@ impl Project {
     pub fn owed_hook(&self, service: &Service) -> Option<u32> {
         let next = self.daily.hooks.get(&service.version())?.passed;
         ((next as usize) < service.routine.pre_start.len()).then_some(next)
+    }
+
+    /// The services that run on data from before their `pre_start`.
+    pub fn ahead_of_their_data(&self) -> impl Iterator<Item = &Service> {
+        let is_undone =
+            |it: &&Service| self.daily.hooks.get(&it.version()).is_some_and(|it| it.passed == UNDONE);
+        self.services.iter().filter(is_undone)
+    }
+
+    /// Follows a restore to a point of this time. `None`: the data from before the restore is back.
+    pub(crate) fn set_hooks_back(&mut self, taken: Option<LogTime>) {
+        let Self { daily, services, .. } = self;
+        for service in services {
+            let all = service.routine.pre_start.len() as u32;
+            if let Some(progress) = daily.hooks.get_mut(&service.version()).filter(|it| it.passed >= all) {
+                progress.passed = if taken.is_some_and(|taken| taken < progress.at) { UNDONE } else { all };
+            }
+        }
     }
 
     /// Returns the reply.
@@ -204,7 +226,11 @@ impl Project {
         });
         for service in new.iter().filter(|it| !it.routine.pre_start.is_empty()) {
             let (version, before) = (service.version(), self.service(&service.name).map(Service::version));
+            let is_undone = hooks.get(&version).is_some_and(|it| it.passed == UNDONE);
             match cause {
+                Cause::File | Cause::Git { .. } if is_undone && !service.setup().compose.is_left_alone => {
+                    hooks.insert(version, HookProgress::default());
+                }
                 Cause::Rollback { .. } => drop(hooks.remove(&version)),
                 Cause::Restart | Cause::Secret => {
                     hooks.extend(before.and_then(|it| hooks.get(&it).copied()).map(|it| (version, it)));

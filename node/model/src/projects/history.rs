@@ -123,10 +123,15 @@ impl Project {
         is_kept && entry.ended == Some(Phase::Deployed)
     }
 
-    /// The last good deploy that differs from what should run.
+    /// The last good deploy that differs from what should run. After a restore it is one before
+    /// the restored one: a rollback runs no migration, so it must not go forward.
     pub fn deploy_before(&self) -> Option<&DeployEntry> {
         let present = content_of(&self.services);
-        self.daily.deploys.iter().rfind(|entry| entry.content != present && self.can_return_to(entry))
+        let mut earlier = &self.daily.deploys[..];
+        if self.deploy_entry(self.revision).is_none() {
+            earlier = &earlier[..earlier.iter().rposition(|entry| entry.content == present)?];
+        }
+        earlier.iter().rfind(|entry| entry.content != present && self.can_return_to(entry))
     }
 
     /// The files and build contexts that a rollback may need.

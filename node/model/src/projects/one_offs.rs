@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::command::{ProjectError, invalid};
 use super::record::Project;
@@ -297,6 +297,11 @@ impl Service {
         spec
     }
 
+    fn is_run_by(&self, run: &Kept) -> bool {
+        let (own, other) = (&self.container, &run.spec.container);
+        (&own.entrypoint, &own.command) == (&other.entrypoint, &other.command)
+    }
+
     fn time_limit_ms(&self, trigger: Trigger) -> u64 {
         match trigger {
             Trigger::Hook { .. } => self.routine.timeout_ms.unwrap_or(10 * MINUTE_MS),
@@ -437,7 +442,12 @@ impl Project {
             return;
         };
         let (ended, occasion) = (self.daily.one_offs.all[at].clone(), around.occasion);
-        if let Some(run) = ended.launch.and_then(|launch| around.operations.kept_run(launch.run)).cloned() {
+        let run = ended.launch.and_then(|launch| around.operations.kept_run(launch.run)).cloned();
+        // A look at a job's volumes, or a shell there, says nothing about the job.
+        let is_other_command = ended.trigger == Trigger::Hand
+            && around.level >= FormatLevel::V0_19
+            && run.as_ref().zip(self.service(&ended.service)).is_some_and(|(run, job)| !job.is_run_by(run));
+        if let Some(run) = run {
             let job = self.needs_anchor(&run, around.operations.of_project(&self.name));
             around.operations.release_copy(CopyId { run: run.run, copy: 0 }, occasion);
             if let Some(job) = job.filter(|_| !around.has_job(&self.name)) {
@@ -454,6 +464,7 @@ impl Project {
             (Trigger::Hook { version, index }, Outcome::Exited(0)) => {
                 daily.hooks.entry(version).and_modify(|it| (it.passed, it.at) = (index + 1, occasion.now));
             }
+            _ if is_other_command => {}
             (_, Outcome::Exited(0)) => drop(daily.one_offs.failed.remove(&ended.service)),
             (_, Outcome::Cancelled) => {}
             _ if !daily.one_offs.last_due.contains_key(&ended.service) => {}

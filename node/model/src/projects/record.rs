@@ -29,6 +29,9 @@ pub const EXPOSED_MAX: usize = 64;
 /// Most bytes of the output that is kept of a failed container.
 pub const OUTPUT_BYTES_MAX: usize = 4 << 10;
 
+/// A deploy that starts no container for this long is a problem.
+pub const STUCK_AFTER_MS: u64 = 15 * 60_000;
+
 /// What the last deploy is doing, or has ended with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Phase {
@@ -251,6 +254,23 @@ impl Project {
             .filter(|it| !self.phase.is_rolling() && !self.daily.stopping.contains(&it.name));
         let has_work = |it: &&Service| !self.has_completed(it, operations.of_project(&self.name));
         settled.filter(has_work).filter(is_short).map(|service| service.name.as_str()).collect()
+    }
+
+    /// Whether a deploy has started no container for [`STUCK_AFTER_MS`], and does not wait for a
+    /// hook or a canary. Jobs and automatic deploys wait for it meanwhile.
+    pub fn is_stuck(&self, operations: &Operations, now: LogTime) -> bool {
+        let has_hook = self.daily.one_offs.open().any(|it| it.is_hook() && it.launch.is_some());
+        if !self.phase.is_rolling() || has_hook {
+            return false;
+        }
+        let copies = operations.of_project(&self.name).flat_map(|run| &run.copies);
+        let starts = copies
+            .filter_map(|it| if let CopyState::Up { since, .. } = it.state { Some(since.0) } else { None });
+        let hooks = self.daily.hooks.values().map(|it| it.at.0);
+        let canaries = self.canaries.iter().filter_map(|(name, canary)| {
+            Some(canary.since.0 + self.service(name)?.web.canary.as_ref()?.each_ms)
+        });
+        now.0 > starts.chain(hooks).chain(canaries).fold(self.began.0, u64::max) + STUCK_AFTER_MS
     }
 
     /// The services with the present values of the fleet's secrets. `None`: the last deploy has

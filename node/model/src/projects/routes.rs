@@ -53,9 +53,12 @@ impl Project {
         let setups =
             self.all_services().map(Service::setup).chain(runs.iter().filter_map(|run| run.service()));
         let site_of = self.sites();
+        let mut services =
+            Vec::from_iter(names.into_iter().filter_map(|name| self.routes_of(name, &runs, &site_of)));
+        self.withhold_new_routes(&mut services, &runs);
         ProjectRoutes {
             name: self.name.to_string(),
-            services: names.into_iter().filter_map(|name| self.routes_of(name, &runs, &site_of)).collect(),
+            services,
             networks: setups.flat_map(|it| &it.networks).map(|it| it.network.name.clone()).collect(),
         }
     }

@@ -18,6 +18,7 @@ use crate::sessions::{SessionChange, SessionCommand};
 
 mod neighbours;
 mod stores;
+mod web;
 
 const STEP_MS: u64 = 1_000;
 

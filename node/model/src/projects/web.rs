@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::record::{Phase, Project};
+use super::routes::ServiceRoutes;
 use super::service::Service;
 use crate::ingress::Route;
 use crate::operations::{CopyId, Kept, SubOperationId};
@@ -67,6 +68,36 @@ pub struct WebRoutes {
 }
 
 impl Project {
+    /// A service that a deploy adds takes no requests from another one until a container of it has
+    /// passed the health gate.
+    pub(super) fn withhold_new_routes(&self, all: &mut [ServiceRoutes], runs: &[&Kept]) {
+        let old = match (self.phase, &self.previous) {
+            (Phase::Deploying, Some(previous)) => previous,
+            (Phase::RollingBack, _) => &self.services,
+            _ => return,
+        };
+        let is_old = |name: &str| old.iter().any(|it| it.name == name);
+        let is_proven = |name: &str| {
+            let has_passed = |run: &&Kept| {
+                run.wanted()
+                    .any(|(at, _)| !self.trials.contains_key(&CopyId { run: run.run, copy: at as u32 }))
+            };
+            runs.iter().filter(|run| run.is_of(name)).any(has_passed)
+        };
+        let serving = all.iter().filter(|it| is_old(&it.name) && !it.admitted.is_empty());
+        let served = Vec::from_iter(serving.flat_map(|it| it.web.routes.clone()));
+        for service in all.iter_mut().filter(|it| !is_old(&it.name) && !is_proven(&it.name)) {
+            service.web.routes.retain(|new| {
+                let is_same = |it: &Route| (&it.domain, &it.path) == (&new.domain, &new.path);
+                let is_above =
+                    |it: &Route| it.domain == new.domain && new.path.starts_with(&format!("{}/", it.path));
+                // A shorter route may lack the checks that this path had.
+                let has_moved = old.iter().flat_map(|it| &it.web.routes).any(is_same);
+                !served.iter().any(|it| is_same(it) || is_above(it) && !has_moved)
+            });
+        }
+    }
+
     pub(super) fn web_routes(&self, serving: &Service, runs: &[&Kept]) -> WebRoutes {
         if serving.web.routes.is_empty() {
             return WebRoutes::default();

@@ -52,7 +52,7 @@ codes! {
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
     ServiceRestarts "service-restarts" Work Warning "A container has failed 3 times within 10 minutes.";
-    DeployFailed "deploy-failed" Work Warning "The last deploy of a project has failed.";
+    DeployFailed "deploy-failed" Work Warning "The last deploy of a project has failed, or is stuck.";
     JobFailed "job-failed" Work Warning "The last run of a job has failed.";
     PointFailed "point-failed" Work Warning "The last recovery point of a project has failed.";
     SourceFails "source-fails" Work Warning "Automatic deploys cannot use their repository or registry.";

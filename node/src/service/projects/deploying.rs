@@ -169,6 +169,9 @@ impl Service {
         }
         self.check_host(&mut data, &mut deployment, &mut services).await?;
         self.permit_host_of(name, deployer, &deployment, &services).await?;
+        if self.commit.is_some() {
+            super::images::keep_digests(&mut services, request, known);
+        }
         let mut notes = self.pin_images(&mut services, known, node).await;
         notes.extend(self.compose_notes(request, &services, node).await);
         check_pinned(&services, &must_pin)?;

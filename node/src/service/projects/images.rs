@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
+use longshore_api::types::DeployRequest;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::image::ImageReference;
 use longshore_model::projects::{self as model, Project};
@@ -32,6 +33,22 @@ enum Lookup {
 fn with_same_tag<'a>(known: Option<&'a Project>, service: &model::Service) -> Option<&'a model::Service> {
     let before = known?.service(&service.name).filter(|it| it.setup().build.is_none())?;
     (before.container.unpinned().image == service.container.image).then_some(before)
+}
+
+/// For the deploy of a commit. A tag that has moved would otherwise replace a database unattended,
+/// without a recovery point and without `min_age`. `pull_policy` overrides that.
+pub(super) fn keep_digests(
+    services: &mut [model::Service],
+    request: &DeployRequest,
+    known: Option<&Project>,
+) {
+    for (service, asked) in services.iter_mut().zip(&request.services) {
+        let has_policy = asked.container.options.contains_key("pull");
+        let before = with_same_tag(known, service).filter(|it| it.container.is_pinned());
+        if let Some(before) = before.filter(|_| !has_policy && service.setup().build.is_none()) {
+            service.container.pin(before.container.image.clone());
+        }
+    }
 }
 
 /// `None`: it has no tag to look up.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::operations::Kept;
-use longshore_model::projects::{Cause, Outcome, Phase, Project};
+use longshore_model::projects::{Cause, Outcome, Phase, Project, STUCK_AFTER_MS};
 
 use crate::containers::hosting::{PortRemark, RemarkKind, ServiceNames};
 use crate::fleet::ring::PartitionReplica;
@@ -13,10 +13,16 @@ use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
 
 /// The texts leave the fleet in notifications, so they quote no error: it may have output in it.
-fn failures_of(project: &Project) -> Vec<Problem> {
+fn failures_of(project: &Project, is_stuck: bool) -> Vec<Problem> {
     let (name, daily, mut all) = (&project.name, &project.daily, Vec::new());
     let last = daily.deploys.iter().rfind(|entry| entry.ended.is_some());
-    if let Some(entry) = last.filter(|entry| entry.ended != Some(Phase::Deployed)) {
+    if is_stuck {
+        let (revision, minutes) = (project.revision, STUCK_AFTER_MS / 60_000);
+        let what = format!("deploy {revision} of {name} has started no container for {minutes} min");
+        let remedy =
+            format!("`longshore ls {name}` says what it waits for; another deploy or a rollback replaces it");
+        all.push(Problem::new(Code::DeployFailed, what, remedy).about([name]));
+    } else if let Some(entry) = last.filter(|entry| entry.ended != Some(Phase::Deployed)) {
         let end = if entry.ended == Some(Phase::RolledBack) { "was rolled back" } else { "is incomplete" };
         let mut remedy = format!("see `longshore ls {name}`, and deploy again");
         if let Cause::Update { point: Some(point), .. } = &entry.cause {
@@ -53,8 +59,9 @@ fn failures_of(project: &Project) -> Vec<Problem> {
     }
     let git =
         daily.automation.git.as_ref().filter(|it| it.state.failure.is_some() || it.state.refusal.is_some());
-    let source =
-        git.map(|_| "newest commit").or(daily.automation.update_failure.as_ref().map(|_| "newest images"));
+    // Without a schedule, the user has asked for the update and has seen its error.
+    let update = daily.automation.update_failure.as_ref().filter(|_| !daily.automation.tags.is_empty());
+    let source = git.map(|_| "newest commit").or(update.map(|_| "newest images"));
     all.extend(source.map(|what| {
         Problem::new(
             Code::SourceFails,
@@ -155,8 +162,10 @@ impl Service {
     ) -> Vec<Problem> {
         let mut all = Vec::new();
         for (_, replica) in replicas {
+            let now = replica.log_time();
             replica.with_state(|state| {
-                all.extend(state.projects().all().flat_map(failures_of));
+                let projects = state.projects().all();
+                all.extend(projects.flat_map(|it| failures_of(it, it.is_stuck(state.operations(), now))));
                 let failed = state
                     .sessions()
                     .all()

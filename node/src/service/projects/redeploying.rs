@@ -46,6 +46,9 @@ fn target_of(project: &Project, to: Option<u64>) -> Result<&DeployEntry, ApiErro
     let why = match to.map(|number| (number, project.deploy_entry(number))) {
         None => match project.deploy_before() {
             Some(entry) => return Ok(entry),
+            None if project.deploy_entry(project.revision).is_none() && !project.daily.deploys.is_empty() => {
+                format!("the services of {name} are from a restore; say to which deploy they should return")
+            }
             None => format!("{name} has no earlier good deploy that differs from the present one"),
         },
         Some((_, Some(entry))) if project.can_return_to(entry) => return Ok(entry),

@@ -101,6 +101,12 @@ impl Service {
         });
         let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
         let remark = |name: &&str| format!("{name} runs the version of an older deploy; deploy again");
+        let unmigrated = project.ahead_of_their_data().map(|it| {
+            format!(
+                "{} runs on data from before its pre_start; `longshore up` runs that again, and `longshore history {}` lists the deploys for a rollback",
+                it.name, project.name
+            )
+        });
         let services = project.services.iter().map(|service| {
             let view = self.service_view(info, service, &seen);
             let ready = if outdated.contains(&&*service.name) { 0 } else { view.ready };
@@ -133,7 +139,13 @@ impl Service {
                 output: if may_read_logs.is_ok() { it.output } else { String::new() },
             }),
             blocked: plan.is_blocked || project.refusal.is_some(),
-            problems: project.refusal.iter().cloned().chain(outdated.iter().map(remark)).collect(),
+            problems: project
+                .refusal
+                .iter()
+                .cloned()
+                .chain(outdated.iter().map(remark))
+                .chain(unmigrated)
+                .collect(),
             unserved_ports: Vec::new(),
             stale: false,
         }

@@ -5,6 +5,7 @@ use longshore_api::types::{ApiError, DeployRequest, EngineQuery};
 use longshore_core::Runtime;
 use longshore_model::access::check_patterns;
 use longshore_model::container::{Owner, Resource};
+use longshore_model::ingress::check_subnets;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project, ProjectInfo, Walls};
 
@@ -12,6 +13,15 @@ use super::changes::words;
 use super::{conflict, invalid};
 use crate::fleet::ring::claims::project_claims;
 use crate::service::{LISTING_TIMEOUT, Service};
+
+/// `allow` of a route lists clients. Beside `domain` an address would pass for a project, and leave
+/// the name open to all.
+fn refuse_addresses(allow: &[String]) -> Result<(), String> {
+    let address = allow.iter().find(|it| check_subnets(std::slice::from_ref(it)).is_ok());
+    address.map_or(Ok(()), |it| {
+        Err(format!("{it} is not a project; to admit only some clients, write `routes: [{{domain: NAME, allow: [{it}]}}]`"))
+    })
+}
 
 /// A service from before release 0.17.0 stays open until its file has `allow`.
 pub(super) fn set(
@@ -22,7 +32,8 @@ pub(super) fn set(
     let is_of_new_project = known.iter().flat_map(|it| &it.services).all(|it| it.walls.is_of_new_project);
     for (service, asked) in services.iter_mut().zip(&request.services) {
         let allow = asked.allow.clone().unwrap_or_default();
-        check_patterns(&allow)
+        refuse_addresses(&allow)
+            .and_then(|()| check_patterns(&allow))
             .map_err(|why| invalid(format!("service {}: x-longshore: in `allow`, {why}", service.name)))?;
         let was_open = known.and_then(|it| it.service(&service.name)).is_some_and(|it| !it.walls.is_closed);
         *service.walls = Walls { allow, is_closed: asked.allow.is_some() || !was_open, is_of_new_project };

@@ -1,6 +1,6 @@
 //! Reads and checks the routes, the canary and the scaling of a request's services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Uri;
 use hyper::header::HeaderName;
@@ -194,6 +194,25 @@ fn is_on_a_bridge(service: &Service) -> bool {
         || service.container.network.as_deref() == Some("bridge")
 }
 
+fn twice(url: &str, one: &Service, other: &Service) -> String {
+    if one.name == other.name {
+        return format!("{url} has two routes");
+    }
+    let left = [one, other].into_iter().find(|it| it.setup().compose.is_left_alone);
+    let remedy = left.map(|it| format!("; {} is not in this deploy, and --prune removes it", it.name));
+    format!("{url} has routes to {} and to {}{}", one.name, other.name, remedy.unwrap_or_default())
+}
+
+/// Whether a new version takes the requests of a route at another port, or in another protocol.
+fn has_moved(old: &Service, new: &Service) -> bool {
+    let differs = |route: &Route| {
+        let mut same =
+            old.web.routes.iter().filter(|it| (&it.domain, &it.path) == (&route.domain, &route.path));
+        same.any(|it| it.protocol != route.protocol || it.port.zip(route.port).is_some_and(|(a, b)| a != b))
+    };
+    old.version() != new.version() && new.web.routes.iter().any(differs)
+}
+
 /// What depends on the other services. `is_exclusive`: none of them may run twice.
 pub(super) fn check(
     project: &str,
@@ -201,13 +220,21 @@ pub(super) fn check(
     is_exclusive: bool,
     all: &[ProjectInfo],
 ) -> Result<(), ApiError> {
-    let mut taken = BTreeSet::new();
-    let mut check = |service: &Service| {
+    let known = all.iter().map(|it| &it.project).find(|it| it.name.as_str() == project);
+    let mut taken = BTreeMap::new();
+    let mut check = |at: usize, service: &Service| {
         let Web { routes, canary } = &*service.web;
-        if let Some(twice) =
-            routes.iter().map(|it| it.domain.clone() + &it.path).find(|it| !taken.insert(it.clone()))
+        for url in routes.iter().map(|it| it.domain.clone() + &it.path) {
+            if let Some(other) = taken.insert(url.clone(), at) {
+                return Err(twice(&url, &services[other], service));
+            }
+        }
+        if canary.is_some()
+            && known.and_then(|it| it.service(&service.name)).is_some_and(|old| has_moved(old, service))
         {
-            return Err(format!("{twice} has two routes"));
+            return Err("a canary gets its requests at the port of the old version, and with its protocol; \
+                        deploy this change without `canary`"
+                .to_owned());
         }
         if routes.iter().any(|it| it.redirect.is_none()) && !is_on_a_bridge(service) {
             return Err("a route needs a bridge network that is not `internal`".to_owned());
@@ -226,7 +253,7 @@ pub(super) fn check(
             .filter_map(|it| it.forward_auth.as_ref())
             .try_for_each(|gate| check_gate(gate, (project, services), all))
     };
-    services.iter().try_for_each(|it| {
-        check(it).map_err(|why| invalid(format!("service {}: x-longshore: {why}", it.name)))
+    services.iter().enumerate().try_for_each(|(at, it)| {
+        check(at, it).map_err(|why| invalid(format!("service {}: x-longshore: {why}", it.name)))
     })
 }

@@ -29,7 +29,7 @@ pub(super) use self::logs::{LogsArgs, logs};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
 pub(super) use self::short_forms::{exec, ps, restart, start, stop};
-pub(super) use self::show::{LsArgs, ls, printable, whereabouts};
+pub(super) use self::show::{LsArgs, ls, printable, warnings, whereabouts};
 use self::source::SourceArgs;
 pub(super) use self::source::project_or_own;
 use super::args::{Format, FormatArgs};

@@ -100,7 +100,7 @@ pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
     view.stores.iter().map(line).chain(urls).collect()
 }
 
-fn warnings(view: &ProjectView) -> String {
+pub(in crate::cli) fn warnings(view: &ProjectView) -> String {
     view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
 }
 

@@ -117,11 +117,17 @@ pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobA
         let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
         return session.show(args.format, &point, |point, _| render::new_point(point));
     }
-    // Only a project has folders, and they are elsewhere now.
+    // Only a project has folders, and they are elsewhere now. Its services may be ahead of restored data.
     let has_folders = view.volumes.values().any(|volume| volume.contains('/')) && job.kind != JobKind::Test;
-    let project = if has_folders { session.client.inspect_project(&view.name).await.ok() } else { None };
-    let places = project.as_ref().map(crate::cli::deploy::whereabouts).unwrap_or_default();
-    session.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places)
+    let project = if has_folders || job.kind == JobKind::Restore {
+        session.client.inspect_project(&view.name).await.ok()
+    } else {
+        None
+    };
+    let places =
+        project.as_ref().map(crate::cli::deploy::whereabouts).filter(|_| has_folders).unwrap_or_default();
+    let warnings = project.as_ref().map(crate::cli::deploy::warnings).unwrap_or_default();
+    session.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)
 }
 
 async fn follow(

@@ -2,7 +2,7 @@
 
 use super::gate::Gate;
 use super::{Lineup, Placed, Planner, SeenContainer};
-use crate::projects::{Canary, CanaryRules, Phase, Requests, Step};
+use crate::projects::{Canary, CanaryRules, Cause, Phase, Requests, Step};
 
 /// Fewer errors in a minute are chance.
 const ERRORS_MIN: u32 = 5;
@@ -21,7 +21,11 @@ impl<'a> Planner<'a> {
     ) -> Gate {
         let (name, now) = (&lineup.service.name, self.info.now);
         let is_first = lineup.new.iter().all(|it| it.trial.is_some_and(|trial| trial.is_hidden));
-        let is_due = self.project.phase == Phase::Deploying && is_first && !lineup.old.is_empty();
+        // That version has served before, and its user is in a hurry.
+        let cause = self.project.deploy_entry(self.project.revision).map(|it| &it.cause);
+        let is_known = matches!(cause, Some(Cause::Rollback { .. } | Cause::Restart));
+        let is_due =
+            self.project.phase == Phase::Deploying && is_first && !lineup.old.is_empty() && !is_known;
         let (Some(rules), Some(seen), true) = (&lineup.service.web.canary, seen, is_due) else {
             return Gate::Passed;
         };
@@ -71,8 +75,13 @@ impl<'a> Planner<'a> {
             old.iter().map(|it| u64::from(it.answered)).sum(),
         );
         let Requests { errors, answered, .. } = own;
-        (per_mille(errors.into(), answered.into()) > usual + u64::from(rules.errors_max)).then(|| {
-Gate::Failed(format!("has failed {errors} of {answered} requests in step {} of its canary; the old version fails {} %", step + 1, usual as f64 / 10.0))
-})
+        let is_worse = per_mille(errors.into(), answered.into()) > usual + u64::from(rules.errors_max);
+        let (step, percent) = (step + 1, usual as f64 / 10.0);
+        is_worse.then(|| {
+            Gate::Failed(format!(
+                "has failed {errors} of {answered} requests in step {step} of its canary; \
+                 the old version fails {percent} %"
+            ))
+        })
     }
 }

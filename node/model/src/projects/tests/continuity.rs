@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::operations::load::Load;
-use crate::operations::{CopyId, RunPlan, Verdict};
+use crate::operations::{CopyId, CopyNews, RunPlan, Verdict};
 use crate::sessions::recorded_tests::point;
 use crate::sessions::{
     self, Consistency, JobRequest, Point, PointReason, Report, Session, SessionError, SessionReply, Task,
@@ -102,6 +102,18 @@ fn failover_to_a_point_from_before_a_deploy_goes_on_with_that_deploy() {
 }
 
 #[test]
+fn failover_during_a_hook_starts_the_version_of_its_point() {
+    let ((mut fleet, runs), mut db) = (Fleet::with_a_point(), database("db:2"));
+    db.routine.pre_start.push(Overrides { command: vec!["migrate".into()], ..Overrides::default() });
+    fleet.begin(vec![db]);
+    fleet.rounds(8);
+    assert_eq!(fleet.info().one_offs.len(), 1);
+    fleet.lose_home();
+    fleet.run_job(FAILOVER, NodeId(2), &runs);
+    assert_eq!(fleet.running(), ["db:1 h2"]);
+}
+
+#[test]
 fn restore_to_a_point_from_before_a_deploy_counts_as_a_deploy_of_the_old_version() {
     let (mut fleet, runs) = Fleet::with_a_point();
     fleet.deploy(vec![database("db:2")]);
@@ -110,6 +122,39 @@ fn restore_to_a_point_from_before_a_deploy_counts_as_a_deploy_of_the_old_version
     assert_eq!(fleet.running(), ["db:1 h1"]);
     assert_eq!((project.revision, project.services[0].container.image.familiar()), (3, "db:1".to_owned()));
     assert_eq!(project.outdated_services(&Vec::from_iter(&fleet.info().runs)), [""; 0]);
+}
+
+#[test]
+fn rollback_after_a_restore_does_not_go_forward() {
+    let (mut fleet, runs) = Fleet::with_a_point();
+    let deploy = |fleet: &mut Fleet, image| {
+        let provenance = Some(Provenance::default()).into();
+        fleet.begin_with(Deployment { services: vec![database(image)], provenance, ..Deployment::default() });
+        fleet.rounds(60);
+    };
+    ["db:0", "db:1", "db:2"].into_iter().for_each(|image| deploy(&mut fleet, image));
+    assert_eq!(fleet.info().project.deploy_before().unwrap().revision, 3);
+    fleet.run_job(Task::Restore, NodeId(1), &runs);
+    assert_eq!(fleet.info().project.deploy_before().unwrap().revision, 2);
+}
+
+#[test]
+fn hook_from_after_a_restored_point_runs_again_in_the_next_deploy() {
+    let ((mut fleet, runs), mut web) = (Fleet::with_a_point(), service("web", "web:2", 1));
+    web.routine.pre_start.push(Overrides { command: vec!["migrate".into()], ..Overrides::default() });
+    let hooks_of_a_deploy = |fleet: &mut Fleet| {
+        fleet.begin(vec![database("db:1"), web.clone()]);
+        fleet.rounds(30);
+        let hooks = fleet.end_one_offs(&CopyNews::Completed).len();
+        fleet.rounds(60);
+        assert_eq!(fleet.info().project.phase, Phase::Deployed);
+        hooks
+    };
+    let ahead = |fleet: &Fleet| fleet.info().project.ahead_of_their_data().count();
+    assert_eq!((hooks_of_a_deploy(&mut fleet), hooks_of_a_deploy(&mut fleet), ahead(&fleet)), (1, 0, 0));
+    fleet.run_job(Task::Restore, NodeId(1), &runs);
+    assert_eq!((ahead(&fleet), fleet.info().one_offs.len(), fleet.running().len()), (1, 0, 2));
+    assert_eq!((hooks_of_a_deploy(&mut fleet), ahead(&fleet)), (1, 0));
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn with_job(schedule: Schedule) -> Fleet {
 
 impl Fleet {
     /// Lets the one-off containers exit, and returns their images.
-    fn end_one_offs(&mut self, news: &CopyNews) -> Vec<String> {
+    pub(super) fn end_one_offs(&mut self, news: &CopyNews) -> Vec<String> {
         let runs = self.info().one_offs.0;
         for run in &runs {
             let origin =
@@ -95,6 +95,42 @@ fn job_on_a_silent_host_runs_until_its_limit_and_one_time_may_wait() {
     fleet.rounds(1);
     assert_eq!(fleet.outcomes(), [Outcome::Unknown, Outcome::Exited(0), Outcome::Skipped].map(Some));
     assert!(fleet.plan().is_idle && fleet.plan().wake_in_ms == Some(60_000));
+}
+
+#[test]
+fn only_the_command_of_a_job_makes_it_fail_or_recover() {
+    let (mut fleet, failed) = (with_job(schedule("@yearly")), CopyNews::Exited { code: 3 });
+    for (command, news, has_failed) in [
+        (Some("sh"), &failed, false),
+        (None, &failed, true),
+        (Some("ls"), &CopyNews::Completed, true),
+        (None, &CopyNews::Completed, false),
+    ] {
+        let overrides =
+            Overrides { command: Vec::from_iter(command.map(Into::into)), ..Overrides::default() };
+        let run = DailyChange::Run { revision: 1, service: "report".into(), overrides };
+        fleet.change(ProjectChange::Daily(Box::new(run))).unwrap();
+        fleet.rounds(3);
+        assert_eq!(fleet.end_one_offs(news).len(), 1);
+        fleet.rounds(1);
+        assert_eq!(
+            fleet.info().project.daily.one_offs.failed.contains_key("report"),
+            has_failed,
+            "{command:?}"
+        );
+    }
+}
+
+#[test]
+fn deploy_that_waits_without_end_is_stuck() {
+    let mut fleet = Fleet::new(1);
+    fleet.deploy(vec![database("db:1")]);
+    fleet.lose_home();
+    assert_eq!(fleet.deploy(vec![database("db:2")]), Phase::Deploying);
+    let is_stuck = |it: &Fleet| it.info().project.is_stuck(it.state.operations(), it.at.time);
+    assert!(!is_stuck(&fleet));
+    fleet.at.time.0 += STUCK_AFTER_MS;
+    assert!(is_stuck(&fleet));
 }
 
 #[test]
