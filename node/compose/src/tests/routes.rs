@@ -65,6 +65,20 @@ fn nothing_that_could_protect_a_service_is_dropped() {
     }
 }
 
+#[test]
+fn guarded_prefix_does_not_leave_longer_names_to_an_open_route() {
+    let with_prefix = |prefix: &str| {
+        from_labels(&[
+            "routers.open.rule=Host(`a.test`)",
+            &format!("routers.login.rule=Host(`a.test`) && PathPrefix(`{prefix}`)"),
+            "routers.login.middlewares=lan",
+            "middlewares.lan.ipAllowList.sourceRange=10.0.0.0/8",
+        ])
+    };
+    assert!(with_prefix("/wp-login").unwrap_err().contains("such as /wp-login.php"));
+    assert_eq!(with_prefix("/admin/").unwrap().len(), 2);
+}
+
 proptest::proptest! {
     #![proptest_config(super::parsers::seeded())]
 

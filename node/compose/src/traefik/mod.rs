@@ -154,6 +154,7 @@ pub(crate) fn add_routes(scope: &Scope<'_>, project: &mut Project) -> Result<()>
         middlewares.extend(defined);
         own.push((name, &mut service.web.routes, routers, services));
     }
+    let from_labels = Vec::from_iter(own.iter().filter(|it| !it.2.is_empty()).map(|it| it.0.clone()));
     for (name, routes, routers, services) in own {
         for (router, options) in &routers {
             let mut more = routes_of(options, &services, &middlewares)
@@ -163,5 +164,30 @@ pub(crate) fn add_routes(scope: &Scope<'_>, project: &mut Project) -> Result<()>
             routes.extend(more);
         }
     }
-    Ok(())
+    let all = || {
+        project.services.iter().flat_map(|(name, it)| it.web.routes.iter().map(move |route| (name, route)))
+    };
+    match all()
+        .find(|(name, route)| from_labels.contains(*name) && all().any(|(_, other)| leaks_to(route, other)))
+    {
+        Some((name, Route { domain, path, .. })) => Err(error(
+            name,
+            format!(
+                "Traefik guards every path of {domain} that begins with {path}, such as {path}.php, but a route \
+                 matches whole segments; list the paths in `x-longshore.routes`, or write {path}/"
+            ),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Whether `other` would get requests that Traefik checks with the middlewares of `route`.
+fn leaks_to(route: &Route, other: &Route) -> bool {
+    let checks = |it: &Route| (it.allow.clone(), it.logins.clone(), it.forward_auth.clone());
+    let has_other_checks = checks(route) != Default::default() && checks(route) != checks(other);
+    let is_above = route.path.starts_with(&format!("{}/", other.path.trim_end_matches('/')));
+    has_other_checks
+        && is_above
+        && route.domain.eq_ignore_ascii_case(&other.domain)
+        && !route.path.ends_with('/')
 }

@@ -92,12 +92,14 @@ impl Rights {
         self.check(permission, Target::default()).is_ok()
     }
 
-    /// Whether a project of this client may have a route for a host name.
+    /// Whether a project of this client may have a route for a host name. A grant that is limited
+    /// to sessions has only the names that it lists.
     pub fn covers_domain(&self, project: &str, name: &str) -> bool {
         let Self::Granted { user, lists } = self else { return true };
         let covers = |(role, grant): &(Role, Grant)| {
             let may_deploy = gives(role, grant, Permission::Run) && covers_session(grant, user, project);
-            may_deploy && (grant.domains.is_empty() || super::matches_any(&grant.domains, name))
+            let has_any_name = grant.domains.is_empty() && grant.sessions.is_empty();
+            may_deploy && (has_any_name || super::matches_any(&grant.domains, name))
         };
         lists.iter().all(|grants| grants.iter().any(covers))
     }
@@ -199,6 +201,17 @@ mod tests {
             "alice does not have the permission nodes"
         );
         assert_eq!(why(&Rights::All, Permission::Admin, session("x")), "allowed");
+    }
+
+    #[test]
+    fn grant_for_some_sessions_has_only_its_own_domains() {
+        let in_ci = Grant { sessions: vec!["ci-*".into()], ..Grant::of("deployer") };
+        let named = Grant { domains: vec!["*.ci.test".into()], ..in_ci.clone() };
+        let has = |grant: &Grant| {
+            ["a.ci.test", "bank.test"]
+                .map(|name| granted(&[std::slice::from_ref(grant)]).covers_domain("ci-1", name))
+        };
+        assert_eq!([&Grant::of("deployer"), &in_ci, &named].map(has), [[true; 2], [false; 2], [true, false]]);
     }
 
     #[test]

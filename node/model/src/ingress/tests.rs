@@ -75,6 +75,18 @@ fn name_changes_hands_only_if_its_claim_is_still_the_needless_one() {
 }
 
 #[test]
+fn name_past_the_limit_is_refused() {
+    let mut state = Ingress::default();
+    let mut claim = |project: &str, count| {
+        let names = (0..count).map(|number| format!("{project}-{number}.test")).collect();
+        let claim = IngressCommand::Claim { project: project.into(), revision: 0, names, freed: [].into() };
+        state.apply(claim, LogTime(0))
+    };
+    assert_eq!(claim("shop", NAMES_MAX), Ok(()));
+    assert!(claim("blog", 1).unwrap_err().contains("1,000 names"));
+}
+
+#[test]
 fn mistakes_in_names_and_logins_are_named() {
     assert_eq!(domain_name(" Shop.Example.com. ").as_deref(), Ok(NAME));
     for (text, said) in [

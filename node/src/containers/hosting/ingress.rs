@@ -142,8 +142,10 @@ impl Hosting {
                 .filter(|(name, it)| it.tls == Tls::On && is_ordered(name))
                 .map(|(name, _)| name.clone())
                 .collect();
-            // A certificate of a user may name what only a wildcard routes.
-            let named = names.keys().chain(ingress.own.iter().flat_map(|it| &it.names));
+            // A certificate of a user may name what only a wildcard routes. Once it has expired,
+            // it must not hide that of the wildcard.
+            let valid = ingress.own.iter().filter(|it| now_ms < it.not_after_ms);
+            let named = names.keys().chain(valid.flat_map(|it| &it.names));
             let certificates = named
                 .filter_map(|name| Some((name.clone(), ingress.certificate_for(name, now_ms)?.hash.clone())))
                 .collect();
