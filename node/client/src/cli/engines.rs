@@ -121,6 +121,13 @@ fn short(id: &str) -> &str {
     digits.get(..ID_DIGITS).unwrap_or(digits)
 }
 
+/// A pinned image would double the width of a table. JSON has the whole digest.
+fn with_short_digest(image: &str) -> String {
+    image
+        .split_once("@sha256:")
+        .map_or(image.to_owned(), |(name, digits)| format!("{name}@{}", short(digits)))
+}
+
 fn container_state(container: &ContainerView) -> Text {
     use comfy_table::Color;
     let (text, colour) = match container.state {
@@ -148,7 +155,7 @@ fn render_containers(containers: &[ContainerView], now_ms: u64, colour: bool) ->
             container.node.as_str().into(),
             short(&container.id).into(),
             container.name.as_str().into(),
-            container.image.as_str().into(),
+            with_short_digest(&container.image).into(),
             container_state(container),
             match container.ports.is_empty() {
                 true => NONE.into(),
@@ -220,7 +227,7 @@ pub(super) fn render_runs(runs: &[RunView], colour: bool) -> String {
             };
             vec![
                 run.name.as_deref().unwrap_or(&run.id).into(),
-                run.image.as_str().into(),
+                with_short_digest(&run.image).into(),
                 copy.container.as_str().into(),
                 if copy.node.is_empty() { NONE } else { &copy.node }.into(),
                 state,
@@ -231,4 +238,16 @@ pub(super) fn render_runs(runs: &[RunView], colour: bool) -> String {
     });
     let head = ["RUN", "IMAGE", "CONTAINER", "NODE", "STATE", "OPERATION", "WHY"];
     output::table(&head, rows.collect(), colour)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_are_shortened_and_tags_are_not() {
+        let pinned = format!("nginx:1.27@sha256:{}", "0123456789abcdef".repeat(4));
+        assert_eq!(with_short_digest(&pinned), "nginx:1.27@0123456789ab");
+        assert_eq!(with_short_digest("localhost:5000/shop:2026-12-30-1"), "localhost:5000/shop:2026-12-30-1");
+    }
 }
