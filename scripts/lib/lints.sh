@@ -17,9 +17,13 @@ lint_python() {
 cargo fmt --all --check
 good "all Rust files are formatted"
 
+for tool in cargo-deny actionlint; do
+    if ! have "$tool" && install_from_conda "$tool" "$tool" --version; then PATH="$PATH:$(cache_directory)/$tool/bin"; fi
+done
+
 if cargo deny --version >/dev/null 2>&1; then
     cargo fetch --quiet
-    cargo deny --offline check bans licenses sources
+    cargo deny --offline --log-level error check bans licenses sources
 else
     skip "licences and banned crates; they need cargo-deny"
 fi

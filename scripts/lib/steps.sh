@@ -144,7 +144,8 @@ install_redis_clients() {
 REDIS_PY=8.2.1
 IOREDIS=6.2.0
 
-# install_from_conda FOLDER PROGRAM: installs the package of that name from conda-forge, in this folder of the cache.
+# install_from_conda FOLDER PROGRAM [ARGUMENT]: installs the package of that name from conda-forge, in this folder of the cache.
+# The program must then run with that argument, or with `version`.
 install_from_conda() {
     local folder
     folder="$(cache_directory)/$1"
@@ -155,7 +156,7 @@ install_from_conda() {
         say "    installing $missing"
         rm -rf "$folder"
         micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge "$2" >&2 || return 1
-        "$folder/bin/$2" version >/dev/null || return 1
+        "$folder/bin/$2" "${3:-version}" >/dev/null || return 1
         touch "$folder/complete"
     fi
     missing=''
