@@ -54,7 +54,8 @@ def arrival(path: str, text: str = "") -> float:
 def deploy(hosts: Hosts, home: int, version: int, hook: str = "", job: str = "") -> None:
     base = {"image": f"{hosts.registry}/longshore/small:1", "init": True}
     web = {**base, "restart": "always", "command": "sleep 9999", "environment": {"V": str(version)}}
-    web |= {"deploy": {"update_config": {"monitor": "1s"}}, "pre_start": [{"command": ["sh", "-c", hook]}] if hook else []}
+    web |= {"deploy": {"replicas": 3 if hook else 1, "update_config": {"monitor": "1s"}}}
+    web |= {"pre_start": [{"command": ["sh", "-c", hook]}] if hook else []}
     jobs = (
         {"tick": {**base, "command": ["sh", "-c", job], "triggers": {"schedule": f"*/{JOB_PERIOD_S} * * * * *"}}} if job else {}
     )
@@ -177,7 +178,7 @@ def lose_hosts(hosts: Hosts, url: str) -> None:
         deploying.result()
     print(f"  a dead leader was announced after {arrival('/team', f'p{leader}') - died:.0f} s", flush=True)
     require(requests["/migration"].empty(), "the migration ran twice")
-    print("  the migration during its death ran once", flush=True)
+    print("  the migration of three replicas during its death ran once", flush=True)
     died = time.time()
     hosts.power_off(third)
     print(f"  the lost majority was announced after {arrival('/team', 'no-leader') - died:.0f} s", flush=True)

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -117,6 +118,11 @@ class Hosts(Fleet):
 
     def docker(self, number: int, *words: str) -> str:
         return self.run("docker", "--host", self.engines[number - 1], *words).stdout
+
+    def listeners(self, number: int, port: int) -> list[int]:
+        """The processes of a host that listen on a TCP port."""
+        listed = self.run(*self.within(number), "ss", "-Hltnp", f"sport = {port}").stdout
+        return sorted({int(pid) for pid in re.findall(r"pid=(\d+)", listed)})
 
     def containers(self) -> list[str]:
         """The id and the start of each container."""

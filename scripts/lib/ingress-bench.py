@@ -44,8 +44,7 @@ def deploy(hosts: Hosts, project: str, names: list[str]) -> None:
 
 
 def proxy_of(hosts: Hosts, number: int) -> int:
-    listener = hosts.run(*hosts.within(number), "ss", "-Hltnp", "sport = 443").stdout
-    return int(re.findall(r"pid=(\d+)", listener)[0])
+    return hosts.listeners(number, 443)[0]
 
 
 def start_others(hosts: Hosts, traefik: str) -> dict[str, list[int]]:

@@ -1,10 +1,28 @@
 """pebble, and the name server that it and the hosts ask."""
 
+import contextlib
 import json
+import ssl
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from stage import eventually
 
 EXTERNAL_KEY = "b25seS1mb3ItdGhlc2UtdGVzdHMtb25seS1mb3ItdGhlc2UtdGVzdHM"
+
+
+class Limited(BaseHTTPRequestHandler):
+    """pebble has no rate limits."""
+
+    def do_GET(self):
+        body = json.dumps({"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many requests", "status": 429})
+        self.send_response_only(429)
+        for header in {"Content-Type": "application/problem+json", "Retry-After": 7200, "Content-Length": len(body)}.items():
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    do_HEAD = do_POST = do_GET
 
 
 class Authority:
@@ -37,6 +55,19 @@ class Authority:
     def stop(self):
         self.process.kill()
         self.process.wait()
+
+    @contextlib.contextmanager
+    def limiting(self):
+        """Refuses all requests for two hours, in place of a stopped pebble."""
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.chain, self.key)
+        with HTTPServer((self.stage.outside, 14000), Limited) as server:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            try:
+                yield
+            finally:
+                server.shutdown()
 
     def choose(self, options=""):
         self.stage.type(

@@ -4,7 +4,7 @@ import os
 import time
 
 from authority import Authority
-from stage import HERE, ask, eventually, says
+from stage import HERE, ask, eventually, in_time, says
 
 from applications import copy_example
 from hosts import SCRIPTS
@@ -67,4 +67,4 @@ def check_name_certificate_and_data_outlive_their_host(stage):
     back = time.monotonic() - began
     browse(stage, "log_in", stage.floating)
     assert stage.serial(NAME, [stage.floating]) == serial
-    return f"replicas serve after {moved:.1f} s, WordPress after {back:.0f} s"
+    return f"replicas serve after {in_time(moved, 5):.1f} s, WordPress after {back:.0f} s"

@@ -3,7 +3,7 @@
 import time
 
 from authority import EXTERNAL_KEY, Authority
-from stage import ask, eventually, same, says
+from stage import ask, eventually, in_time, same, says
 
 NAME = "shop.example.com"
 
@@ -27,7 +27,7 @@ def check_fleet_orders_a_certificate_once(stage):
     took = time.monotonic() - began
     same(stage.authority.totals(), {"accounts": 1, "certificates": 1})
     says(stage.type(f"ingress check {NAME}"), "this fleet answers")
-    return f"on all hosts {took:.1f} s after the start of `up`"
+    return f"on all hosts {in_time(took, 10):.1f} s after the start of `up`"
 
 
 def check_requests_of_one_client_reach_all_replicas(stage):
@@ -62,10 +62,13 @@ def check_host_whose_node_is_stopped_answers_the_challenge(stage):
     stage.serial(NAME, other_than=old)
 
 
-def check_authority_that_is_down_and_then_has_lost_the_account(stage):
+def check_authority_that_is_down_limits_the_rate_and_then_has_lost_the_account(stage):
     old = stage.serial(NAME)
     stage.authority.stop()
     says(stage.type(f"ingress cert renew {NAME}", 1), "no new certificate")
+    with stage.authority.limiting():
+        says(stage.type(f"ingress cert renew {NAME}", 1), "asks to wait")
+    assert stage.names()[NAME]["next_attempt_at_ms"] / 1000 > time.time() + 7000, stage.names()
     same(stage.serial(NAME), old)
     stage.authority.start()
     stage.type(f"ingress cert renew {NAME}")
@@ -93,5 +96,6 @@ def check_floating_address_leaves_a_host_that_is_cut_off(stage):
     stage.set_link(first, "up")
     began = time.monotonic()
     eventually(lambda: len(stage.holders()) == 1 and first not in stage.holders())
+    alone = time.monotonic() - began
     stage.seen(f"https://{NAME}", via=address)
-    return f"served again after {moved:.1f} s; one holder {time.monotonic() - began:.1f} s after its return"
+    return f"served again after {in_time(moved, 5):.1f} s; one holder {in_time(alone, 5):.1f} s after its return"

@@ -1,9 +1,10 @@
 """Names together with roles, other proxies in front, a rotation, a drain, and scaling by usage."""
 
 import socket
+import ssl
 
 from authority import Authority
-from stage import eventually, same, says
+from stage import ask, eventually, same, says
 
 from hosts import SCRIPTS
 
@@ -46,6 +47,8 @@ def check_certificate_is_issued_behind_a_proxy_that_ends_tls(stage):
 
 
 def check_limited_user_gets_only_the_granted_names(stage):
+    stage.up("wild", {"web": stage.service(replicas=0, domain="*.wild.ci.test")})
+    stage.type("access user add plain --role deployer --session ci-*")
     stage.type("access user add ci --role deployer --session ci-* --domain *.ci.test")
     (stage.folder / "token").write_text(stage.ask("access", "token", "create", "ci"))
     as_ci = f"--host https://{stage.address(1)}:7443"
@@ -58,7 +61,56 @@ def check_limited_user_gets_only_the_granted_names(stage):
     stage.seen("https://one.ci.test")
     stage.type(f"ingress pause ci-1 {as_ci}")
     stage.type(f"ingress pause shop {as_ci}", 3)
+    says(stage.up("ci-2", {"web": stage.service(domain="a.wild.ci.test")}, as_ci, 3), "under a wildcard of the project wild")
+    (stage.folder / "token").write_text(stage.ask("access", "token", "create", "plain"))
+    says(stage.up("ci-2", {"web": stage.service(domain="two.ci.test")}, as_ci, 3), "not among the domains")
     del stage.variables["LONGSHORE_TOKEN_FILE"]
+
+
+def check_name_is_free_once_no_rollback_needs_it(stage):
+    def deploy(project, version, name, code=0):
+        return stage.up(project, {"web": stage.service(version, 0, domain=name)}, code=code)
+
+    deploy("first", "0", "old.test")
+    for version in range(1, 11):
+        says(deploy("second", "1", "old.test", 1), "belongs to the project first")
+        deploy("first", str(version), "new.test")
+    deploy("second", "1", "old.test")
+
+
+def check_name_outlives_a_restore_and_a_move(stage):
+    def deploy(version, *more):
+        web = stage.service(version, routes=[{"domain": name} for name in ("rows.test", *more)])
+        stage.up("rows", {"web": web | {"volumes": [*web["volumes"], "data:/data"]}}, "--on p1", volumes={"data": {}})
+
+    def versions(name):
+        return {stage.seen(f"https://{name}", via=via)["version"] for via in stage.numbers}
+
+    deploy("1")
+    serial = stage.serial("rows.test")
+    stage.type("point create rows")
+    deploy("2", "more.test")
+    stage.serial("more.test")
+    stage.type("point restore rows")
+    same((versions("rows.test"), versions("more.test")), ({"1"}, {"1"}))
+    stage.type("project move rows --to p2")
+    same((versions("rows.test"), stage.serial("rows.test")), ({"1"}, serial))
+
+
+def check_balancer_names_the_client_before_the_handshake(stage):
+    def seen():
+        plain = socket.create_connection((stage.address(1), 443), 5)
+        plain.sendall(f"PROXY TCP4 192.0.2.7 {stage.address(1)} 4000 443\r\n".encode())
+        connection = stage.connection(NAME)
+        connection.sock = ssl.create_default_context(cafile=stage.roots).wrap_socket(plain, server_hostname=NAME)
+        return ask(connection)[1]
+
+    stage.settings["LONGSHORE_PROXY_BALANCERS"] = stage.outside
+    stage.upgrade(stage.longshore)
+    says(eventually(seen), '"x-forwarded-for": ["192.0.2.7"]')
+    del stage.settings["LONGSHORE_PROXY_BALANCERS"]
+    stage.upgrade(stage.longshore)
+    stage.serial(NAME)
 
 
 def check_drain_moves_the_floating_address(stage):

@@ -5,7 +5,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from stage import ask, eventually, same, says
+from stage import ask, eventually, in_time, same, says
 
 from hosts import seconds
 
@@ -35,7 +35,7 @@ def check_5000_stalled_heads_end(stage):
     stage.seen(f"https://{NAME}")
     for client in clients:
         until_closed(client)
-    return f"after {time.monotonic() - began:.1f} s"
+    return f"after {in_time(time.monotonic() - began, 10.5):.1f} s"
 
 
 def check_password_is_hashed_once(stage):

@@ -7,6 +7,7 @@ from stage import eventually, same
 
 NAMES = [f"site-{number}.example.com" for number in range(20)]
 SHORT_LIFETIME_S = 60
+RESTARTS = 50
 
 
 def set_up(stage):
@@ -43,12 +44,13 @@ def check_leader_is_killed_at_each_step(stage):
 def check_fifty_restarts_cause_no_storm_of_orders(stage):
     eventually(lambda: stage.names()["bad.example.com"]["error"])
     before = stage.authority.count("orders in the db")
-    for _ in range(50):
+    for _ in range(RESTARTS):
         restart(stage, stage.leader())
-        time.sleep(2)
         stage.until_all_are_alive()
-    orders = stage.authority.count("orders in the db") - before
-    assert orders <= 2, orders
+        # So the new leader has looked at all names.
+        stage.type(f"ingress cert renew {NAMES[1]}")
+    orders = stage.authority.count("orders in the db") - before - RESTARTS
+    assert 0 <= orders <= 2, orders
     return f"{orders} more for the bad name"
 
 

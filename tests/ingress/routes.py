@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import h2.connection
 import h2.events
-from stage import ask, echoes, eventually, same, says
+from stage import ask, echoes, eventually, in_time, same, says
 
 SHOP = "https://shop.test"
 FORGED = ["-H", "X-Forwarded-For: 192.0.2.1", "-H", "X_Real_IP: 192.0.2.1", "-H", "Forwarded: for=192.0.2.1"]
@@ -143,7 +143,7 @@ def check_events_are_not_held_back(stage):
             sent = float(events.readline().split()[1] + events.readline())
             delays.append(time.time() - sent)
             ask(other, "/next")
-    return f"the slowest took {max(delays) * 1000:.0f} ms"
+    return f"the slowest took {in_time(max(delays), 0.05) * 1000:.0f} ms"
 
 
 def check_grpc_streams_both_ways_and_keeps_its_status(stage):
@@ -205,6 +205,13 @@ def check_own_certificate_needs_its_key(stage):
 def check_name_and_ports_have_one_owner(stage):
     says(stage.up("other", {"web": stage.service(domain="SHOP.test")}, code=1), "belongs to the project shop")
     says(stage.up("other", {"web": stage.service() | {"ports": ["443:8000"]}}, code=1), "--ports 8080,8443")
+
+
+def check_mistakes_that_would_open_or_break_a_name_are_refused(stage):
+    says(stage.up("other", {"web": stage.service(domain="a.test", allow=["192.0.2.7"])}, code=2), "routes: [{domain")
+    says(stage.up("shop", {"renamed": stage.service(domain="shop.test")}, code=2), "web is not in this deploy, and --prune")
+    moved = stage.service("2", domain="shop.test", port=9000, canary={"steps": [5]})
+    says(stage.up("shop", {"web": moved}, "--prune", code=2), "deploy this change without `canary`")
 
 
 def check_pause_shows_the_page(stage):

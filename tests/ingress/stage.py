@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import os
 import shutil
 import socket
 import ssl
@@ -33,6 +34,12 @@ def same(found, expected):
 
 def says(text, *parts):
     assert all(part in text for part in parts), f"{parts} are not all in:\n{text}"
+
+
+def in_time(took_s, target_s):
+    """Only `scripts/bench` has the machine to itself, so only there a time can fail."""
+    assert took_s <= target_s or "LONGSHORE_MEASURE" not in os.environ, f"{took_s:.3f} s is over the target of {target_s} s"
+    return took_s
 
 
 class Stage(Hosts):
@@ -108,7 +115,9 @@ class Stage(Hosts):
     def replace_proxies(self):
         """As a node of a newer release does."""
         for number in self.numbers:
-            self.spawn(f"proxy-{number}", *self.within(number), self.longshore, "proxy", "--data-dir", self.folder / str(number))
+            command = [*self.within(number), self.longshore, "proxy", "--data-dir", self.folder / str(number)]
+            new = self.spawn(f"proxy-{number}", *command).pid
+            eventually(lambda number=number, new=new: self.listeners(number, 443) == [new])
 
     def start_node(self, number, *words):
         super().start_node(number, *words, "--api-tls", f"{self.address(number)}:7443")

@@ -60,7 +60,6 @@ def check_no_request_fails_during_any_change(stage):
         stage.type(f"ingress cert renew {NAME}")
         stage.upgrade(stage.longshore)
         stage.replace_proxies()
-        time.sleep(2)
         stage.type("restart shop web")
         took = time.monotonic() - began
     assert set(quick) == set(slow) == {200}, (quick, slow)

@@ -27,3 +27,8 @@ fn real_clients_reach_services_by_name_through_any_host() {
 fn fleet_gets_certificates_from_pebble_and_moves_its_address() {
     run("certificates", "3");
 }
+
+#[test]
+fn five_commands_of_the_manual_lead_from_a_domain_to_https() {
+    run("manual", "1");
+}
