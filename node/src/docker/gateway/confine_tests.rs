@@ -239,7 +239,8 @@ proptest! {
     #[test]
     fn allowed_paths_are_reported(bind in "(/srv/shared|/etc|data|\\.\\.|/|a|:|ro|rw|z|,){1,8}") {
         if let Ok(found) = host(json!({ "Binds": [bind] })) {
-            prop_assert!(found.host_paths.iter().all(|path| shared(path, true) && !path.contains("..")));
+            let climbs = |path: &str| path.split('/').any(|part| part == "..");
+            prop_assert!(found.host_paths.iter().all(|path| shared(path, true) && !climbs(path)));
             let mounts_host = bind.starts_with('/') && bind.contains(':');
             prop_assert_eq!(found.host_paths.len(), usize::from(mounts_host), "{}", bind);
         }
