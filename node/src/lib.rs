@@ -16,6 +16,7 @@ mod fleet;
 mod gateway;
 mod host;
 mod metrics;
+mod offsite;
 mod points;
 mod projects;
 mod scaling;

@@ -8,12 +8,13 @@ use std::process::{Command, ExitCode};
 use longshore_api::config::{JoinConfig, NodeConfig};
 use longshore_api::snapshot::OnStep;
 use longshore_client::cli::{
-    CliError, Exit, RestoreSource, RestoredFleet, ServerCommands, UserKey, main_with,
+    CliError, Exit, RebuildSource, RestoreSource, RestoredFleet, ServerCommands, TargetSurvey, UserKey,
+    main_with,
 };
 use longshore_core::token::JoinToken;
 use longshore_node::logging;
 use longshore_node::node::{Exit as Ended, Start};
-use longshore_node::system::{ServeError, guard, restore, serve, stored_name};
+use longshore_node::system::{ServeError, guard, rebuild, restore, serve, stored_name};
 use longshore_raft::transport::user_pki::EcdsaKey;
 
 /// A node allocates for every message, and glibc's allocator takes 8 % of a busy node's time. Huge
@@ -47,6 +48,15 @@ impl ServerCommands for Server {
         on_step: &mut OnStep<'_>,
     ) -> Result<RestoredFleet, CliError> {
         runtime()?.block_on(restore(&config, &source, on_step))
+    }
+
+    fn rebuild(
+        &self,
+        config: NodeConfig,
+        source: RebuildSource,
+        on_line: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<TargetSurvey, CliError> {
+        runtime()?.block_on(Box::pin(rebuild(&config, &source, on_line)))
     }
 
     fn guard(&self, data_dir: &std::path::Path, on_ready: &mut dyn FnMut()) -> std::io::Error {

@@ -95,6 +95,10 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     if let Some(load) = &plan.load.applications {
         return Box::pin(workload::applications::run(world, load)).await.err();
     }
+    if let Some(load) = plan.load.images {
+        Box::pin(workload::images::run(world, load)).await;
+        return None;
+    }
     drop(runtime::spawn_in(&runtime::current(), Arc::clone(world).watch_disks()));
     let logins = match workload::introduce_users(world).await {
         Ok(logins) => logins,
@@ -147,6 +151,7 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     recorder.see(Seen::Quiet);
     workload::read_everything(world).await;
     recorder.see(Seen::Ending);
+    workload::rebuild_fleet(world).await;
     None
 }
 

@@ -107,6 +107,17 @@ impl CountingProxy {
         self.shared.state.lock().pulls.get(image).copied().unwrap_or_default()
     }
 
+    /// The pulls of all images, by tag or by digest. `max_concurrent` is an upper bound.
+    pub fn total_pulls(&self) -> PullCounts {
+        self.all_pulls().values().fold(PullCounts::default(), |sum, one| PullCounts {
+            started: sum.started + one.started,
+            active: sum.active + one.active,
+            max_concurrent: sum.max_concurrent + one.max_concurrent,
+            completed: sum.completed + one.completed,
+            aborted: sum.aborted + one.aborted,
+        })
+    }
+
     pub fn all_pulls(&self) -> BTreeMap<ImageReference, PullCounts> {
         self.shared.state.lock().pulls.clone()
     }

@@ -41,6 +41,8 @@ pub enum Engine {
     Default,
     /// The engine of Debian unstable, with the containerd image store.
     Modern,
+    /// The same with the classic image store.
+    Classic,
     /// The machine's own `dockerd`: 20.10 on Debian 12.
     System,
 }
@@ -61,6 +63,7 @@ impl Engine {
         match self {
             Self::Default => &mut command,
             Self::Modern => command.env("LONGSHORE_ENGINE", "modern").env_remove("LONGSHORE_DOCKERD"),
+            Self::Classic => command.env("LONGSHORE_ENGINE", "classic").env_remove("LONGSHORE_DOCKERD"),
             Self::System => command.env("LONGSHORE_ENGINE", "system"),
         };
         command
@@ -125,6 +128,11 @@ impl DockerHosts {
     /// As [`Self::start`], with a chosen engine.
     pub fn start_on(engine: Engine, count: usize) -> Result<Self> {
         Self::start_with(engine, count, &[])
+    }
+
+    /// One host of each [`Engine`]: modern, classic and system.
+    pub fn of_each_engine() -> Result<Self> {
+        Self::start_with(Engine::Modern, 3, &["--engines", "modern,classic,system"])
     }
 
     /// As [`Self::with_bridges`], with a chosen engine.

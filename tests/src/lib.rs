@@ -42,6 +42,7 @@ pub mod screen;
 pub mod small_disk;
 pub mod sources;
 pub mod strace;
+pub mod suites;
 pub mod testbed;
 pub mod tools;
 pub mod units;

@@ -64,7 +64,13 @@ pub const RESTRICTIONS: &[CrateRestriction] = &[
     },
     CrateRestriction {
         crates: &["rcgen"],
-        to: &["raft/src/transport/", "node/certificates/", "simulation/", THIEF],
+        to: &[
+            "raft/src/transport/",
+            "node/certificates/",
+            "storage/offsite/src/s3/tests.rs",
+            "simulation/",
+            THIEF,
+        ],
         packages: &["longshore-raft", "longshore-certificates", "longshore-simulation"],
     },
     CrateRestriction {
@@ -74,8 +80,21 @@ pub const RESTRICTIONS: &[CrateRestriction] = &[
     },
     CrateRestriction {
         crates: &["rustls", "tokio_rustls"],
-        to: &["raft/src/transport/", "node/api/src/tls.rs", "node/certificates/", "simulation/", THIEF],
-        packages: &["longshore-raft", "longshore-api", "longshore-certificates", "longshore-simulation"],
+        to: &[
+            "raft/src/transport/",
+            "node/api/src/tls.rs",
+            "node/certificates/",
+            "storage/offsite/src/s3/",
+            "simulation/",
+            THIEF,
+        ],
+        packages: &[
+            "longshore-raft",
+            "longshore-api",
+            "longshore-certificates",
+            "longshore-offsite",
+            "longshore-simulation",
+        ],
     },
     CrateRestriction { crates: &["sled"], to: &["storage/src/tables"], packages: &["longshore-storage"] },
     CrateRestriction { crates: &["bollard"], to: &["node/src/docker/"], packages: &["longshore-node"] },
@@ -116,6 +135,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("storage", &["mutant"]),
     ("volumes", &[]),
     ("core", &["mutant"]),
+    ("offsite", &["mutant", "volumes", "core"]),
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
     ("compose", &[]),
@@ -131,6 +151,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "storage",
             "volumes",
             "core",
+            "offsite",
             "raft",
             "model",
             "api",
@@ -140,7 +161,10 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "macros",
         ],
     ),
-    ("simulation", &["mutant", "storage", "volumes", "core", "raft", "model", "api", "client", "node"]),
+    (
+        "simulation",
+        &["mutant", "storage", "volumes", "core", "offsite", "raft", "model", "api", "client", "node"],
+    ),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];
 

@@ -37,6 +37,8 @@ pub enum Tool {
     Ssh,
     /// pebble, and the clients of `tests/ingress`.
     Web,
+    /// SeaweedFS, as an S3 server.
+    ObjectStore,
 }
 
 impl Tool {
@@ -55,6 +57,7 @@ impl Tool {
             Self::Redis => "redis",
             Self::Databases => "databases",
             Self::Root => "root",
+            Self::ObjectStore => "object-store",
         }
     }
 
@@ -85,6 +88,9 @@ impl Tool {
                 .or_else(|| lacks("redis-server", "redis-server"))
                 .or_else(|| lacks("python3", "python3")),
             Self::Root => not_root(),
+            Self::ObjectStore => {
+                std::env::var_os(WEED).is_none().then(|| format!("{WEED} does not name SeaweedFS"))
+            }
         }
     }
 }
@@ -131,6 +137,9 @@ const COMPOSE: &str = "LONGSHORE_TEST_COMPOSE";
 pub fn compose() -> Option<PathBuf> {
     std::env::var_os(COMPOSE).map(PathBuf::from).filter(|path| path.exists())
 }
+
+/// `scripts/test` sets this variable, too.
+pub(crate) const WEED: &str = "LONGSHORE_TEST_WEED";
 
 /// The library that fakes the wall clock of a process when it is preloaded.
 pub fn faketime_library() -> Option<PathBuf> {

@@ -9,12 +9,14 @@ mod departure;
 mod engines;
 mod gate;
 mod groups;
+mod images;
 mod ingress;
 mod keys;
 mod metrics;
 mod namespaces;
 mod nodes;
 mod notifications;
+mod offsite;
 mod operations;
 mod output;
 mod policy;
@@ -74,6 +76,8 @@ struct State {
     is_recovered: bool,
     rotations: u32,
     audit: audit::FakeAudit,
+    images: images::FakeImages,
+    deploys: Vec<DeployRequest>,
 }
 
 #[derive(Debug)]
@@ -116,6 +120,11 @@ impl FakeFleet {
     /// All calls so far, as `name argument`.
     pub fn calls(&self) -> Vec<String> {
         self.state.lock().calls.clone()
+    }
+
+    /// The requests of all deploys so far.
+    pub fn deploys(&self) -> Vec<DeployRequest> {
+        self.state.lock().deploys.clone()
     }
 
     /// Records a call, waits at the gate, and fails or panics if the test has asked for it.

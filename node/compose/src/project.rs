@@ -74,6 +74,9 @@ pub struct Service {
     pub scratch: Vec<String>,
     /// Absolute paths with `x-longshore: {backup: false}`.
     pub unsaved: Vec<String>,
+    /// Those with `backup: true`.
+    pub saved: Vec<String>,
+    pub point: Option<PointHook>,
     /// With the variables of `env_file`.
     pub environment: BTreeMap<String, String>,
     /// Names in `environment` without a value. The container lacks them, even if its image has one.
@@ -423,4 +426,12 @@ impl Service {
         let named = items.iter().filter(|(name, _)| message.contains(name));
         named.max_by_key(|(name, _)| name.len()).map_or(place, |(_, place)| place)
     }
+}
+
+/// `x-longshore: {point: ...}`: a command whose output, a tar, replaces a folder in recovery points.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PointHook {
+    pub tar: Vec<String>,
+    pub path: String,
+    pub user: Option<String>,
 }

@@ -80,6 +80,7 @@ const SERVICE_EXTENSION: Table = &[
     ("allow", OneOrList(&Text)),
     ("canary", Keys(&[("each", Text), ("max_errors", Text), ("steps", Whole(&OneOrList(&Text)))])),
     ("domain", Whole(&OneOrList(&Text))),
+    ("point", Keys(&[("path", Text), ("tar", COMMAND), ("user", Text)])),
     ("port", Text),
     ("routes", Whole(&List(&Short("domain", &Keys(ROUTE))))),
     ("scale", Keys(&[("cpu", Text), ("max", Text), ("memory", Text), ("min", Text), ("requests", Text)])),

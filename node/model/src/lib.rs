@@ -16,6 +16,8 @@ pub mod control;
 pub mod image;
 pub mod ingress;
 pub mod keys;
+pub mod layers;
+pub mod offsite;
 pub mod operations;
 pub mod partition;
 pub mod policy;

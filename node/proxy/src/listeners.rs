@@ -97,7 +97,10 @@ impl Listeners {
     pub(crate) async fn retain(&mut self, wanted: &BTreeSet<Bind>) {
         let unwanted: Vec<_> = self.open.extract_if(.., |bind, _| !wanted.contains(bind)).collect();
         for (_, served) in unwanted {
+            let socket = Arc::clone(&served.socket);
             served.close().await;
+            // A program that is being started, such as `nft`, has the socket too until its `exec`.
+            let _ = rustix::net::shutdown(&socket, rustix::net::Shutdown::Read);
         }
         self.failed.retain(|bind, _| wanted.contains(bind));
     }

@@ -155,6 +155,9 @@ pub(crate) const RECEIVER_URL: &str = "\0receiver";
 /// The same for the keys of certificates and of the ACME account.
 pub(crate) const SITE_KEY: &str = "\0site";
 
+/// The same for the credentials and the recovery key of a target.
+pub(crate) const TARGET_SECRETS: &str = "\0target";
+
 /// The command that encrypts an item with the present data key. `None`: it needs none.
 pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationCommand> {
     let (_, key) = state.data_key()?;
@@ -166,6 +169,10 @@ pub(crate) fn reseal(state: &ControlState, item: SealedItem) -> Option<RotationC
         SealedItem::Receiver(name) => {
             let old = &state.notifications.receivers.get(name)?.sealed;
             (old, seal_project_secret(key, RECEIVER_URL, &open_project_secret(state, RECEIVER_URL, old)?))
+        }
+        SealedItem::Target(name) => {
+            let old = &state.targets.all.get(name)?.sealed;
+            (old, seal_project_secret(key, TARGET_SECRETS, &open_project_secret(state, TARGET_SECRETS, old)?))
         }
         SealedItem::Registry(name) => {
             let record = state.credentials.get(name).filter(|record| open(key, name, record).is_none())?;

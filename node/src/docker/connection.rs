@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bollard::models::SystemVersion;
+use bollard::models::{ImageInspect, SystemVersion};
 use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -44,6 +44,9 @@ const PING_BYTES_MAX: usize = 4 << 10;
 
 /// Largest body of an error reply.
 const ERROR_BYTES_MAX: usize = 64 << 10;
+
+/// Largest description of an image.
+const IMAGE_BYTES_MAX: usize = 8 << 20;
 
 type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 type BollardResult<T> = Result<T, bollard::errors::Error>;
@@ -278,6 +281,13 @@ impl Connection {
         self.stream(request).await
     }
 
+    /// Replaces bollard's call of this name: see [`InspectedImage`].
+    pub(super) async fn inspect_image(&self, name: &str) -> BollardResult<ImageInspect> {
+        let body = self.get(&format!("/images/{name}/json")).await?;
+        let body = Limited::new(body, IMAGE_BYTES_MAX).collect().await.map_err(std::io::Error::other)?;
+        Ok(serde_json::from_slice::<InspectedImage>(&body.to_bytes())?.0)
+    }
+
     /// Posts a tar and returns the reply as a stream. bollard does not parse all messages of such
     /// replies.
     pub(super) async fn post_tar(&self, path: &str, tar: ContextBytes) -> BollardResult<Incoming> {
@@ -292,6 +302,18 @@ impl Connection {
             true => Ok(response.into_body()),
             false => Err(response_error(response).await),
         }
+    }
+}
+
+/// The description of an image. For one that lacks blobs, the containerd store sends
+/// `"RootFS":{}`, which bollard's type rejects.
+pub(super) struct InspectedImage(pub(super) ImageInspect);
+
+impl<'de> serde::Deserialize<'de> for InspectedImage {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut fields = serde_json::Map::deserialize(deserializer)?;
+        fields.retain(|key, value| key != "RootFS" || value.get("Type").is_some());
+        serde_json::from_value(fields.into()).map(Self).map_err(serde::de::Error::custom)
     }
 }
 

@@ -15,11 +15,13 @@ mod confinement;
 pub mod conformance;
 mod connection;
 mod containers;
+mod decompress;
 mod endpoint;
 mod events;
 #[cfg(any(test, feature = "testing"))]
 mod fake;
 pub mod gateway;
+mod loaded;
 mod none;
 mod progress;
 
@@ -27,7 +29,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use longshore_core::NodeId;
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 use zeroize::Zeroizing;
 
 pub use bollard_engine::BollardEngine;
@@ -35,6 +39,7 @@ pub use builds::{BuildOrder, ContextBytes, ContextSource, Secret};
 pub use confinement::Confinement;
 pub use connection::Timeouts;
 pub use containers::*;
+pub(crate) use decompress::{Codec, Decompressor};
 pub use endpoint::{EndpointError, EngineEndpoint};
 pub(crate) use events::{EngineEvent, EngineListener, listen};
 #[cfg(any(test, feature = "testing"))]
@@ -79,6 +84,23 @@ pub struct PullProgress {
     pub layers_done: u32,
     pub current_bytes: u64,
     pub total_bytes: u64,
+    pub step: ImageStep,
+}
+
+/// What a host that needs an image is doing, or waiting for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ImageStep {
+    /// This engine pulls, pushes or builds the image.
+    #[default]
+    Engine,
+    /// That node pulls or builds it.
+    Awaiting(NodeId),
+    /// That node copies it from its engine to its blob store.
+    Exporting(NodeId),
+    /// Its layers come from that node.
+    Fetching(NodeId),
+    /// This engine loads it.
+    Loading,
 }
 
 /// An image in the engine's local store.
@@ -92,6 +114,8 @@ pub struct LocalImage {
     /// A hash of its layers and of how it starts. Unlike the id, it is the same in the classic
     /// image store and in containerd's. `None`: the engine reports no layers.
     pub content: Option<[u8; 32]>,
+    /// Of its layers, the lowest first.
+    pub diff_ids: Vec<Sha256>,
 }
 
 /// Why an engine call failed. The variant tells the caller whether to retry.
@@ -169,6 +193,12 @@ pub enum EngineError {
     /// the deadline.
     #[error("the build context is not available: {detail}")]
     ContextUnavailable { detail: String },
+    /// The image is not what its listing says. Do not retry.
+    #[error("image {image} cannot be used: {detail}")]
+    BadImage { image: String, detail: String },
+    /// No holder of the image answers, or this node has no room for it. Retry with backoff.
+    #[error("image {image} cannot be fetched from the fleet: {detail}")]
+    ImageUnavailable { image: String, detail: String },
     #[error("the disk of the engine is full: {detail}")]
     DiskFull { detail: String },
     /// The call first needs an answer from a Raft group, which is not available. Retry with
@@ -207,6 +237,7 @@ impl EngineError {
                 | Self::Interrupted { .. }
                 | Self::Undecided { .. }
                 | Self::ContextUnavailable { .. }
+                | Self::ImageUnavailable { .. }
                 | Self::DiskFull { .. }
                 | Self::Unpinned { .. }
         )
@@ -277,6 +308,36 @@ pub trait ContainerEngine: Send + Sync + 'static {
     /// Returns the local image with this reference, if there is one.
     fn inspect_image(&self, image: &ImageReference)
     -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>>;
+    /// Streams a local image as the archive of `docker save`. `platform` is a hint for an image
+    /// store that has the image for several.
+    fn save(
+        &self,
+        image: &ImageReference,
+        platform: &Platform,
+    ) -> BoxFuture<'_, Result<ContextBytes, EngineError>>;
+    /// Loads an archive that names the image by [`ImageReference::loaded_name`], or else by its
+    /// tag. It may leave out the layers that [`Self::shared_layers`] counts. Idempotent.
+    ///
+    /// # Errors
+    /// [`EngineError::BadImage`] unless the engine has unpacked exactly the layers `diff_ids`. The
+    /// engine does not keep such an image.
+    fn load(
+        &self,
+        image: &ImageReference,
+        diff_ids: &[Sha256],
+        archive: ContextBytes,
+    ) -> BoxFuture<'_, Result<LocalImage, EngineError>>;
+    /// Counts the longest run of these first layers that one image of the engine starts with too.
+    fn shared_layers(&self, diff_ids: &[Sha256]) -> BoxFuture<'_, Result<usize, EngineError>>;
+    /// Removes one name of an image, and the image with its last name. Removing a digest never
+    /// removes a user's tag. Idempotent.
+    ///
+    /// # Errors
+    /// [`EngineError::Refused`] if it is the last name and a container uses the image, or if the
+    /// engine would remove a tag together with the digest.
+    fn remove_image(&self, image: &ImageReference) -> BoxFuture<'_, Result<(), EngineError>>;
+    /// Deletes the part of the build cache that no image uses.
+    fn prune_build_cache(&self) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Creates a container from a local image without starting it. Returns its id.
     fn create(&self, container: &NewContainer) -> BoxFuture<'_, Result<String, EngineError>>;
     /// Starts a container. Idempotent.

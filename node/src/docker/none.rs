@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 
 use super::*;
 
@@ -54,6 +55,31 @@ impl ContainerEngine for NoEngine {
     }
 
     fn inspect_image(&self, _: &ImageReference) -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>> {
+        disabled()
+    }
+
+    fn save(&self, _: &ImageReference, _: &Platform) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+        disabled()
+    }
+
+    fn load(
+        &self,
+        _: &ImageReference,
+        _: &[Sha256],
+        _: ContextBytes,
+    ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
+        disabled()
+    }
+
+    fn shared_layers(&self, _: &[Sha256]) -> BoxFuture<'_, Result<usize, EngineError>> {
+        disabled()
+    }
+
+    fn remove_image(&self, _: &ImageReference) -> BoxFuture<'_, Result<(), EngineError>> {
+        disabled()
+    }
+
+    fn prune_build_cache(&self) -> BoxFuture<'_, Result<(), EngineError>> {
         disabled()
     }
 

@@ -174,6 +174,7 @@ mod tests {
             layers_total: layers.1,
             current_bytes: bytes.0,
             total_bytes: bytes.1,
+            ..PullProgress::default()
         }
     }
 

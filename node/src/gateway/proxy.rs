@@ -26,8 +26,8 @@ use super::takeover::Takeover;
 use crate::containers::confinement::find_container;
 use crate::docker::gateway::{
     ApiVersion, BODY_BYTES_MAX, Body, BodyType, EngineLink, HostPaths, ImageUse, OWNER_LABEL, ObjectKind,
-    Outgoing, Payload, Pieces, Redactor, References, Refusal, Request, check, client_reply, engine_request,
-    hide_label, raw_reply,
+    Outgoing, Payload, Pieces, Redactor, References, Refusal, Request, check, check_new_tags, client_reply,
+    engine_request, hide_label, raw_reply,
 };
 use crate::ports::GatewayHost;
 
@@ -187,7 +187,7 @@ impl Proxy {
                     if let Some(event) = events::tolerated(request, &facts, &caller) {
                         self.guard.report(event).await;
                     }
-                    return Ok((outgoing(body, decoded), caller));
+                    return Ok((outgoing(request, &caller, body, decoded), caller));
                 }
                 Err(NotRecorded::PolicyChanged) => {}
                 Err(NotRecorded::Refused(refusal)) => return Err(recorded(refusal)),
@@ -221,6 +221,7 @@ impl Proxy {
             Payload::Any => request.unchecked(&caller.name()),
             _ => denial.into(),
         })?;
+        check_new_tags(request)?;
         let (mut decoded, mut references) = (None, References::default());
         match payload {
             Payload::Any => {
@@ -329,8 +330,11 @@ fn redacted(request: &Request, reply: Response<Pieces>, caller: Caller) -> Respo
 }
 
 /// The body for the engine, after all checks.
-fn outgoing(body: Received, decoded: Option<Body>) -> Outgoing {
+fn outgoing(request: &Request, caller: &Caller, body: Received, decoded: Option<Body>) -> Outgoing {
+    // Whoever can reach the host can change any image anyway.
+    let needs_search = request.route.path == "/images/load" && !caller.is_unconfined();
     match (body, decoded) {
+        (Received::Unread(stream), _) if needs_search => Outgoing::Archive(stream),
         (Received::Unread(stream), _) => Outgoing::Stream(stream),
         (Received::Read(_), Some(body)) => Outgoing::Json(body.encode()),
         (Received::Read(_), None) => Outgoing::Nothing,

@@ -96,11 +96,26 @@ impl RestoreError {
 pub type Drive = Box<dyn FnOnce(Committer) -> std::io::Result<StartedCommitter> + Send>;
 
 /// A snapshot that [`check`] has accepted.
-#[derive(Debug)]
 pub struct CheckedSnapshot<R> {
     input: R,
     manifest: Manifest,
     parts: Vec<Part>,
+    change: Change,
+}
+
+/// Edits the control state of the restored fleet.
+type Change = Box<dyn FnOnce(&mut ControlState) -> Result<(), String> + Send>;
+
+impl<R> std::fmt::Debug for CheckedSnapshot<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CheckedSnapshot").field("manifest", &self.manifest).finish_non_exhaustive()
+    }
+}
+
+impl<R> CheckedSnapshot<R> {
+    pub(crate) fn changed_by(self, change: Change) -> Self {
+        Self { change, ..self }
+    }
 }
 
 /// Reads all of `snapshot`, a decrypted tar, and checks that this release can read every group in
@@ -134,7 +149,7 @@ pub fn check<R: Read + Seek>(
     }
     let (Snapshot { manifest, parts }, _) = reader.finish().expect("it was read to its end");
     snapshot.seek(SeekFrom::Start(0))?;
-    Ok(CheckedSnapshot { input: snapshot, manifest, parts })
+    Ok(CheckedSnapshot { input: snapshot, manifest, parts, change: Box::new(|_| Ok(())) })
 }
 
 /// Creates the fleet of a snapshot on a node with the profile in `options`, and returns that node's
@@ -169,7 +184,9 @@ pub async fn restore<R: Read>(
         count,
         after_index: snapshot.parts.iter().map(|part| part.facts.index).max().unwrap_or(0) + INDEXES_SKIPPED,
     };
-    let written = groups.write(snapshot.input, options, snapshot.manifest.groups.len(), on_step).await;
+    let written = groups
+        .write((snapshot.input, snapshot.change), options, snapshot.manifest.groups.len(), on_step)
+        .await;
     drop(groups);
     committer.await;
     let (identity, replica) = written?;
@@ -230,7 +247,7 @@ impl Groups {
     /// snapshot, without the control group.
     async fn write<R: Read>(
         &self,
-        snapshot: R,
+        (snapshot, change): (R, Change),
         options: &NodeOptions,
         saved: usize,
         on_step: &mut OnStep<'_>,
@@ -239,7 +256,7 @@ impl Groups {
         let mut image = Vec::new();
         reader.next(&mut image)?;
         let (image, Founded { state, record, identity }) =
-            restore_control(&image, options, self.after_index, self.count)?;
+            restore_control(&image, options, self.after_index, self.count, change)?;
         let member = |replica| Member { replica, node: record.id };
         self.start(GroupId::CONTROL, image, member(record.replica), ControlState::default()).await?;
         let ring = state.ring.expect("a state without a ring is refused");
@@ -315,6 +332,7 @@ fn restore_control(
     options: &NodeOptions,
     after_index: u64,
     groups: Option<GroupCount>,
+    change: Change,
 ) -> Result<(Bytes, Founded), RestoreError> {
     let key = NodeKey::generate();
     let by = RestoreTarget {
@@ -326,6 +344,7 @@ fn restore_control(
     };
     let edited = GroupImage::edit(image, FormatLevel::V0_2, |state: &mut ControlState| {
         let record = state.restore_on(by)?;
+        change(state)?;
         Ok((state.clone(), record))
     });
     let (image, (state, record)) = edited.map_err(RestoreError::Refused)?;

@@ -34,6 +34,10 @@ pub(crate) enum Duty {
     Cover,
     /// Fetching what its newest point needs. Only the node itself asks for that.
     Supply,
+    /// Its copy to a target, or its drill. Since release 0.21.0, like the next.
+    Chore,
+    /// Applying its newest point to warm volumes.
+    Warm,
 }
 
 /// A request. The names of the replies follow.
@@ -62,6 +66,8 @@ pub(crate) enum Call {
     Catalog { generation: u64, news: Box<CatalogNews> },
     /// `bool`: the receiver has offered all its copies since this recovery.
     HasOffered(u64),
+    /// `Vec<CopyFact>`, as with `Gaps`. Since release 0.21.0.
+    Copies { groups: Vec<GroupId> },
 }
 
 impl Message for Call {
@@ -83,7 +89,7 @@ impl Message for Call {
                 wire::at_most(from.len(), SOURCES_MAX, "nodes")
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
-            Self::Gaps { groups } => wire::at_most(groups.len(), 256, "groups"),
+            Self::Gaps { groups } | Self::Copies { groups } => wire::at_most(groups.len(), 256, "groups"),
             Self::Catalog { .. } | Self::HasOffered(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }

@@ -5,38 +5,49 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use longshore_core::FormatLevel;
-use longshore_core::{Instant, NodeId, Runtime};
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::codec;
+use longshore_model::partition::CatalogEntry;
+use longshore_model::projects::ProjectInfo;
 use longshore_model::sessions::*;
-use longshore_volumes::{PackInfo, Round, SETTLED_AFTER, Scanner};
+use longshore_volumes::{PackInfo, Pending, Round, SETTLED_AFTER, Scanner};
 
+use super::blobs::Scope;
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
-use super::holders::{AHEAD, AHEAD_AT_REST, Uploader};
+use super::holders::{AHEAD, Uploader};
 use super::payload::{Payload, SavedRun, plans_of};
+use super::reading::{Pace, Reading};
 use super::runner::Attempt;
 use super::source::root_of;
 use super::stopping::{Stopped, check_strangers, is_writing};
-use crate::docker::VolumeUser;
-use crate::ports::PAUSE_MAX;
+use crate::docker::{ContainerState, VolumeUser};
 
 /// Most rounds while the containers run. Another one is worth it if the last has left more than
 /// this many bytes to be read again, and fewer than the one before.
 const ROUNDS_MAX: u32 = 4;
 const UNSETTLED_BYTES_MAX: u64 = 32 << 20;
+/// A shorter round says little about the rate.
+const RATE_BYTES_MIN: u64 = 64 << 20;
+/// The share of the pause's limit that its estimate may have. Paused containers leave more of the
+/// processors and the disk, so it gets a chance; after a pause that was too short, only at times.
+const ESTIMATE_MAX: f64 = 1.2;
+const ESTIMATE_MAX_AFTER_A_FAILURE: f64 = 0.8;
+const ATTEMPTS_PER_CHANCE: u64 = 8;
+const OTHER_METHODS: &str = "use `x-longshore: {point: {tar: COMMAND, path: FOLDER}}`, which needs no pause; or \
+    `--consistency clone` on XFS or btrfs; or a longer pause, as in `--points every=15m,pause=30s`; or `--consistency stop`";
 
 /// A point in the making.
 struct Capture<'a> {
     attempt: &'a Attempt,
-    /// Away while it works on another thread.
-    scanner: Option<Scanner>,
-    uploader: Uploader,
-    /// The names of the volumes on the engine.
+    reading: Reading<'a>,
+    /// The names on the engine of the volumes that are read from the disk.
     volumes: Vec<String>,
     /// The point whose packs this one shares.
     base: Option<&'a Point>,
+    /// Of the last round on all cores.
+    bytes_per_s: Option<f64>,
 }
 
 /// The moment that a point shows.
@@ -58,18 +69,47 @@ impl Attempt {
         let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
         self.points.lifecycle.hosting.check_gone(&names).await?;
         let mut capture = Capture::new(self).await?;
-        match consistency {
-            Consistency::Pause => drop(host.pause(&[]).await?),
-            Consistency::Stop => check_strangers(&self.info, &host.users(&volumes).await?)?,
-        }
         let is_draft = (&self.job.task, self.job.step) == (&Task::Move, Step::Capture);
-        capture.while_running(if is_draft { 1 } else { ROUNDS_MAX }).await?;
         let moment = match consistency {
-            _ if is_draft => Moment::of(self.info.clone(), Instant::now()),
-            Consistency::Pause => capture.while_paused().await?,
-            Consistency::Stop => capture.while_stopped().await?,
+            Consistency::Stop => {
+                check_strangers(&self.info, &host.users(&volumes).await?)?;
+                capture.while_running(if is_draft { 1 } else { ROUNDS_MAX }).await?;
+                if is_draft {
+                    Moment::of(self.info.clone(), Instant::now())
+                } else {
+                    capture.while_stopped().await?
+                }
+            }
+            _ if !Box::pin(capture.take_tars()).await? => {
+                capture.while_running(1).await?;
+                Moment::of(self.reread(true).await?, Instant::now())
+            }
+            _ => {
+                let clones = consistency == Consistency::Clone;
+                if clones {
+                    capture.reading.scan(AHEAD, |scanner| scanner.can_clone()).await?;
+                }
+                drop(host.pause(&[], capture.pause_max()).await?);
+                // The clones are read after the pause, so further rounds would gain nothing.
+                capture.while_running(if clones { 1 } else { ROUNDS_MAX }).await?;
+                if let Some(error) = capture.why_no_pause().await?.filter(|_| !clones) {
+                    return Box::pin(capture.give_up(error)).await;
+                }
+                capture.while_paused(clones).await?
+            }
         };
-        let point = Point { reason, label, ..capture.finish(&moment).await? };
+        let scope = match self.job.task {
+            Task::Move => Scope::Kept,
+            _ if self
+                .points
+                .target_of(&self.info.session, self.info.is_project() || !reason.has_data())
+                .is_some() =>
+            {
+                Scope::FilesAndImages
+            }
+            _ => Scope::Files,
+        };
+        let point = Point { label, ..Box::pin(capture.finish(&moment, reason, scope)).await? };
         if matches!(self.job.task, Task::Point { .. }) && self.points.router.knows(FormatLevel::V0_16) {
             self.announce(&point).await?;
         }
@@ -85,9 +125,9 @@ impl Attempt {
     }
 
     /// Gives holders the packs of an imported point, which are on this node.
-    pub(super) async fn spread(&self) -> Result<Report, Failure> {
-        let (points, point) = (&self.points, self.source_point()?);
-        let source = points.source(point).await?;
+    pub(super) async fn spread(&self, point: &Point) -> Result<Report, Failure> {
+        let (points, source) = (&self.points, self.points.source(point).await?);
+        Box::pin(points.restore_blobs(&source, &self.progress)).await?;
         let candidates = points.holder_candidates(&self.info.session.name, self.job.home, &[]);
         let mut uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
         // People import a point when the fleet's own copies of these very packs have rotted.
@@ -103,9 +143,9 @@ impl Attempt {
         packs: impl Iterator<Item = PackInfo>,
         root: PackInfo,
     ) -> Result<Vec<NodeId>, Failure> {
-        self.begin("copying to the holders", 0);
+        self.progress.begin("copying to the holders", 0);
         let on_copied = |done, total| {
-            self.advance(|progress| (progress.done_bytes, progress.total_bytes) = (done, total))
+            self.progress.advance(|progress| (progress.done_bytes, progress.total_bytes) = (done, total))
         };
         uploader.complete(&packs.chain([root]).collect::<Vec<_>>(), &on_copied).await
     }
@@ -113,6 +153,26 @@ impl Attempt {
     fn holder(&self, node: NodeId, base: Option<&Point>) -> Holder {
         let checked = base.and_then(|base| base.holder(node)).map_or(self.info.now, |before| before.checked);
         Holder { node, state: HolderState::Complete, checked, repaired: 0 }
+    }
+
+    async fn project(&self) -> Result<Option<ProjectInfo>, Failure> {
+        match self.points.router.knows(FormatLevel::V0_21) {
+            true => Ok(self.points.router.project(&self.info.session.name).await?),
+            false => Ok(None),
+        }
+    }
+
+    /// The records of the application. The job keeps its runs with volumes as they are.
+    async fn entry(&self, info: &SessionInfo) -> Result<CatalogEntry, Failure> {
+        let session = Session { points: Vec::new(), retained: Vec::new(), ..info.session.clone() };
+        let (mut runs, project) = (info.runs.clone(), self.project().await?);
+        let others = project.iter().flat_map(|it| &it.runs).filter(|run| run.volumes().is_empty());
+        runs.extend(others.cloned());
+        Ok(CatalogEntry {
+            project: project.map(|it| it.project),
+            runs,
+            ..CatalogEntry::of_session(session, (0, info.now))
+        })
     }
 
     /// The runs, each with the image that its container has.
@@ -140,6 +200,13 @@ impl Attempt {
         }
         Ok(runs)
     }
+}
+
+/// The end of an error.
+fn named(largest: Option<(String, String, u64)>) -> String {
+    largest.map_or_else(String::new, |(volume, path, bytes)| {
+        format!("; the largest changed file is {path} of volume {volume:?}, with {}", mib(bytes))
+    })
 }
 
 impl Moment {
@@ -177,59 +244,72 @@ impl<'a> Capture<'a> {
         let mut nonce = [0; 12];
         Runtime::entropy(&mut nonce);
         let scanner = blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, previous))).await?;
-        Ok(Self { attempt, scanner: Some(scanner), uploader, volumes, base })
+        let reading = Reading::new(scanner, uploader, &attempt.progress);
+        Ok(Self { attempt, reading, volumes, base, bytes_per_s: None })
     }
 
-    async fn scan<T: Send + 'static>(
-        &mut self,
-        work: impl FnOnce(&mut Scanner) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        let mut scanner = self.scanner.take().ok_or_else(|| Failure::passing("the point was interrupted"))?;
-        let (done, scanner) = Runtime::blocking(move || (work(&mut scanner), scanner)).await?;
-        self.scanner = Some(scanner);
-        Ok(done)
+    fn pause_max(&self) -> Duration {
+        Duration::from_millis(self.attempt.info.session.backup.settings.pause_ms)
     }
 
-    async fn round(&mut self, round: Round, deadline: Option<Instant>) -> Result<(), Failure> {
-        let names: Vec<&str> =
-            self.volumes.iter().map(|name| self.attempt.info.session.given_name(name)).collect();
-        let (doing, ahead) = match round {
-            Round::Running => (format!("reading {}", names.join(", ")), AHEAD),
-            Round::AtRest { .. } => {
-                (format!("reading the last changes of {}", names.join(", ")), AHEAD_AT_REST)
-            }
-        };
-        longshore_core::mutant!("skip-second-pass" => if ahead == AHEAD_AT_REST { return Ok(()) });
-        self.attempt.begin(&doing, 0);
-        let total_bytes = self.scan(|scanner| scanner.begin(round)).await??;
-        self.attempt.begin(doing, total_bytes);
-        let largest = self.scanner.as_ref().and_then(Scanner::largest_unread);
-        loop {
-            let (has_more, packs, read) =
-                self.scan(|scanner| (scanner.step(), scanner.take_packs(), scanner.read_bytes())).await?;
-            self.attempt.advance(|progress| progress.done_bytes = read);
-            self.uploader.send(packs, ahead).await?;
-            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
-                let largest = largest.map_or_else(String::new, |(volume, path, bytes)| {
-                    format!("; the largest changed file is {path} of volume {volume:?}, with {}", mib(bytes))
-                });
-                let seconds = PAUSE_MAX.as_secs();
-                return Err(Failure::lasting(format!(
-                    "the changes could not be read within a pause of {seconds} s{largest}; use `--consistency stop`"
-                )));
-            }
-            if !has_more? {
-                return Ok(());
-            }
+    /// Runs the hooks of the services that run. Returns whether any file is left to read.
+    async fn take_tars(&mut self) -> Result<bool, Failure> {
+        let (attempt, (host, engine)) = (self.attempt, self.attempt.points.host()?);
+        let (info, project) = (&attempt.info, attempt.project().await?);
+        let mut has_tars = false;
+        for run in &info.runs {
+            let service = project
+                .as_ref()
+                .zip(run.service())
+                .and_then(|(it, setup)| it.project.service(&setup.service));
+            let Some((name, hook)) = service.and_then(|it| Some((&it.name, it.tar_hook.as_ref()?))) else {
+                continue;
+            };
+            let failed =
+                |it: Failure| Failure { text: format!("the `tar` command of {name} has failed: {it}"), ..it };
+            let outside = || failed(Failure::lasting(format!("{} is in no volume with data", hook.path)));
+            let (volume, folder) = volume_with(&run.spec.container, &hook.path).ok_or_else(outside)?;
+            let container = run.spec.container_name(run.run, 0);
+            let users = host.users(&[volume.to_owned()]).await?;
+            let Some(user) =
+                users.iter().find(|it| it.name == container && it.state == ContainerState::Running)
+            else {
+                continue;
+            };
+            attempt.progress.begin(format!("reading the tar of {name}"), 0);
+            self.volumes.retain(|other| other != volume || !folder.is_empty());
+            let place = (info.session.given_name(volume).to_owned(), folder);
+            self.reading.take_tar((&**engine, &user.id), hook, place).await.map_err(failed)?;
+            has_tars = true;
         }
+        match has_tars {
+            true => self.reading.scan(AHEAD, |scanner| scanner.has_files_outside_tars()).await,
+            false => Ok(!self.volumes.is_empty()),
+        }
+    }
+
+    async fn begin(&mut self, round: Round) -> Result<(), Failure> {
+        let names =
+            Vec::from_iter(self.volumes.iter().map(|name| self.attempt.info.session.given_name(name)))
+                .join(", ");
+        let what = if round == Round::Running { names } else { format!("the last changes of {names}") };
+        longshore_core::mutant!("skip-second-pass" => if round != Round::Running { return Ok(()) });
+        self.reading.begin(round, &format!("reading {what}")).await
     }
 
     async fn while_running(&mut self, rounds: u32) -> Result<(), Failure> {
         let mut before = u64::MAX;
         for round in 1..=rounds {
-            let began = Instant::now();
-            self.round(Round::Running, None).await?;
-            let unsettled = self.scanner.as_ref().map_or(0, Scanner::unsettled_bytes);
+            // The first round has most of the new data, and leaves the other cores to the application.
+            let (began, pace) = (Instant::now(), Pace { hurries: round > 1, deadline: None });
+            self.begin(Round::Running).await?;
+            let listed = Instant::now();
+            self.reading.read(pace).await?;
+            let scanner = self.reading.scanner()?;
+            let (read, unsettled) = (scanner.data_bytes(), scanner.unsettled_bytes());
+            if pace.hurries && read >= RATE_BYTES_MIN {
+                self.bytes_per_s = Some(read as f64 / listed.elapsed().as_secs_f64().max(0.001));
+            }
             if round == rounds || unsettled <= UNSETTLED_BYTES_MAX || unsettled >= before {
                 break;
             }
@@ -237,7 +317,34 @@ impl<'a> Capture<'a> {
             Runtime::sleep_until(began + SETTLED_AFTER + SETTLED_AFTER / 20).await;
         }
         // Sending would compete with the last round for the processors.
-        self.uploader.send(Vec::new(), 0).await
+        self.reading.uploader.send(Vec::new(), 0).await
+    }
+
+    /// `None`: the pause may be long enough.
+    async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
+        let Some(rate) = self.bytes_per_s else { return Ok(None) };
+        let Pending { bytes, largest } = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
+        let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|it| it.error.as_ref());
+        let has_failed = last_error.is_some_and(|why| why.contains(OTHER_METHODS))
+            && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
+        let (needed, limit) = (bytes as f64 / rate, self.pause_max().as_secs_f64());
+        let is_too_long =
+            needed > limit * if has_failed { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
+        let (changes, largest) = (mib(bytes), named(largest));
+        Ok(is_too_long.then(|| format!(
+            "nothing was paused: {changes} of busy files need about {needed:.1} s, and the pause may take {limit} s; {OTHER_METHODS}{largest}"
+        )))
+    }
+
+    /// What it has read stays as the base of the next attempt.
+    async fn give_up(self, error: String) -> Result<Report, Failure> {
+        let (attempt, error) = (self.attempt, Failure::lasting(error));
+        if !attempt.points.router.knows(FormatLevel::V0_21) {
+            return Err(error);
+        }
+        let moment = Moment::of(attempt.info.clone(), Instant::now());
+        let draft = Box::new(self.finish(&moment, PointReason::Manual, Scope::Kept).await?);
+        Ok(Report::GaveUp { error: error.at(&attempt.points.name(attempt.points.core.me)).text, draft })
     }
 
     async fn writers(&self) -> Result<Vec<VolumeUser>, Failure> {
@@ -254,22 +361,41 @@ impl<'a> Capture<'a> {
         }
     }
 
-    async fn while_paused(&mut self) -> Result<Moment, Failure> {
-        let (attempt, writers) = (self.attempt, self.writers().await?);
-        let pause = attempt.points.host()?.0.pause(&writers).await?;
+    async fn while_paused(&mut self, clones: bool) -> Result<Moment, Failure> {
+        let (attempt, writers, limit) = (self.attempt, self.writers().await?, self.pause_max());
+        let pause = attempt.points.host()?.0.pause(&writers, limit).await?;
         let (began, round) = (Instant::now(), Round::AtRest { mapped: pause.mapped() });
+        let read = async {
+            self.begin(round).await?;
+            let largest = self.reading.scanner()?.largest_unread();
+            let is_in_time = match clones {
+                true => {
+                    self.reading.scan(usize::MAX, Scanner::detach).await.map(|()| began.elapsed() <= limit)?
+                }
+                false => self.reading.read(Pace { hurries: true, deadline: Some(began + limit) }).await?,
+            };
+            let (seconds, largest) = (limit.as_secs(), named(largest));
+            is_in_time.then_some(()).ok_or_else(|| {
+                Failure::lasting(format!(
+                    "the changes could not be read within a pause of {seconds} s; {OTHER_METHODS}{largest}"
+                ))
+            })
+        };
         // The state is read meanwhile, so that it is from the same moment as the volumes.
         let state = async {
             let late = Failure::passing("the session's group did not answer during the pause");
-            Runtime::timeout(PAUSE_MAX / 2, attempt.reread(true)).await.map_err(|_| late)?
+            Runtime::timeout(Duration::from_millis(PAUSE_USUAL_MS / 2), attempt.reread(true))
+                .await
+                .map_err(|_| late)?
         };
-        let read = futures_util::future::try_join(self.round(round, Some(began + PAUSE_MAX)), state).await;
+        let read = futures_util::future::try_join(Box::pin(read), state).await;
         let has_held = pause.end().await;
         let moment = Moment::of(read?.1, began);
         if !has_held {
             return Err(Failure::passing("the containers went on before their changes were read"));
         }
-        self.check_writers(&writers).await.map(|()| moment)
+        self.check_writers(&writers).await?;
+        self.reading.read(Pace { hurries: false, deadline: None }).await.map(|_| moment)
     }
 
     async fn while_stopped(&mut self) -> Result<Moment, Failure> {
@@ -277,7 +403,8 @@ impl<'a> Capture<'a> {
         let is_move = attempt.job.task == Task::Move;
         let stopped = attempt.stop_runs(is_move).await?;
         let paused = self.writers().await?;
-        self.round(Round::AtRest { mapped: BTreeSet::new() }, None).await?;
+        self.begin(Round::AtRest { mapped: BTreeSet::new() }).await?;
+        self.reading.read(Pace { hurries: true, deadline: None }).await?;
         let info = attempt.reread(true).await?;
         self.check_writers(&paused).await?;
         if is_move {
@@ -288,20 +415,37 @@ impl<'a> Capture<'a> {
     }
 
     /// Returns once the holders have the whole point.
-    async fn finish(mut self, moment: &Moment) -> Result<Point, Failure> {
+    async fn finish(
+        mut self,
+        moment: &Moment,
+        mut reason: PointReason,
+        scope: Scope,
+    ) -> Result<Point, Failure> {
         let (attempt, Moment { info, unix_ms, paused, .. }) = (self.attempt, moment);
         let (session, values) = (info.session.name.clone(), info.values.clone());
         let payload = Payload { session, unix_ms: *unix_ms, values, runs: attempt.saved_runs(info).await? };
-        let payload = codec::encode(&payload).map_err(Failure::lasting)?;
-        let scanner = self.scanner.take().ok_or_else(|| Failure::passing("the point was interrupted"))?;
-        let (root, stored, mut packs) = blocking(move || scanner.finish(payload)).await?;
+        let (mut bytes, mut has_images) = (codec::encode(&payload).map_err(Failure::lasting)?, false);
+        if attempt.points.router.knows(FormatLevel::V0_21) {
+            let entry = attempt.entry(info).await?;
+            if let (PointReason::Deploy(revision), Some(project)) = (&mut reason, &entry.project) {
+                // The next deploy may have begun.
+                *revision = if project.phase.is_rolling() { 0 } else { project.revision };
+            }
+            let application =
+                attempt.points.save_blobs(&mut self.reading, (entry, &payload.runs), scope).await?;
+            let is_whole = application.lacks.is_empty();
+            has_images =
+                scope == Scope::FilesAndImages && reason.has_data() || scope != Scope::Files && is_whole;
+            bytes.extend(codec::encode(&application).map_err(Failure::lasting)?);
+        }
+        let (scanner, mut uploader) = self.reading.into_parts()?;
+        let (root, stored, mut packs) = blocking(move || scanner.finish(bytes)).await?;
         super::validate::check_quota(&info.session, root.bytes())?;
         let root_info = stored.info;
         packs.push(stored);
-        self.uploader.send(packs, AHEAD).await?;
-        let new_bytes =
-            self.uploader.sent_bytes + attempt.job.draft.as_ref().map_or(0, |draft| draft.new_bytes);
-        let holders = attempt.complete(self.uploader, root.packs.values().copied(), root_info).await?;
+        uploader.send(packs, AHEAD).await?;
+        let new_bytes = uploader.sent_bytes + attempt.job.draft.as_ref().map_or(0, |draft| draft.new_bytes);
+        let holders = attempt.complete(uploader, root.packs.values().copied(), root_info).await?;
         Ok(Point {
             id: PointId(attempt.job.id),
             taken: info.now,
@@ -312,9 +456,10 @@ impl<'a> Capture<'a> {
             new_bytes,
             paused_ms: u32::try_from(paused.as_millis()).unwrap_or(u32::MAX),
             holders: holders.into_iter().map(|node| attempt.holder(node, self.base)).collect(),
+            has_images: has_images.into(),
             is_pinned: false,
             is_damaged: false,
-            reason: PointReason::Manual,
+            reason,
             label: None,
         })
     }

@@ -23,10 +23,10 @@ struct Memory {
     earlier_jobs: Option<BTreeSet<JobId>>,
 }
 
-/// The points of a session, and those that its job reads.
+/// The points of a session, those that its job reads, and those that are not listed.
 fn all_points(info: &SessionInfo) -> impl Iterator<Item = &Point> {
     let of_job = info.session.job.iter().flat_map(|job| job.source.iter().chain(&job.draft));
-    info.session.points.iter().chain(of_job)
+    info.session.points.iter().chain(of_job).chain(info.session.backup.unlisted())
 }
 
 impl Points {

@@ -14,8 +14,8 @@ use longshore_model::sessions::*;
 
 use super::Points;
 use super::failure::Failure;
-use super::gaps::in_words;
 use super::runner::Attempt;
+use super::uncovered::in_words;
 
 /// Pause after a failover has failed, or was cancelled.
 const RETRY_MS: u64 = 15_000;
@@ -71,7 +71,7 @@ impl Points {
         if are_stopped || failed.iter().any(|last| now.0 < last.ended.0 + RETRY_MS) {
             return None;
         }
-        let targets = self.targets(&runs, Some(point), Some(home)).ok()?;
+        let targets = self.targets_of(session, &runs, Some(point), Some(home)).ok()?;
         // The node that has not failed at it, or else the longest ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
         let target = Some(targets.into_iter().min_by_key(last_try)?);
@@ -104,7 +104,7 @@ impl Attempt {
         let (Task::AutoFailover { epoch }, Some(home)) = (&self.job.task, self.job.home) else {
             return Err(Failure::lasting("the job has no lease to wait for"));
         };
-        self.begin(format!("waiting until the lease of {} has ended", self.points.name(home)), 0);
+        self.progress.begin(format!("waiting until the lease of {} has ended", self.points.name(home)), 0);
         let group = &self.points.core.group;
         loop {
             let seen = group.version();

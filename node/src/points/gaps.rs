@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bincode::Decode;
 use futures_util::future::join_all;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
@@ -11,26 +12,20 @@ use longshore_model::control::LeaseState;
 use longshore_model::operations::{Kept, SessionId};
 use longshore_model::sessions::PointReason;
 use longshore_model::sessions::SessionInfo;
-use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Task};
+use longshore_model::sessions::{
+    Consistency, FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Task,
+};
 
 use super::Points;
+use super::calls::Call;
+use super::chores::CopyFact;
 pub(crate) use super::uncovered::Gap;
-use super::uncovered::uncovered;
+use super::uncovered::{in_words, uncovered};
 
 /// How long `status` waits for other nodes.
 const ASK_TIMEOUT: Duration = Duration::from_millis(300);
 /// Most gaps that a node tells.
 const GAPS_MAX: usize = 1_000;
-
-/// A duration in its largest unit that is at least 2.
-pub(super) fn in_words(ms: u64) -> String {
-    match ms / 1_000 {
-        s @ ..120 => format!("{s} s"),
-        s @ ..7_200 => format!("{} min", s / 60),
-        s @ ..172_800 => format!("{} h", s / 3_600),
-        s => format!("{} days", s / 86_400),
-    }
-}
 
 pub(super) fn mib(bytes: u64) -> String {
     format!("{} MiB", bytes.div_ceil(1 << 20))
@@ -134,6 +129,14 @@ impl Points {
                 false,
             );
         };
+        let clones_slowly = u64::from(newest.paused_ms) * 2 > session.backup.settings.pause_ms;
+        if policy.consistency == Consistency::Clone && clones_slowly {
+            let what = format!(
+                "cloning its files took {} ms, over half of the longest pause; defragment them, with xfs_fsr or `btrfs filesystem defragment`",
+                newest.paused_ms
+            );
+            return gap(what, format!("longshore point create {name}"), false);
+        }
         let others: Vec<NodeId> = newest.complete().filter(|node| self.responds(*node)).collect();
         match others[..] {
             [] => gap(
@@ -227,6 +230,13 @@ impl Points {
                         .filter_map(|(name, runs)| self.gap(name, state.sessions().get(name), runs, now)),
                 );
                 gaps.extend(state.projects().all().flat_map(uncovered));
+                for session in state.sessions().all() {
+                    gaps.extend(self.offsite_gap(
+                        session,
+                        state.projects().get(&session.name).is_some(),
+                        now,
+                    ));
+                }
             });
         }
         gaps.sort_by_key(|gap| !gap.is_failure);
@@ -237,7 +247,7 @@ impl Points {
     /// Those in groups with a replica on this node, and in groups of which no replica responds.
     pub(crate) fn gaps_here(&self) -> Vec<Gap> {
         let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
-        let mut gaps = self.gaps_of(&groups.unwrap_or_default());
+        let mut gaps = [self.gaps_of(&groups.unwrap_or_default()), self.snapshot_gaps()].concat();
         for entry in self.catalogued(|group| {
             self.router.has_lost_quorum(group) && self.router.living_replicas(group).is_empty()
         }) {
@@ -247,10 +257,27 @@ impl Points {
         gaps
     }
 
-    /// Those in the other groups. Leaves out groups whose leader does not answer at once.
+    /// Those in the other groups.
     pub(crate) async fn gaps_afar(self: &Arc<Self>) -> Vec<Gap> {
+        self.ask_far_groups(FormatLevel::V0_10, |groups| Call::Gaps { groups }).await
+    }
+
+    /// The sessions of all groups that should have a copy outside the fleet.
+    pub(crate) async fn copies(self: &Arc<Self>) -> Vec<CopyFact> {
+        let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
+        let mut all = self.copies_of(&groups.unwrap_or_default());
+        all.extend(self.ask_far_groups(FormatLevel::V0_21, |groups| Call::Copies { groups }).await);
+        all
+    }
+
+    /// Asks about the groups without a replica here. Leaves out those that do not answer at once.
+    async fn ask_far_groups<T: Decode<()>>(
+        self: &Arc<Self>,
+        since: FormatLevel,
+        call: fn(Vec<GroupId>) -> Call,
+    ) -> Vec<T> {
         let mut by_node: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-        let groups = self.router.groups().ok().filter(|_| self.router.knows(FormatLevel::V0_10));
+        let groups = self.router.groups().ok().filter(|_| self.router.knows(since));
         for group in groups.iter().flat_map(|groups| groups.groups()) {
             if let (None, Some(node)) =
                 (self.router.serving_replica(group), self.router.living_replicas(group).first())
@@ -258,9 +285,7 @@ impl Points {
                 by_node.entry(*node).or_default().push(group);
             }
         }
-        let asked = by_node
-            .into_iter()
-            .map(|(node, groups)| Runtime::timeout(ASK_TIMEOUT, self.gaps_at(node, groups)));
-        join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
+        let ask = |(node, groups)| Runtime::timeout(ASK_TIMEOUT, self.ask::<Vec<T>>(node, call(groups)));
+        join_all(by_node.into_iter().map(ask)).await.into_iter().flatten().flatten().flatten().collect()
     }
 }

@@ -5,23 +5,30 @@
 //! - [`runner`] does this node's steps of jobs: [`capture`], [`validate`] and [`restore`].
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
+//! - [`chores`] copy points to a target, and [`warm`] applies them to a standby's volumes.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
 //! Must never: write into a volume that a container has used, or delete a pack unless all groups
 //! have answered.
 
+mod blobs;
+mod browsing;
 mod calls;
 mod capture;
 mod catalog;
+mod chores;
 mod collector;
 mod failover;
 mod failure;
+mod filling;
 mod gaps;
 mod holders;
 mod keeper;
 mod loss;
 mod payload;
 mod peers;
+mod progress;
+mod reading;
 #[cfg(test)]
 mod recorded_tests;
 mod restore;
@@ -34,6 +41,7 @@ mod targets;
 mod transfer;
 mod uncovered;
 mod validate;
+mod warm;
 mod way_back;
 
 use std::collections::BTreeMap;
@@ -52,6 +60,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::Duty;
 pub(crate) use catalog::CatalogPublisher;
+pub(crate) use chores::test_session;
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use payload::copy_name;
@@ -61,14 +70,18 @@ pub(crate) use validate::Restoration;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};
 use crate::containers::leases::Leases;
 use crate::core::Core;
+use crate::core::turns::Turns;
 use crate::docker::ContainerEngine;
 use crate::fleet::ring::PartitionRouter;
+use crate::offsite::Offsite;
 use crate::ports::{PointTimings, VolumeHost};
 
 /// Scheduled points that a node takes at the same time.
 const SCHEDULED_AT_ONCE: usize = 2;
 /// Automatic failovers for which a node fills volumes at the same time.
 const FAILOVERS_AT_ONCE: usize = 4;
+/// Sessions whose points a node uploads or drills at the same time.
+const CHORES_AT_ONCE: usize = 2;
 /// Requests for pieces of packs that a node has under way. The transport allows 64 to one peer, and
 /// snapshots share them.
 const PIECES_AT_ONCE: usize = 16;
@@ -82,6 +95,7 @@ pub(crate) struct PointsOptions {
     pub(crate) volumes: Option<Arc<dyn VolumeHost>>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) offsite: Offsite,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) floor: MinFreeSpace,
     pub(crate) timings: PointTimings,
@@ -97,6 +111,7 @@ pub(crate) struct Points {
     volumes: Option<Arc<dyn VolumeHost>>,
     leases: Arc<Leases>,
     lifecycle: Arc<Lifecycle>,
+    offsite: Offsite,
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
@@ -105,6 +120,9 @@ pub(crate) struct Points {
     scheduled: Semaphore,
     failing_over: Semaphore,
     pieces: Semaphore,
+    chores: Semaphore,
+    /// By session: held while its warm volumes are written or taken.
+    warming: Turns,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
     sightings: Mutex<loss::Sightings>,
@@ -123,6 +141,7 @@ impl Points {
             volumes,
             leases,
             lifecycle,
+            offsite,
             disk,
             floor,
             timings,
@@ -136,6 +155,7 @@ impl Points {
             volumes,
             leases,
             lifecycle,
+            offsite,
             timings,
             stop,
             catalog: catalog::Catalog::new(Arc::clone(&disk)),
@@ -145,9 +165,15 @@ impl Points {
             scheduled: Semaphore::new(SCHEDULED_AT_ONCE),
             failing_over: Semaphore::new(FAILOVERS_AT_ONCE),
             pieces: Semaphore::new(PIECES_AT_ONCE),
+            chores: Semaphore::new(CHORES_AT_ONCE),
+            warming: Turns::default(),
             checking: Default::default(),
             sightings: Mutex::default(),
         })
+    }
+
+    pub(crate) fn offsite(&self) -> &Offsite {
+        &self.offsite
     }
 
     /// For new points. Every node and every snapshot has the data keys.

@@ -4,11 +4,15 @@ use bincode::{Decode, Encode};
 use longshore_model::added::Added;
 use longshore_model::codec;
 use longshore_model::container::{MountSource, NAME_BYTES_MAX, SESSION_LABEL};
+use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::partition::CatalogEntry;
 use longshore_model::sessions::{SessionInfo, Task, Values, rename_volume};
 use longshore_volumes::Root;
 
 use super::failure::Failure;
+use crate::containers::layers::SavedImage;
 use crate::docker::LocalImage;
 
 /// Options of `docker run` that a copy must not share with its original; and those that need a
@@ -29,6 +33,14 @@ pub(super) struct SavedRun {
 }
 
 impl SavedRun {
+    /// The name under which the fleet stores the image that its container had.
+    pub(super) fn stored_image(&self) -> (ImageReference, Option<ImageOrigin>) {
+        let (image, origin) = self.plan.spec.container.stored_image();
+        let digest = self.digest.as_ref().or(self.image_id.as_ref()).filter(|_| origin.is_none());
+        let exact = digest.and_then(|digest| image.with_digest(digest).ok());
+        exact.map_or((image, origin), |exact| (exact, Some(ImageOrigin::Pulled)))
+    }
+
     /// Whether its container had this image, or had none.
     pub(super) fn has_image(&self, image: &LocalImage) -> bool {
         let has_content = self.image_content.is_some() && *self.image_content == image.content;
@@ -45,10 +57,39 @@ pub(super) struct Payload {
     pub(super) runs: Vec<SavedRun>,
 }
 
+/// What a fleet that has lost an application needs besides its volumes. It follows the [`Payload`],
+/// since release 0.21.0.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Application {
+    /// Without points. The services have their secrets, encrypted.
+    pub(super) entry: CatalogEntry,
+    /// Those whose blobs are in the hidden volume.
+    pub(super) images: Vec<SavedImage>,
+    /// The files and images that no node had, in words.
+    pub(super) lacks: Vec<String>,
+}
+
+fn newer<E>(_: E) -> Failure {
+    Failure::lasting("the point is from a newer version of longshore")
+}
+
+impl Application {
+    pub(super) fn of(root: &Root) -> Result<Option<Self>, Failure> {
+        let (_, used) =
+            codec::decode_first::<Payload>(&root.payload, codec::ENCODED_BYTES_MAX).map_err(newer)?;
+        Some(&root.payload[used..])
+            .filter(|rest| !rest.is_empty())
+            .map(codec::decode)
+            .transpose()
+            .map_err(newer)
+    }
+}
+
 impl Payload {
     pub(super) fn of(root: &Root) -> Result<Self, Failure> {
-        codec::decode(&root.payload)
-            .map_err(|_| Failure::lasting("the point is from a newer version of longshore"))
+        codec::decode_first(&root.payload, codec::ENCODED_BYTES_MAX)
+            .map(|(payload, _)| payload)
+            .map_err(newer)
     }
 
     /// What a restore would discard besides the content of volumes, in words.
@@ -150,7 +191,13 @@ mod tests {
 
     #[test]
     fn image_with_another_id_counts_if_it_has_the_same_content() {
-        let image = |content| LocalImage { id: "other".into(), digest: None, size_bytes: 1, content };
+        let image = |content| LocalImage {
+            id: "other".into(),
+            digest: None,
+            size_bytes: 1,
+            content,
+            diff_ids: vec![],
+        };
         let mut run = payload().runs.remove(0);
         assert!(!run.has_image(&image(None)));
         run.image_content = Some([1; 32]).into();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bincode::Decode;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use longshore_core::{Blob, GroupId, NodeId, Runtime};
+use longshore_core::{Blob, NodeId, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::JobId;
 use longshore_raft::transport::{Lane, TransportError};
@@ -16,7 +16,6 @@ use super::Points;
 use super::calls::{Call, Digest, Duty, PIECE_BYTES};
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
-use super::gaps::Gap;
 use super::validate::Restoration;
 use crate::wire::{self, Answer, Responder};
 
@@ -49,16 +48,18 @@ pub(super) struct NotCopied {
 
 impl Points {
     /// Asks any node, also this one. Failures begin with its name.
-    async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
+    pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let (lane, timeout) = match call {
             Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
             Call::Cover(_) | Call::Catalog { .. } => (Lane::Control, READ_TIMEOUT),
             Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
                 (Lane::Control, LONG_TIMEOUT)
             }
-            Call::HasOffered(_) | Call::Look { .. } | Call::Room | Call::Gaps { .. } => {
-                (Lane::Control, SHORT_TIMEOUT)
-            }
+            Call::HasOffered(_)
+            | Call::Look { .. }
+            | Call::Room
+            | Call::Gaps { .. }
+            | Call::Copies { .. } => (Lane::Control, SHORT_TIMEOUT),
         };
         let has_died = async {
             while self.core.is_alive(node) && self.is_member(node) {
@@ -116,14 +117,6 @@ impl Points {
         restoration: Restoration,
     ) -> Result<(), Failure> {
         self.ask(node, Call::Validate(Box::new(restoration))).await
-    }
-
-    pub(super) async fn gaps_at(
-        self: &Arc<Self>,
-        node: NodeId,
-        groups: Vec<GroupId>,
-    ) -> Result<Vec<Gap>, Failure> {
-        self.ask(node, Call::Gaps { groups }).await
     }
 
     pub(super) async fn tell_news(
@@ -184,6 +177,7 @@ impl Points {
                 Call::HasOffered(generation) => {
                     wire::encode_reply(&Ok::<_, Failure>(self.has_offered(generation).await))
                 }
+                Call::Copies { groups } => wire::encode_reply(&Ok::<_, Failure>(self.copies_of(&groups))),
                 Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
             }
         })

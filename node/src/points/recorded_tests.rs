@@ -3,6 +3,7 @@
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::container::ContainerSpec;
+use longshore_model::layers::{Blob, ImageKey, ImageOrigin, ImageSource, Platform};
 use longshore_model::operations::{RunPlan, RunSpec, Upkeep};
 use longshore_model::partition::CatalogEntry;
 use longshore_model::sessions::{PointId, Session, Task};
@@ -10,8 +11,10 @@ use longshore_volumes::PackInfo;
 
 use super::calls::Call;
 use super::catalog::{CatalogNews, Copy};
-use super::payload::{Payload, SavedRun};
+use super::chores::CopyFact;
+use super::payload::{Application, Payload, SavedRun};
 use super::{Duty, Failure, Gap, Restoration};
+use crate::containers::layers::SavedImage;
 use crate::recorded::{Records, each};
 use crate::wire;
 
@@ -30,6 +33,18 @@ pub(super) fn payload() -> Payload {
     }
 }
 
+fn application(entry: CatalogEntry) -> Application {
+    let blob = |byte| Blob { digest: [byte; 32], bytes: 516 };
+    let image = SavedImage {
+        key: ImageKey::of(&"shop-web:1".parse().unwrap()),
+        platform: Platform::new("arm64"),
+        source: ImageSource { origin: ImageOrigin::Built, tag: None, node: NodeId(517), unix_ms: 518 },
+        listing: blob(1),
+        layers: vec![blob(2)],
+    };
+    Application { entry, images: vec![image], lacks: vec!["files".into()] }
+}
+
 #[test]
 fn formats_of_points_match_the_records() {
     let mut records = Records::beside(file!());
@@ -42,7 +57,8 @@ fn formats_of_points_match_the_records() {
     let archives = [(PointId(job), [[6; 32]].into())].into();
     let copy = Copy { node: NodeId(510), generation: 511, entry: entry.clone(), pending: None, archives };
     records.check_stored(vec![("catalog.copy", copy)]);
-    records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry))]);
+    records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry.clone()))]);
+    records.check_stored(vec![("application", application(entry))]);
     let calls = each![
         ("catalog", Call::Catalog { generation: 512, news: Box::new(only) }),
         ("has-offered", Call::HasOffered(513)),
@@ -54,10 +70,19 @@ fn formats_of_points_match_the_records() {
         ("copy", Call::Copy { job, pack, from: vec![NodeId(507)] }),
         ("validate", Call::Validate(Box::new(restoration))),
         ("gaps", Call::Gaps { groups: vec![GroupId(8)] }),
+        ("copies", Call::Copies { groups: vec![GroupId(8)] }),
         ("check", Call::Check(longshore_volumes::PackInfo { digest: [9; 32], bytes: 10 })),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
-    records.check_standard(vec![("duty-cover", Duty::Cover)]);
+    records.check_standard(vec![
+        ("duty-cover", Duty::Cover),
+        ("duty-chore", Duty::Chore),
+        ("duty-warm", Duty::Warm),
+    ]);
+    records.check_standard(vec![(
+        "copy-fact",
+        CopyFact { session: "shop".into(), age_ms: Some(514), proved_ago_ms: Some(515) },
+    )]);
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
     let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::passing("why")))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);

@@ -1,25 +1,22 @@
 //! The steps on the target of a restore or a move: fill new volumes, switch, and verify.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::{Instant, Runtime};
 use longshore_model::operations::{CopyState, Kept};
 use longshore_model::sessions::*;
-use longshore_volumes::{Filler, Piece, Tree, VolumeFiles};
 
-use super::failure::{Failure, blocking};
+use super::failure::Failure;
+use super::filling::fill_volume;
 use super::payload::Payload;
 use super::runner::Attempt;
-use super::source::Source;
 use super::validate::Restoration;
+use super::warm::Trees;
+use crate::containers::layers::Sharing;
 use crate::docker::ContainerState;
 use crate::ports::VolumeError;
 
-/// Batches that are fetched, decrypted and written at the same time.
-const BATCHES_AT_ONCE: usize = 3;
 /// Most bytes of the state in one command.
 const VALUES_BYTES_MAX: usize = 256 << 10;
 /// Time in which restored containers must be up and healthy.
@@ -30,10 +27,6 @@ const STEADY_AFTER: Duration = Duration::from_secs(2);
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 const HEALTH_POLL: Duration = Duration::from_millis(200);
 
-fn bytes_of(pieces: &[Piece]) -> u64 {
-    pieces.iter().map(|piece| u64::from(piece.extent.chunk.len)).sum()
-}
-
 impl Attempt {
     /// The point that the present step reads.
     pub(super) fn source_point(&self) -> Result<&Point, Failure> {
@@ -42,29 +35,37 @@ impl Attempt {
     }
 
     pub(super) async fn validate(&self) -> Result<Report, Failure> {
-        self.begin("checking the point, and pulling its images", 0);
+        self.progress.begin("checking the point, and pulling its images", 0);
         let (session, task) = (self.info.session.name.clone(), self.job.task.clone());
         let restoration = Restoration { session, task, point: self.source_point().ok().cloned() };
         self.points.validate(&restoration, true).await.map(|()| Report::Done)
     }
 
-    /// Writes the point into new volumes, or its differences into those that have the draft.
+    /// Writes the point into new volumes, or its differences into those that have the draft or are
+    /// warm.
     pub(super) async fn fill(&self) -> Result<Report, Failure> {
-        let ((host, _), is_new) = (self.points.host()?, self.job.step == Step::Fill);
-        longshore_core::mutant!("move-without-the-last-changes" => if !is_new { return Ok(Report::Done) });
+        let ((host, _), is_first) = (self.points.host()?, self.job.step == Step::Fill);
+        longshore_core::mutant!("move-without-the-last-changes" => if !is_first { return Ok(Report::Done) });
         let source = self.points.source(self.source_point()?).await?;
-        let names: Vec<String> = source.root.volumes.iter().map(|volume| volume.name.clone()).collect();
-        let (mut staged, mut present) = (self.job.staged.clone(), BTreeMap::new());
-        if let Some(draft) = self.job.draft.as_ref().filter(|_| !is_new) {
-            let draft = self.points.source(draft).await?;
-            present.extend(
-                draft.root.volumes.iter().map(|volume| volume.name.clone()).zip(draft.trees().await?),
-            );
-        } else if let SessionReply::Staged(volumes) = self.report(Report::Stage(names.clone())).await? {
-            staged = volumes;
-        }
-        for (name, tree) in names.iter().zip(source.trees().await?) {
-            let volume = staged.get(name).ok_or(SessionError::Changed)?;
+        let names: Vec<String> =
+            source.root.data_volumes().iter().map(|volume| volume.name.clone()).collect();
+        let (staged, mut present) = match self.job.draft.as_ref().filter(|_| !is_first) {
+            Some(draft) => {
+                let trees = self.points.source(draft).await?.data_trees().await?;
+                (self.job.staged.clone(), Some(Trees::from_iter(trees)))
+            }
+            None if let Some((volumes, trees)) = Box::pin(self.take_warm(&names)).await => {
+                (volumes, Some(trees))
+            }
+            None => match self.report(Report::Stage(names)).await? {
+                SessionReply::Staged(volumes) => (volumes, None),
+                _ => return Err(SessionError::Changed.into()),
+            },
+        };
+        let is_new = present.is_none();
+        longshore_core::mutant!("skip-the-warm-difference" => if is_first && !is_new { return Ok(Report::Done) });
+        for (name, tree) in source.data_trees().await? {
+            let volume = staged.get(&name).ok_or(SessionError::Changed)?;
             let files = if is_new {
                 host.create(volume, self.info.session.name.as_str()).await?
             } else {
@@ -72,56 +73,12 @@ impl Attempt {
             };
             // Reading it saves the network, but is slower than decrypting local packs.
             let is_holder = self.source_point()?.holder(self.points.core.me).is_some();
-            let former = self.info.session.volumes.get(name).unwrap_or(name);
+            let former = self.info.session.volumes.get(&name).unwrap_or(&name);
             let former = if is_new && !is_holder { host.open(former).await.ok() } else { None };
-            let present = present.remove(name).unwrap_or_default();
-            self.fill_volume(&source, name, (files, former), (present, tree)).await?;
+            let present = present.as_mut().and_then(|all| all.remove(&name)).unwrap_or_default();
+            fill_volume((&source, &self.progress), &name, (files, former), (present, tree)).await?;
         }
         Ok(Report::Done)
-    }
-
-    /// `former`: a volume on this node that may have many of the chunks.
-    async fn fill_volume(
-        &self,
-        source: &Source,
-        name: &str,
-        (files, former): (Arc<dyn VolumeFiles>, Option<Arc<dyn VolumeFiles>>),
-        (present, tree): (Tree, Tree),
-    ) -> Result<(), Failure> {
-        self.begin(format!("creating the files of {name}"), 0);
-        let keys = source.keys.clone();
-        let filler = Arc::new(blocking(move || Filler::new(keys, files, &present, tree)).await?);
-        let batches = filler.batches();
-        let total_bytes = batches.iter().map(|batch| bytes_of(batch)).sum();
-        self.begin(format!("writing {name}"), total_bytes);
-        let write = |mut batch: Vec<Piece>| {
-            let (filler, former, bytes) = (Arc::clone(&filler), former.clone(), bytes_of(&batch));
-            async move {
-                if let Some(former) = former {
-                    let filler = Arc::clone(&filler);
-                    batch = blocking(move || filler.copy_from(&*former, &batch)).await?;
-                }
-                let contents = source.read(batch.iter().map(|piece| piece.extent.chunk).collect()).await?;
-                blocking(move || filler.write(&batch, &contents)).await?;
-                self.advance(|progress| progress.done_bytes += bytes);
-                Ok::<(), Failure>(())
-            }
-        };
-        stream::iter(batches.clone())
-            .map(write)
-            .buffer_unordered(BATCHES_AT_ONCE)
-            .try_collect::<()>()
-            .await?;
-        self.begin(format!("syncing {name}"), 0);
-        let finishing = Arc::clone(&filler);
-        blocking(move || finishing.finish()).await?;
-        self.begin(format!("reading {name} back from the disk"), total_bytes);
-        let verify = |batch: Vec<Piece>| {
-            let filler = Arc::clone(&filler);
-            self.advance(|progress| progress.done_bytes += bytes_of(&batch));
-            blocking(move || filler.verify(&batch))
-        };
-        stream::iter(batches).map(verify).buffer_unordered(BATCHES_AT_ONCE).try_collect().await
     }
 
     pub(super) async fn switch(&self) -> Result<Report, Failure> {
@@ -131,8 +88,8 @@ impl Attempt {
         let source = self.points.source(self.source_point()?).await?;
         let (payload, mut plans) = (Payload::of(&source.root)?, Vec::new());
         for mut run in payload.runs_for(&self.job.task, &self.info.session.name) {
-            run.plan.spec.container.image = self.points.image_for(&run, true).await?;
-            for volume in &source.root.volumes {
+            run.plan.spec.container.image = self.points.image_for(&run, Some(Sharing::Alone)).await?;
+            for volume in source.root.data_volumes() {
                 let staged = self.job.staged.get(&volume.name).ok_or(SessionError::Changed)?;
                 rename_volume(&mut run.plan.spec.container, &volume.name, staged);
                 if volume.files == 0 {
@@ -188,7 +145,7 @@ impl Attempt {
                 }
                 break Some(error);
             }
-            self.begin(format!("waiting: {why}"), 0);
+            self.progress.begin(format!("waiting: {why}"), 0);
             Runtime::sleep(HEALTH_POLL).await;
         };
         if error.is_none() && self.job.task != Task::Test {

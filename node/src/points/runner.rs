@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{Instant, Runtime};
+use longshore_core::Runtime;
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::*;
-use parking_lot::Mutex;
 
 use super::Points;
 use super::calls::Duty;
 use super::failure::Failure;
+use super::progress::Progress;
 
 /// How often progress is reported. The reply tells whether the job has gone on without this node.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,8 +26,7 @@ pub(super) struct Attempt {
     /// The session after the claim.
     pub(super) info: SessionInfo,
     pub(super) job: Job,
-    /// With the time at which its present activity began.
-    progress: Mutex<(JobProgress, Instant)>,
+    pub(super) progress: Progress,
 }
 
 impl Points {
@@ -45,6 +44,8 @@ impl Points {
                         Duty::Job => Box::pin(this.do_steps(&key.0)).await,
                         Duty::Keep => Box::pin(this.keep(&key.0)).await,
                         Duty::Supply => Box::pin(this.supply(&key.0)).await,
+                        Duty::Chore => Box::pin(this.do_chore(&key.0)).await,
+                        Duty::Warm => Box::pin(this.warm_up(&key.0)).await,
                         Duty::Cover => Box::pin(this.cover(&key.0)).await,
                     }
                 };
@@ -85,8 +86,7 @@ impl Points {
             let Some(info) = self.session(name, false).await? else { break };
             let is_ours = |job: &Job| claimed == SessionReply::Claimed { job: job.id, token: job.token };
             let Some(job) = info.session.job.clone().filter(is_ours) else { continue };
-            let progress = Mutex::new((JobProgress::default(), Instant::now()));
-            Attempt { points: Arc::clone(self), info, job, progress }.run().await?;
+            Attempt { points: Arc::clone(self), info, job, progress: Progress::new() }.run().await?;
             has_worked = true;
         }
         Ok(())
@@ -124,7 +124,8 @@ impl Attempt {
         match self.job.step {
             Step::Capture => self.capture().await,
             Step::Stop if self.job.task == Task::Move => self.capture().await,
-            Step::Spread => self.spread().await,
+            Step::Spread if let Task::Fetch(wanted) = &self.job.task => Box::pin(self.fetch(wanted)).await,
+            Step::Spread => self.spread(self.source_point()?).await,
             Step::Validate => self.validate().await,
             Step::Fill | Step::CatchUp => self.fill().await,
             Step::Stop => self.stop_runs(true).await.map(|_| Report::Done),
@@ -159,23 +160,10 @@ impl Attempt {
     async fn until_outdated(&self) {
         loop {
             Runtime::sleep(REPORT_INTERVAL).await;
-            let (mut progress, since) = self.progress.lock().clone();
-            progress.bytes_per_s =
-                (progress.done_bytes as f64 / since.elapsed().as_secs_f64().max(0.1)) as u64;
-            if let Ok(Err(_)) = self.send(Report::Progress(progress)).await {
+            if let Ok(Err(_)) = self.send(Report::Progress(self.progress.report())).await {
                 return;
             }
         }
-    }
-
-    /// Begins an activity that goes through this many bytes.
-    pub(super) fn begin(&self, doing: impl Into<String>, total_bytes: u64) {
-        let progress = JobProgress { doing: doing.into(), total_bytes, ..JobProgress::default() };
-        *self.progress.lock() = (progress, Instant::now());
-    }
-
-    pub(super) fn advance(&self, change: impl FnOnce(&mut JobProgress)) {
-        change(&mut self.progress.lock().0);
     }
 
     /// The present record of the session.

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
-use longshore_core::{Instant, NodeId, Runtime};
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{CopyState, Kept, Operations, RunPlan, SessionId};
+use longshore_model::partition::PartitionState;
 use longshore_model::sessions::*;
 use parking_lot::Mutex;
 
@@ -31,6 +32,8 @@ const SILENT_MAX_WHILE_DOWN: Duration = Duration::from_secs(5);
 /// Longest pause after a point has failed, and the pause after a move for a drain has.
 const POINT_RETRY_MS: u64 = 300_000;
 const MOVE_RETRY_MS: u64 = 60_000;
+/// How long the packs of a point that has given up wait for the next attempt.
+const DRAFT_KEPT_MS: u64 = 24 * 3_600_000;
 /// Automatic failovers that copy at the same time in the fleet. Each group has its share of them,
 /// and one at least.
 const FAILOVERS_IN_FLEET: usize = 32;
@@ -66,7 +69,11 @@ impl Scheduler {
             Runtime::sleep(PASS_INTERVAL).await;
             self.points.note_sightings(&self.replicas);
             let mut led = self.replicas.led();
-            led.retain(|(_, replica)| replica.with_state(|state| state.sessions().all().next().is_some()));
+            let has_target = self.points.core.group.with_state(|state| !state.targets.all.is_empty());
+            let has_work = |state: &PartitionState| {
+                state.sessions().all().next().is_some() || has_target && state.projects().was_used()
+            };
+            led.retain(|(_, replica)| replica.with_state(has_work));
             if led.is_empty() {
                 self.silent.clear();
                 continue;
@@ -84,11 +91,44 @@ impl Scheduler {
                             None => self.due(session, state.operations(), &nodes, now),
                         });
                         let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
-                        self.propose(&session.name, change.into_iter().chain(kept).collect());
+                        let others = self.tend(session, state, now);
+                        self.propose(&session.name, change.into_iter().chain(kept).chain(others).collect());
+                    }
+                    for project in state
+                        .projects()
+                        .all()
+                        .filter(|it| has_target && state.sessions().get(&it.name).is_none())
+                    {
+                        self.propose(
+                            &project.name,
+                            self.tend(&Session::named(project.name.clone()), state, now),
+                        );
                     }
                 });
             }
         }
+    }
+
+    /// What is due besides jobs: chores, a warm standby, and the points of deploys.
+    fn tend(&self, session: &Session, state: &PartitionState, now: LogTime) -> Vec<SessionChange> {
+        let (points, backup) = (&self.points, &session.backup);
+        if !points.router.knows(FormatLevel::V0_21) {
+            return Vec::new();
+        }
+        let (runs, project) =
+            (Vec::from_iter(state.operations().stateful(&session.name)), state.projects().get(&session.name));
+        let is_away = |node| {
+            !points.is_member(node)
+                || self.silent.get(&node).is_some_and(|since| since.elapsed() > SILENT_MAX)
+        };
+        let is_stale = backup.draft.as_ref().is_some_and(|draft| now.0 > draft.taken.0 + DRAFT_KEPT_MS);
+        let changes = [
+            points.tend_chores((session, project.is_some()), is_away, now),
+            points.tend_deploys(session, (project, &runs), now),
+            points.tend_standby(session, &runs),
+            is_stale.then_some(SessionChange::Backup(BackupChange::DropDraft)),
+        ];
+        changes.into_iter().flatten().collect()
     }
 
     fn look_at_nodes(&mut self) -> Nodes {
@@ -180,7 +220,8 @@ impl Scheduler {
         }
         let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
         let may_retarget = job.can_retarget() && !runs.is_empty();
-        let targets = self.points.targets(&runs, job.draft.as_ref().or(job.source.as_ref()), job.home);
+        let targets =
+            self.points.targets_of(session, &runs, job.draft.as_ref().or(job.source.as_ref()), job.home);
         Some(match targets.ok().filter(|_| may_retarget).and_then(|targets| targets.first().copied()) {
             Some(node) => SessionChange::Retarget { job: job.id, node },
             None => SessionChange::Cancel {
@@ -203,9 +244,12 @@ impl Scheduler {
         }
         let policy = session.policy?;
         let stateful: Vec<&Kept> = operations.stateful(&session.name).collect();
-        let lacks_a_volume = session.newest().is_some_and(|it| session.uncovered(it, &stateful).is_some());
+        let needs_images =
+            |point: &Point| !*point.has_images && self.points.target_of(session, false).is_some();
+        let is_incomplete =
+            session.newest().is_some_and(|it| session.uncovered(it, &stateful).is_some() || needs_images(it));
         let is_due = session.last_attempt.as_ref().is_none_or(|last| {
-            lacks_a_volume && last.error.is_none()
+            is_incomplete && last.error.is_none()
                 || now.0
                     >= last.began.0
                         + if last.error.is_some() {
@@ -230,7 +274,7 @@ impl Scheduler {
         };
         let target = (nodes.draining.contains(&home) && !session.ended.iter().any(has_failed)).then(|| {
             let runs: Vec<RunPlan> = runs().map(RunPlan::of).collect();
-            self.points.targets(&runs, session.newest(), Some(home)).ok()?.first().copied()
+            self.points.targets_of(session, &runs, session.newest(), Some(home)).ok()?.first().copied()
         });
         let (target, label, consistency) = (target.flatten(), None, policy.consistency);
         let task = match target {

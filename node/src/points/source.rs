@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use longshore_core::NodeId;
 use longshore_core::detector::PeerState;
 use longshore_model::sessions::Point;
+use longshore_volumes::archive::TarPart;
 use longshore_volumes::{Chunk, Opener, PackInfo, PointKeys, Root, Tree};
 
 use super::Points;
@@ -139,6 +140,38 @@ impl Source {
             self.read(chunks.to_vec()).await?.into_iter().for_each(|chunk| bytes.extend(chunk));
         }
         blocking(move || Tree::decode_all(&bytes)).await
+    }
+
+    /// Those of the volumes with data, by name.
+    pub(super) async fn data_trees(&self) -> Result<Vec<(String, Tree)>, Failure> {
+        let (trees, _) = self.root.split_trees(self.trees().await?);
+        Ok(self.root.data_volumes().iter().map(|volume| volume.name.clone()).zip(trees).collect())
+    }
+
+    /// Some megabytes of a file or of a tar.
+    pub(super) async fn read_parts(&self, parts: Vec<TarPart>) -> Result<Bytes, Failure> {
+        let chunks = parts
+            .iter()
+            .filter_map(|part| if let TarPart::Chunk(chunk) = part { Some(*chunk) } else { None });
+        let mut contents = self.read(chunks.collect()).await?.into_iter();
+        let bytes = parts.into_iter().map(|part| match part {
+            TarPart::Bytes(bytes) => bytes,
+            TarPart::Chunk(_) => contents.next().unwrap_or_default(),
+        });
+        Ok(bytes.collect::<Vec<_>>().concat().into())
+    }
+
+    /// As [`Self::pack`], in one piece.
+    pub(super) async fn whole_pack(&self, pack: PackInfo) -> Result<Bytes, Failure> {
+        let store = Arc::clone(&self.points.store);
+        let read = move || {
+            let bytes = store.read(pack.digest, &[(0, pack.bytes)]).ok().flatten();
+            Ok::<_, Failure>(bytes.filter(|bytes| blake3::hash(bytes) == pack.digest))
+        };
+        match blocking(read).await? {
+            Some(bytes) => Ok(bytes),
+            None => Ok(self.pack(pack).await?.concat().into()),
+        }
     }
 
     /// A whole pack that matches its digest.

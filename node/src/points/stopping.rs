@@ -64,7 +64,7 @@ impl Attempt {
     /// `with_paused`: also those that a user has paused.
     pub(super) async fn stop_runs(&self, with_paused: bool) -> Result<Stopped, Failure> {
         let ((host, _), deadline) = (self.points.host()?, Instant::now() + BUSY_MAX);
-        self.begin("stopping the containers", 0);
+        self.progress.begin("stopping the containers", 0);
         while let Err(failure) = self.report(Report::Hold(true)).await {
             if !failure.may_pass || Instant::now() > deadline {
                 return Err(failure);

@@ -8,7 +8,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::membership::NodeRecord;
 use longshore_model::operations::RunPlan;
 use longshore_model::operations::placement::{Candidate, eligible};
-use longshore_model::sessions::Point;
+use longshore_model::sessions::{Point, Session};
 
 use super::Points;
 use crate::containers::operations::{candidate, unable};
@@ -25,6 +25,27 @@ impl Points {
         runs: &[RunPlan],
         point: Option<&Point>,
         avoid: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, String> {
+        self.ranked(runs, point, avoid, None)
+    }
+
+    /// The same, but the session's warm standby comes first among the holders.
+    pub(crate) fn targets_of(
+        &self,
+        session: &Session,
+        runs: &[RunPlan],
+        point: Option<&Point>,
+        avoid: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, String> {
+        self.ranked(runs, point, avoid, session.backup.warm.as_ref().map(|warm| warm.node))
+    }
+
+    fn ranked(
+        &self,
+        runs: &[RunPlan],
+        point: Option<&Point>,
+        avoid: Option<NodeId>,
+        warm: Option<NodeId>,
     ) -> Result<Vec<NodeId>, String> {
         let (mut candidates, zone): (Vec<Candidate>, _) = self.core.group.with_state(|state| {
             let describe = |node: &NodeRecord| {
@@ -57,6 +78,7 @@ impl Points {
             (
                 !candidate.has_memory(needed),
                 !holds,
+                Some(candidate.node) != warm,
                 Some(candidate.node) != standby,
                 zone.is_some() && candidate.zone == zone,
                 Reverse(candidate.load.map(|load| load.memory_free_bytes)),

@@ -16,14 +16,14 @@ use longshore_volumes::{Pack, PackInfo, PointError, ROOT_HEADER_BYTES, Root};
 
 use super::Points;
 use super::failure::{Failure, blocking};
-use super::payload::Payload;
+use super::payload::{Application, Payload};
 use super::source::Source;
 
 /// Parts of a tar that are read at a time, about 4 MiB; and such batches at the same time.
 const TAR_PARTS: usize = 256;
 const AHEAD: usize = 2;
 
-type Pieces = BoxStream<'static, Result<Bytes, Failure>>;
+pub(super) type Pieces = BoxStream<'static, Result<Bytes, Failure>>;
 
 /// A point whose packs are on this node.
 pub(crate) struct Imported {
@@ -58,15 +58,13 @@ impl Input {
     }
 }
 
-async fn tar_bytes(source: Arc<Source>, parts: Vec<TarPart>) -> Result<Bytes, Failure> {
-    let chunks =
-        parts.iter().filter_map(|part| if let TarPart::Chunk(chunk) = part { Some(*chunk) } else { None });
-    let mut contents = source.read(chunks.collect()).await?.into_iter();
-    let bytes = parts.into_iter().map(|part| match part {
-        TarPart::Bytes(bytes) => bytes,
-        TarPart::Chunk(_) => contents.next().unwrap_or_default(),
-    });
-    Ok(bytes.collect::<Vec<_>>().concat().into())
+/// The bytes of a file or of a tar.
+pub(super) fn pieces_of(source: Arc<Source>, parts: Box<dyn Iterator<Item = TarPart> + Send>) -> Pieces {
+    let read = move |parts| {
+        let source = Arc::clone(&source);
+        async move { source.read_parts(parts).await }
+    };
+    stream::iter(parts).chunks(TAR_PARTS).map(read).buffered(AHEAD).boxed()
 }
 
 impl Points {
@@ -82,15 +80,10 @@ impl Points {
             });
             return Ok(stream::iter([Ok(root)]).chain(packs.buffered(AHEAD).try_flatten()).boxed());
         }
-        let names: Vec<String> = source.root.volumes.iter().map(|volume| volume.name.clone()).collect();
-        let volumes = names.into_iter().zip(source.trees().await?);
-        let parts = volumes.flat_map(|(name, tree)| {
+        let parts = source.data_trees().await?.into_iter().flat_map(|(name, tree)| {
             tree.entries.into_iter().flat_map(move |entry| archive::parts(&name, &entry))
         });
-        let parts: Box<dyn Iterator<Item = TarPart> + Send> =
-            Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]));
-        let batches = stream::iter(parts).chunks(TAR_PARTS);
-        Ok(batches.map(move |parts| tar_bytes(Arc::clone(&source), parts)).buffered(AHEAD).boxed())
+        Ok(pieces_of(source, Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]))))
     }
 
     /// Checks an export, and stores its packs. If it is refused, they are deleted in time.
@@ -100,16 +93,22 @@ impl Points {
         let len = Root::stored_len(&keys, input.peek(ROOT_HEADER_BYTES).await?)?;
         let stored = Pack::of(input.take(len).await?.to_vec());
         let root = Root::open(&self.keys_of(&stored.bytes).await?, &stored.bytes)?;
-        let Payload { session, unix_ms, .. } = Payload::of(&root)?;
-        let packs: Vec<PackInfo> = root.packs.values().copied().collect();
-        let kept = self.store.expect(packs.iter().chain([&stored.info]).map(|pack| pack.digest).collect());
-        for pack in &packs {
+        let imported = self.expect_import(&root, stored.info)?;
+        for pack in root.packs.values() {
             self.store_imported(*pack, input.take(pack.bytes as usize).await?).await?;
         }
         if !input.peek(1).await?.is_empty() {
             return Err(PointError::Damaged("bytes follow its end").into());
         }
-        self.store_imported(stored.info, stored.bytes.into()).await?;
+        self.store_imported(stored.info, stored.bytes.into()).await.map(|()| imported)
+    }
+
+    /// This node keeps the packs of the point for as long as the result exists.
+    pub(super) fn expect_import(&self, root: &Root, stored: PackInfo) -> Result<Imported, Failure> {
+        let (Payload { session, unix_ms, runs, .. }, application) =
+            (Payload::of(root)?, Application::of(root)?);
+        let kept = self.store.expect(root.packs.values().chain([&stored]).map(|pack| pack.digest).collect());
+        let project = application.and_then(|it| it.entry.project).filter(|_| runs.is_empty());
         let point = Point {
             id: PointId(longshore_model::sessions::JobId {
                 index: 0,
@@ -119,9 +118,9 @@ impl Points {
             taken: LogTime(0),
             unix_ms,
             state_version: 0,
-            root: (stored.info.digest, stored.info.bytes),
+            root: (stored.digest, stored.bytes),
             bytes: root.bytes(),
-            new_bytes: packs.iter().map(|pack| u64::from(pack.bytes)).sum(),
+            new_bytes: root.packs.values().map(|pack| u64::from(pack.bytes)).sum(),
             paused_ms: 0,
             holders: vec![Holder {
                 node: self.core.me,
@@ -129,15 +128,16 @@ impl Points {
                 checked: LogTime(0),
                 repaired: 0,
             }],
+            has_images: project.is_some().into(),
             is_pinned: true,
             is_damaged: false,
-            reason: PointReason::Import,
+            reason: project.map_or(PointReason::Import, |it| PointReason::Deploy(it.revision)),
             label: None,
         };
         Ok(Imported { session, point, _kept: kept })
     }
 
-    async fn store_imported(&self, pack: PackInfo, bytes: Bytes) -> Result<(), Failure> {
+    pub(super) async fn store_imported(&self, pack: PackInfo, bytes: Bytes) -> Result<(), Failure> {
         let store = Arc::clone(&self.store);
         let is_intact = blocking(move || store.put(pack, &[bytes])).await?;
         is_intact.then_some(()).ok_or_else(|| PointError::Damaged("a pack was changed").into())

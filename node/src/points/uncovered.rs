@@ -14,6 +14,16 @@ pub(crate) struct Gap {
     pub(crate) is_failure: bool,
 }
 
+/// A duration in its largest unit that is at least 2.
+pub(super) fn in_words(ms: u64) -> String {
+    match ms / 1_000 {
+        s @ ..120 => format!("{s} s"),
+        s @ ..7_200 => format!("{} min", s / 60),
+        s @ ..172_800 => format!("{} h", s / 3_600),
+        s => format!("{} days", s / 86_400),
+    }
+}
+
 /// One gap for each kind of data of a service.
 pub(super) fn uncovered(project: &Project) -> Vec<Gap> {
     let mut gaps = Vec::new();
@@ -28,7 +38,7 @@ pub(super) fn uncovered(project: &Project) -> Vec<Gap> {
         add(
             paths.map(str::to_owned).collect(),
             " of its host",
-            "use a named volume or a relative path; or give the mount `x-longshore: {backup: false}`",
+            "give the mount `x-longshore: {backup: true}`, or `false` if it needs no backup",
         );
         let is_local = |spot: &&Spot| {
             let key = spot_of(name, spot);

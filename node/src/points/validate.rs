@@ -5,19 +5,23 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
-use longshore_model::sessions::{Point, Session, SessionInfo, Task};
+use longshore_model::partition::CatalogEntry;
+use longshore_model::sessions::{Point, Session, SessionInfo, Task, Values};
 
 use super::Points;
 use super::failure::Failure;
 use super::gaps::mib;
-use super::payload::{Payload, SavedRun};
+use super::payload::{Application, Payload, SavedRun};
+use super::progress::Progress;
 use super::stopping::check_strangers;
+use crate::containers::layers::{Pull, Sharing};
 use crate::core::credentials::allowed;
 use crate::docker::EngineError;
 
 /// What must stay free on the engine's disk, for the containers and their logs.
-const SPARE_BYTES: u64 = 64 << 20;
+pub(super) const SPARE_BYTES: u64 = 64 << 20;
 
 /// What a job is to bring to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -51,6 +55,15 @@ impl Points {
         Ok((payload.runs.into_iter().map(|run| run.plan).collect(), discards))
     }
 
+    /// The records and the state that a point has of its application. Older points have no records.
+    pub(crate) async fn application_in(
+        self: &Arc<Self>,
+        point: &Point,
+    ) -> Result<(Option<CatalogEntry>, Values), Failure> {
+        let root = &self.source(point).await?.root;
+        Ok((Application::of(root)?.map(|it| it.entry), Payload::of(root)?.values))
+    }
+
     /// `pulls`: gets the images that are missing.
     pub(super) async fn validate(
         self: &Arc<Self>,
@@ -73,6 +86,9 @@ impl Points {
         let source = self.source(point).await?;
         let (bytes, free) = (source.root.bytes(), host.free_bytes().await?);
         present.iter().try_for_each(|info| check_quota(&info.session, bytes))?;
+        let warm =
+            present.iter().flat_map(|info| &info.session.backup.warm).filter(|it| it.node == self.core.me);
+        let bytes = bytes.saturating_sub(warm.flat_map(|it| &it.at).map(|at| at.bytes).sum());
         if bytes + SPARE_BYTES > free {
             return Err(Failure::lasting(format!(
                 "the volumes need {}, and only {} are free",
@@ -83,7 +99,11 @@ impl Points {
         source.check_presence().await?;
         let runs = Payload::of(&source.root)?.runs_for(&restoration.task, &restoration.session);
         for run in &runs {
-            self.provide(run, pulls).await?;
+            // The fleet keeps only the files of recent deploys.
+            if self.lifecycle.hosting.provide_for_a_restore(&run.plan.spec.container, None).await.is_err() {
+                Box::pin(self.restore_blobs(&source, &Progress::new())).await?;
+            }
+            self.provide(run, pulls.then_some(Sharing::Alone)).await?;
         }
         let runs: Vec<RunPlan> = runs.into_iter().map(|run| run.plan).collect();
         self.check_names_and_ports(&runs, present.as_ref()).await
@@ -125,18 +145,26 @@ impl Points {
         Ok(())
     }
 
-    /// Fails unless this node has, or can get, the image and the files of a run.
-    pub(super) async fn provide(&self, run: &SavedRun, pulls: bool) -> Result<(), Failure> {
+    /// Fails unless this node has, or can get, the image and the files of a run. With `pulls` it
+    /// gets the image.
+    pub(super) async fn provide(&self, run: &SavedRun, pulls: Option<Sharing>) -> Result<(), Failure> {
         let spec =
             ContainerSpec { image: self.image_for(run, pulls).await?, ..run.plan.spec.container.clone() };
         Ok(self.lifecycle.hosting.provide_for_a_restore(&spec, pulls).await?)
     }
 
     /// A name under which this engine has, or can get, the image that the run's container had.
-    pub(super) async fn image_for(&self, run: &SavedRun, pulls: bool) -> Result<ImageReference, Failure> {
+    pub(super) async fn image_for(
+        &self,
+        run: &SavedRun,
+        pulls: Option<Sharing>,
+    ) -> Result<ImageReference, Failure> {
         let ((_, engine), named) = (self.host()?, &run.plan.spec.container.image);
-        if run.plan.spec.container.service.as_ref().is_some_and(|setup| setup.build.is_some()) {
-            // Its tag stands for its build, which this node can repeat.
+        let (layers, spec) = (self.lifecycle.hosting.layers(), &run.plan.spec.container);
+        let (stored, origin) = run.stored_image();
+        let is_stored = layers.can_load(&stored, spec.platform());
+        // The service itself names its build, or the image that its deploy has found.
+        if origin == Some(ImageOrigin::Built) || origin == Some(ImageOrigin::Found) && is_stored {
             return Ok(named.clone());
         }
         let local = engine.inspect_image(named).await?;
@@ -145,6 +173,7 @@ impl Points {
             _ if is_same || named.digest().is_some() => named.clone(),
             (Some(digest), _) => named.with_digest(digest).map_err(Failure::lasting)?,
             (None, None) => named.clone(),
+            (None, Some(_)) if is_stored => stored,
             (None, Some(id)) => {
                 let name = named.familiar();
                 return Err(Failure::lasting(format!(
@@ -156,13 +185,15 @@ impl Points {
             return Err(EngineError::Blocked { image: image.to_string(), reason }.into());
         }
         if engine.inspect_image(&image).await?.is_none() {
-            let mut engine = allowed(&self.core, engine, &image);
-            if let Some(platform) = run.plan.spec.container.more.option("platform") {
-                engine = engine.for_platform(platform.to_owned());
-            }
             match pulls {
-                true => drop(engine.pull(&image, Arc::new(|_| {})).await?),
-                false => drop(engine.digest_of(&image).await?),
+                Some(sharing) => {
+                    // The point may be older than what the tag stands for on this host.
+                    let pull =
+                        Pull { is_pinned: false, is_replacement: true, ..Pull::of(&image, spec, sharing) };
+                    layers.pull(pull, &(Arc::new(|_| {}) as _)).await?;
+                }
+                None if is_stored => {}
+                None => drop(allowed(&self.core, engine, &image).digest_of(&image).await?),
             }
         }
         Ok(image)

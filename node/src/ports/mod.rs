@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use longshore_api::listener::Listener;
 use longshore_api::server::Access;
+use longshore_offsite::{Credentials, Location, Objects, TargetError};
 use longshore_raft::transport::BoxFuture;
 use longshore_storage::Disk;
 use longshore_storage::log::Committer;
@@ -47,7 +48,7 @@ pub use projects::{HostResult, InUse, Place, ProjectHost, proxy};
 pub use projects_conformance::project_host_conforms;
 pub use secure_api::{OnRefused, SecureApi};
 pub use traces::{CollectorReply, TraceCollector};
-pub use volumes::{PAUSE_MAX, Pause, PointTimings, VolumeError, VolumeHost, VolumeResult};
+pub use volumes::{Pause, PointTimings, VolumeError, VolumeHost, VolumeResult};
 
 use crate::docker::ContainerEngine;
 
@@ -57,6 +58,10 @@ pub type StartedCommitter = BoxFuture<()>;
 
 /// Opens tables. It is called again if the tables turn out to be damaged. Blocks.
 pub type OpenTables = Arc<dyn Fn() -> TablesResult<(Arc<dyn Tables>, Opened)> + Send + Sync>;
+
+/// Returns the objects of a bucket or a folder. Sends no request.
+pub type ConnectTarget =
+    Arc<dyn Fn(&Location, Option<&Credentials>) -> Result<Arc<dyn Objects>, TargetError> + Send + Sync>;
 
 /// A listener of the API, and what its clients may do.
 pub struct ApiEndpoint {
@@ -102,6 +107,7 @@ pub struct Ports {
     pub collector: Option<Arc<dyn TraceCollector>>,
     pub git: Arc<dyn GitRemotes>,
     pub webhooks: Arc<dyn Webhooks>,
+    pub targets: ConnectTarget,
     pub certifier: Arc<dyn certificates::Certifier>,
     pub edge: Arc<dyn Edge>,
     /// None in production.

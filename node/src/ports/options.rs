@@ -32,6 +32,10 @@ pub struct NodeOptions {
     pub proxy: ProxyConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
+    /// Disk space for layers. `None`: a quarter of the disk.
+    pub image_bytes: Option<u64>,
+    /// Whether the node deletes unneeded images that it has brought to its engine.
+    pub prunes_images: bool,
     /// Raft timings of the control group.
     pub timings: Timings,
     /// Raft timings of groups with partitions.

@@ -9,9 +9,6 @@ use longshore_volumes::VolumeFiles;
 use super::leases::{GuardReport, LeaseOrder};
 use crate::docker::{BoxFuture, EngineError, VolumeUser};
 
-/// After this time, paused containers go on, whatever has become of the node.
-pub const PAUSE_MAX: Duration = Duration::from_secs(5);
-
 /// Why a volume cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum VolumeError {
@@ -49,9 +46,9 @@ pub trait VolumeHost: Send + Sync + 'static {
     fn free_bytes(&self) -> VolumeResult<'_, u64>;
     /// All containers with one of these volumes, also stopped ones, sorted by id.
     fn users<'a>(&'a self, volumes: &'a [String]) -> VolumeResult<'a, Vec<VolumeUser>>;
-    /// Pauses running containers for [`PAUSE_MAX`] at most. Those that are paused already stay so.
-    /// Without containers, it tells whether pausing is possible.
-    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>>;
+    /// Pauses running containers for `limit` at most, whatever becomes of the node. Those that are
+    /// paused already stay so. Without containers, it tells whether pausing is possible.
+    fn pause<'a>(&'a self, users: &'a [VolumeUser], limit: Duration) -> VolumeResult<'a, Box<dyn Pause>>;
     /// Tells the guard about the node's lease. `None`: no guard has answered.
     fn order(&self, order: LeaseOrder) -> BoxFuture<'_, Option<GuardReport>>;
 }

@@ -81,6 +81,9 @@ impl Projects {
             for name in replica
                 .with_state(|state| state.projects().all().map(|it| it.name.clone()).collect::<Vec<_>>())
             {
+                if core.group.with_state(|state| state.targets.holds(&name)) {
+                    continue;
+                }
                 names.insert(name.clone());
                 let holds = |(known, until): &(Basis, Option<Instant>)| {
                     *known == basis && until.is_none_or(|it| Instant::now() < it)

@@ -99,6 +99,10 @@ impl Projects {
         &self.parts.hosting
     }
 
+    pub(crate) fn layers(&self) -> &Arc<crate::containers::layers::Layers> {
+        self.parts.hosting.layers()
+    }
+
     /// The projects of all groups, as of their last routes.
     pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
         self.parts.hosting.neighbours()

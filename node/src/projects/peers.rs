@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::container::{ContainerSpec, VolumeSpec};
 use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{Project, Renewal, Seen};
 use longshore_raft::transport::Lane;
@@ -208,7 +209,12 @@ impl Projects {
             return Resolved { digest: Err("the node has no engine".to_owned()), local_id: None };
         };
         let local = engine.inspect_image(image).await.ok().flatten();
-        let local_id = local.as_ref().map(|local| local.id.clone());
+        // The two stores give one image different ids, and another id would replace its containers.
+        let is_first_id = |digest: &String| {
+            image.with_digest(digest).is_ok_and(|it| self.layers().origin_of(&it) == Some(ImageOrigin::Found))
+        };
+        let local_id =
+            local.as_ref().map(|it| it.digest.clone().filter(is_first_id).unwrap_or(it.id.clone()));
         if !asks_registry {
             return Resolved { digest: local.and_then(|it| it.digest).ok_or_else(String::new), local_id };
         }
@@ -224,8 +230,25 @@ impl Projects {
         self.ask(node, Call::Look { project: project.name.to_string(), revision: project.revision }).await?
     }
 
-    /// Lets the engine of `node` find out what a tag stands for.
+    /// What a tag stands for: its newest push, or else what [`Self::resolve_on`] finds.
     pub(crate) async fn resolve(&self, node: NodeId, image: ImageReference, asks_registry: bool) -> Resolved {
+        let layers = self.layers();
+        let pinned = layers.pushed(&image).unwrap_or_else(|| image.clone());
+        match (layers.origin_of(&pinned), pinned.digest()) {
+            (Some(ImageOrigin::Pushed(_)), Some(digest)) => {
+                Resolved { digest: Ok(digest.to_owned()), local_id: None }
+            }
+            _ => self.resolve_on(node, image, asks_registry).await,
+        }
+    }
+
+    /// Lets the engine of `node` find out what a tag stands for.
+    pub(crate) async fn resolve_on(
+        &self,
+        node: NodeId,
+        image: ImageReference,
+        asks_registry: bool,
+    ) -> Resolved {
         let silent =
             || Resolved { digest: Err("the project's host does not answer".to_owned()), local_id: None };
         self.ask(node, Call::Resolve { image, asks_registry }).await.unwrap_or_else(silent)

@@ -8,10 +8,12 @@ mod access;
 mod audit;
 mod containers;
 mod health;
+mod images;
 mod ingress;
 mod keys;
 mod nodes;
 mod notifications;
+mod offsite;
 mod operations;
 mod points;
 mod policy;
@@ -30,6 +32,7 @@ use longshore_core::machine::GroupError;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::audit::{AccessEdit, EventDetails, EventKind, Subject};
 use longshore_model::control::{Command, NotifyCommand, Refusal, RefusalKind, Reply};
+use longshore_model::offsite::TargetCommand;
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::TransportRef;
 use longshore_storage::MinFreeSpace;
@@ -57,6 +60,7 @@ pub(crate) use access::gate::NodeGate;
 pub(crate) use health::last_hour::LastHour;
 use health::overview::Overviews;
 pub(crate) use notifications::Notifier;
+pub(crate) use offsite::{point_to_rebuild, stored_points};
 use operations::traces::EndedOperations;
 use policy::checks::{OpenSessions, WARNING_REPORTS_MAX};
 use scaling::ReportedRuns;
@@ -211,6 +215,12 @@ impl Service {
                 _ => return None,
             },
             Command::ShareSecret { name, .. } => change(&format!("secret/{name}")),
+            Command::Target(command) => match &**command {
+                TargetCommand::Set { name, .. } | TargetCommand::Remove(name) => {
+                    change(&format!("target/{name}"))
+                }
+                _ => return None,
+            },
             Command::Rotation(_) => change("rotation"),
             _ => return None,
         };

@@ -122,6 +122,7 @@ impl Service {
                     SealedItem::Secret(name) => view.old_secrets.push(name),
                     SealedItem::Registry(name) => view.old_registries.push(name),
                     SealedItem::Receiver(name) => view.old_receivers.push(name),
+                    SealedItem::Target(name) => view.old_targets.push(name),
                 }
             }
             view

@@ -11,15 +11,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use longshore_model::container::volume_folder;
+use longshore_model::container::{absolute_path, volume_folder};
 use longshore_volumes::{RealVolume, SINGLE_FILE, SingleFile, VolumeFiles};
 
+use super::host_paths;
 use super::project_files::make_private;
 use crate::ports::{FolderState, Located};
 
 /// See the module's docs.
 #[derive(Debug, Clone)]
 pub(super) struct Folders(PathBuf);
+
+fn is_absolute(volume: &str) -> bool {
+    volume_folder(volume).is_some_and(|(_, path)| absolute_path(path).is_some())
+}
 
 impl Folders {
     pub(super) fn new(data_dir: &Path) -> Self {
@@ -84,6 +89,16 @@ impl Folders {
         }))
     }
 
+    /// The same for a recovery point.
+    pub(super) fn open_checked(&self, volume: &str) -> io::Result<Option<Arc<dyn VolumeFiles>>> {
+        if let (path, FolderState::InPlace) = self.resolve(volume)?
+            && is_absolute(volume)
+        {
+            host_paths::check(&self.entry(volume)?, &path)?;
+        }
+        self.open(volume)
+    }
+
     /// Fails if it exists.
     pub(super) fn create(&self, volume: &str) -> io::Result<Arc<dyn VolumeFiles>> {
         let entry = self.new_entry(volume)?;
@@ -97,6 +112,8 @@ impl Folders {
             fs::remove_file(&entry)?;
         }
         path.into_iter().try_for_each(|path| std::os::unix::fs::symlink(path, &entry))?;
+        path.filter(|_| is_absolute(volume))
+            .map_or(Ok(()), |path| host_paths::note(&entry, Path::new(path)))?;
         entry
             .parent()
             .into_iter()

@@ -1,5 +1,5 @@
 //! The guard: a process beside the node that pauses containers for it, and lets them go on after
-//! [`PAUSE_MAX`] even if the node is dead or hangs. It also [enforces](super::enforcer) the lease.
+//! a limit even if the node is dead or hangs. It also [enforces](super::enforcer) the lease.
 //!
 //! On its socket, the node sends a line of JSON with the containers, and gets one with the files
 //! that they have mapped. Any further byte, or the end of the connection, ends the pause. The last
@@ -16,22 +16,34 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use longshore_core::Runtime;
+use longshore_model::sessions::{PAUSE_MAX_MS, PAUSE_USUAL_MS};
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
 use super::enforcer;
 use super::freezer::Freezer;
 use crate::docker::{BoxFuture, VolumeUser};
-use crate::ports::{PAUSE_MAX, Pause, VolumeError};
+use crate::ports::{Pause, VolumeError};
 
 const SOCKET: &str = "guard.sock";
 const FROZEN: &str = "guard.frozen";
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
 /// How long the node waits for its turn and for the freeze.
-const TURN_MAX: Duration = Duration::from_secs(60);
+const TURN_MAX: Duration = Duration::from_millis(2 * PAUSE_MAX_MS);
+const REQUEST_MAX: Duration = Duration::from_secs(5);
 const FREEZE_POLL: Duration = Duration::from_micros(500);
 
 /// Id and process of each container.
-type Request = Vec<(String, u32)>;
+type Containers = Vec<(String, u32)>;
+
+/// An upgrade does not restart the guard at once, so the usual limit keeps its form.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Request {
+    Usual(Containers),
+    Limited { containers: Containers, limit_ms: u64 },
+}
+
 type Mapped = Result<BTreeSet<u64>, String>;
 
 /// Serves the node of a data folder until the process is ended. `on_ready` is called once.
@@ -61,12 +73,15 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
 
 #[expect(clippy::disallowed_methods, reason = "the guard runs outside the simulated world only")]
 fn serve_one(data_dir: &Path, mut stream: UnixStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(PAUSE_MAX))?;
-    stream.set_write_timeout(Some(PAUSE_MAX / 10))?;
+    stream.set_read_timeout(Some(REQUEST_MAX))?;
+    stream.set_write_timeout(Some(REQUEST_MAX / 10))?;
     let mut line = String::new();
     BufReader::new((&stream).take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
-    let request: Request = serde_json::from_str(&line)?;
-    let (deadline, mut ours) = (Instant::now() + PAUSE_MAX, Vec::new());
+    let (request, limit_ms) = match serde_json::from_str(&line)? {
+        Request::Usual(containers) => (containers, PAUSE_USUAL_MS),
+        Request::Limited { containers, limit_ms } => (containers, limit_ms.min(PAUSE_MAX_MS)),
+    };
+    let (deadline, mut ours) = (Instant::now() + Duration::from_millis(limit_ms), Vec::new());
     let has_held = (|| {
         let frozen = freeze(data_dir, &request, deadline, &mut ours);
         let reply: Mapped = frozen.as_ref().map(|(_, mapped)| mapped.clone()).map_err(ToString::to_string);
@@ -84,7 +99,7 @@ fn serve_one(data_dir: &Path, mut stream: UnixStream) -> io::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "the guard runs outside the simulated world only")]
 fn freeze(
     data_dir: &Path,
-    request: &Request,
+    request: &Containers,
     deadline: Instant,
     ours: &mut Vec<Freezer>,
 ) -> io::Result<(Vec<Freezer>, BTreeSet<u64>)> {
@@ -154,12 +169,20 @@ impl GuardedPause {
 }
 
 /// Asks the guard of this data folder to pause containers.
-pub(super) async fn pause(data_dir: &Path, users: &[VolumeUser]) -> Result<Box<dyn Pause>, VolumeError> {
+pub(super) async fn pause(
+    data_dir: &Path,
+    users: &[VolumeUser],
+    limit: Duration,
+) -> Result<Box<dyn Pause>, VolumeError> {
     let stream =
         tokio::net::UnixStream::connect(data_dir.join(SOCKET)).await.map_err(|_| VolumeError::NoGuard)?;
     let stream = tokio::io::BufReader::new(stream);
     let mut pause = GuardedPause { stream, mapped: BTreeSet::new(), data_dir: data_dir.to_owned() };
-    let request: Request = users.iter().map(|user| (user.id.clone(), user.pid)).collect();
+    let containers = users.iter().map(|user| (user.id.clone(), user.pid)).collect();
+    let request = match limit.as_millis() as u64 {
+        PAUSE_USUAL_MS => Request::Usual(containers),
+        limit_ms => Request::Limited { containers, limit_ms },
+    };
     let asked = async {
         pause.stream.write_all(format!("{}\n", serde_json::to_string(&request)?).as_bytes()).await?;
         io::Result::Ok(serde_json::from_str::<Mapped>(&pause.line().await?)?)

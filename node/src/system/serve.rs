@@ -160,6 +160,7 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         }),
         git: Arc::new(super::git::SystemGit::new(&config.host.data_dir)),
         webhooks: Arc::new(super::webhooks::HttpWebhooks),
+        targets: Arc::new(longshore_offsite::connect),
         certifier: Arc::new(longshore_certificates::Acme::default()),
         edge: Arc::new(super::edge::HostEdge::new(&config.ingress, &config.proxy)),
         collector: config.traces.endpoint.clone().map(|endpoint| Arc::new(HttpCollector::new(endpoint)) as _),
@@ -213,6 +214,8 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
         proxy: config.proxy.clone(),
         api_limits: config.api_limits.clone(),
         work_limits: config.work_limits.clone(),
+        image_bytes: config.images.bytes,
+        prunes_images: config.images.prunes,
         timings: Timings::control(),
         partition_timings: Timings {
             snapshot_bytes_per_s: NonZeroU64::new(

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use longshore_core::Runtime;
 use longshore_model::container::volume_folder;
@@ -64,7 +65,7 @@ impl VolumeHost for LocalVolumes {
         Box::pin(async move {
             if volume_folder(volume).is_some() {
                 check_root(volume)?;
-                let files = self.with_folders(volume, Folders::open).await?;
+                let files = self.with_folders(volume, Folders::open_checked).await?;
                 return files.ok_or_else(|| VolumeError::Missing(volume.to_owned()));
             }
             let folder = self.engine.volume_folder(volume).await?;
@@ -116,8 +117,8 @@ impl VolumeHost for LocalVolumes {
         })
     }
 
-    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {
-        Box::pin(guard::pause(&self.data_dir, users))
+    fn pause<'a>(&'a self, users: &'a [VolumeUser], limit: Duration) -> VolumeResult<'a, Box<dyn Pause>> {
+        Box::pin(guard::pause(&self.data_dir, users, limit))
     }
 
     fn order(&self, order: LeaseOrder) -> BoxFuture<'_, Option<GuardReport>> {

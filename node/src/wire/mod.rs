@@ -69,10 +69,12 @@ pub(crate) enum Kind {
     Problems = 0xE6,
     /// Like `Engine`, with a number, so that it can be sent again. Since release 0.19.0.
     NumberedEngine = 0xE7,
+    /// A request about an image or its layers. Since release 0.20.0.
+    Layers = 0xE8,
 }
 
 impl Kind {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 24] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -96,6 +98,7 @@ impl Kind {
         Self::Projects,
         Self::Problems,
         Self::NumberedEngine,
+        Self::Layers,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -221,7 +224,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE8]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE9]] {
             assert_eq!(Kind::of(other), None);
         }
     }

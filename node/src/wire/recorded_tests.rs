@@ -29,6 +29,7 @@ fn first_bytes_are_as_recorded() {
         ("projects", Kind::Projects),
         ("problems", Kind::Problems),
         ("numbered-engine", Kind::NumberedEngine),
+        ("layers", Kind::Layers),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

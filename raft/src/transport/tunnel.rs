@@ -186,7 +186,7 @@ impl Tunnel {
                 peer.left.run_until_cancelled(connected).await?;
                 continue;
             };
-            let stream = link.open(opening).await;
+            let stream = link.abandoned.run_until_cancelled(link.open(opening)).await.flatten();
             if stream.is_some() || !link.moved.is_cancelled() {
                 return stream;
             }
@@ -220,6 +220,7 @@ impl Tunnel {
             loop {
                 Runtime::sleep(SWEEP_INTERVAL).await;
                 self.directory.lock().sweep();
+                self.abandon_silent_links();
             }
         };
         tokio::select! {

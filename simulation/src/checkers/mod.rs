@@ -29,6 +29,7 @@
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`applications`] | the six promises of `docs/guarantees.md` |
+//! | [`images`] | a needed image is never without a copy; the others are deleted |
 //! | [`rotation`] | old keys are locked out, and no member lacks the key in use |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
@@ -44,6 +45,7 @@ mod calls;
 pub mod containers;
 pub mod deaths;
 pub mod exactly_once;
+pub mod images;
 pub mod limits;
 pub mod linearizability;
 pub mod liveness;
@@ -70,7 +72,8 @@ pub mod versions;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::observation::{Checker, Observation, Property, Verified, Violation};
+use crate::observation::points::PointEvent;
+use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::{Fault, HostId, Plan};
 
 /// Creates one checker of each kind.
@@ -78,6 +81,13 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     if plan.load.applications.is_some() {
         // The others need clients of their own, and fleets that lose no group.
         return applications::all(plan).into_iter().chain([Box::new(tasks::Tasks::default()) as _]).collect();
+    }
+    if plan.load.images.is_some() {
+        return vec![
+            Box::new(images::Images::default()),
+            Box::new(raft::States::new()),
+            Box::new(tasks::Tasks::default()),
+        ];
     }
     let mut all: Vec<Box<dyn Checker>> = vec![
         Box::new(raft::Elections::new(plan)),
@@ -121,6 +131,7 @@ pub struct CheckerSet {
     checkers: Vec<Box<dyn Checker>>,
     violation: Option<Violation>,
     last_ns: u64,
+    is_fleet_lost: bool,
 }
 
 impl fmt::Debug for CheckerSet {
@@ -137,7 +148,7 @@ impl CheckerSet {
 
     /// A set with these checkers only.
     pub fn of(checkers: Vec<Box<dyn Checker>>) -> Self {
-        Self { checkers, violation: None, last_ns: 0 }
+        Self { checkers, violation: None, last_ns: 0, is_fleet_lost: false }
     }
 
     /// Passes an observation to all checkers. After a violation, every call returns that violation.
@@ -147,7 +158,9 @@ impl CheckerSet {
         }
         assert!(observation.at_ns >= self.last_ns, "observations must come in the order of virtual time");
         self.last_ns = observation.at_ns;
-        for checker in &mut self.checkers {
+        self.is_fleet_lost |= matches!(observation.seen, Seen::Points(PointEvent::FleetLost));
+        for checker in self.checkers.iter_mut().filter(|it| !self.is_fleet_lost || it.name() == points::NAME)
+        {
             if let Err(violation) = checker.see(observation) {
                 return Err(self.violation.insert(violation).clone());
             }

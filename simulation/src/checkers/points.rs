@@ -6,6 +6,8 @@
 //! - Two copies never run at once, unless an operator has wrongly said that a host is off.
 //! - A node that is listed as a holder has all packs of the point.
 //! - A listed point can be exported although one holder is lost, and has such a state.
+//! - So does each point that a target lists, when it is downloaded.
+//! - After a rebuild, each application starts on its newest point in the target.
 //! - Liveness: after the faults each application runs, and gets a point with two holders.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +17,7 @@ use crate::observation::points::{AppState, LEASED, MOVED, PointEvent};
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::HostId;
 
-const NAME: &str = "points";
+pub(super) const NAME: &str = "points";
 
 /// See the module's docs.
 #[derive(Debug, Default)]
@@ -28,6 +30,11 @@ pub struct Points {
     running: BTreeMap<u64, (HostId, String)>,
     unfenced: BTreeSet<String>,
     abandoned: BTreeSet<String>,
+    /// By session: the state of its last export, which is that of its newest point in a target.
+    exported: BTreeMap<String, AppState>,
+    /// What the applications must find after a rebuild, until they have.
+    awaited: BTreeMap<String, AppState>,
+    rebuilt: u64,
     new_volumes: u64,
     /// New volumes of [`LEASED`] that lack writes.
     failovers: u64,
@@ -57,6 +64,12 @@ impl Points {
     ) -> Result<(), String> {
         let says =
             |why: &str| format!("{container} found {found:?} in {} on host {}: {why}", place.1, place.0);
+        if let Some(awaited) = self.awaited.remove(container) {
+            self.rebuilt += 1;
+            return (awaited == found)
+                .then_some(())
+                .ok_or_else(|| says(&format!("its last copy has {awaited:?}")));
+        }
         // The name of a copy begins with that of its original.
         let original = container.split('.').next().unwrap_or_default().to_owned();
         match (self.volumes.get(place), self.newest.get(&original)) {
@@ -99,8 +112,10 @@ impl Points {
                         "{point} has {state:?}, in which {session} was never paused or stopped"
                     ));
                 }
+                self.exported.insert(session.clone(), state);
                 self.exports += 1;
             }
+            PointEvent::FleetLost => self.awaited = std::mem::take(&mut self.exported),
             PointEvent::Ended { .. } | PointEvent::Held { .. } => {}
         }
         Ok(())
@@ -131,9 +146,17 @@ impl Checker for Points {
     }
 
     fn finish(&mut self) -> Result<Verified, Violation> {
-        let Self { new_volumes, exports, failovers, .. } = self;
+        if let Some(name) = self.awaited.keys().next() {
+            return Err(Violation {
+                promise: Property::Liveness,
+                ..unsafe_at(NAME, 0, format!("the rebuild has left out {name}"))
+            });
+        }
+        let Self { new_volumes, exports, failovers, rebuilt, .. } = self;
+        let rebuilt =
+            if *rebuilt > 0 { format!("; {rebuilt} applications were rebuilt") } else { String::new() };
         let claim = format!(
-            "{new_volumes} new volumes and {exports} exports had a state at rest; {failovers} failovers by a lease"
+            "{new_volumes} new volumes and {exports} exports had a state at rest; {failovers} failovers by a lease{rebuilt}"
         );
         Ok(Verified { checker: NAME.into(), claim, events: self.new_volumes + self.exports, undecided: 0 })
     }

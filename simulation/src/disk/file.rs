@@ -131,7 +131,8 @@ impl Disk for HostDisk {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let (disk, _) = self.enter(None, "space")?;
-        disk.space()
+        // A full disk has the capacity 0, but keeps its size: nodes derive limits from it.
+        Ok(DiskSpace { bytes: MemDisk::new().space()?.bytes, ..disk.space()? })
     }
 }
 

@@ -17,6 +17,7 @@ mod durable;
 #[cfg(test)]
 mod durable_tests;
 mod file;
+mod layers;
 #[cfg(test)]
 mod tests;
 

@@ -6,16 +6,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 use longshore_node::docker::{
-    BoxFuture, BuildOrder, Changed, Container, ContainerCall, ContainerEngine, ContextSource, Credentials,
-    EngineError, EngineInfo, ExecSpec, InputSource, ListedImage, ListedVolume, LocalImage, LogQuery,
-    NewContainer, OnChanged, OnProgress, OutputSink, Talk, Usage,
+    BoxFuture, BuildOrder, Changed, Container, ContainerCall, ContainerEngine, ContextBytes, ContextSource,
+    Credentials, EngineError, EngineInfo, ExecSpec, InputSource, ListedImage, ListedVolume, LocalImage,
+    LogQuery, NewContainer, OnChanged, OnProgress, OutputSink, Talk, Usage,
 };
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Fake, HostEngine};
+use crate::event;
+use crate::observation::Seen;
+use crate::observation::images::ImageEvent;
 use crate::plan::Latency;
 use crate::random::draw;
 use crate::runtime::{current, sleep_global, spawn_in};
@@ -108,6 +113,17 @@ impl HostEngine {
     fn latency(&self) -> Duration {
         draw(&mut self.shared.chance.lock().random, &CALL)
     }
+
+    /// A save or a load takes as long as one step of a pull.
+    fn archive_time(&self) -> Duration {
+        let chance = &mut *self.shared.chance.lock();
+        draw(&mut chance.random, &chance.usual)
+    }
+}
+
+/// The body of a request is sent by the process, so a paused or dead process sends nothing.
+async fn send(body: ContextBytes) -> Answer<Vec<Bytes>> {
+    body.try_collect().await.map_err(|_| interrupted())
 }
 
 impl ContainerEngine for Connection {
@@ -131,8 +147,11 @@ impl ContainerEngine for Connection {
     ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
         let image = image.clone();
         Box::pin(async move {
-            let of = image.clone();
-            let work = move |engine: Fake, tell| async move { engine.pull(&of, tell).await };
+            let (of, registry) = (image.clone(), Arc::clone(&self.engine.shared.registry));
+            let work = move |engine: Fake, tell| async move {
+                registry.reach(&of)?;
+                engine.pull(&of, tell).await
+            };
             self.fetch_image(image, on_progress, work).await
         })
     }
@@ -145,11 +164,7 @@ impl ContainerEngine for Connection {
     ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
         let order = order.clone();
         Box::pin(async move {
-            // The context is sent by the process, so a paused or dead process sends nothing.
-            let (mut context, mut pieces) = (context(), Vec::new());
-            while let Some(piece) = context.next().await {
-                pieces.push(piece.map_err(|_| interrupted())?);
-            }
+            let pieces = send(context()).await?;
             let image = order.tags.first().cloned().ok_or_else(interrupted)?;
             let work = move |engine: Fake, tell| async move {
                 let context: ContextSource =
@@ -179,6 +194,7 @@ impl ContainerEngine for Connection {
     fn digest_of(&self, image: &ImageReference) -> BoxFuture<'_, Result<String, EngineError>> {
         let (image, registry) = (image.clone(), Arc::clone(&self.engine.shared.registry));
         self.call(move |engine| async move {
+            registry.reach(&image)?;
             registry.asked_for_digest(&image);
             engine.digest_of(&image).await
         })
@@ -189,6 +205,57 @@ impl ContainerEngine for Connection {
         image: &ImageReference,
     ) -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>> {
         self.engine.shared.fake.inspect_image(image)
+    }
+
+    fn save(&self, image: &ImageReference, platform: &Platform) -> BoxFuture<'_, Answer<ContextBytes>> {
+        let (image, platform, host) = (image.clone(), platform.clone(), self.engine.clone());
+        self.call(|engine| async move {
+            sleep_global(host.archive_time()).await;
+            let saved = engine.save(&image, &platform).await;
+            event!("engine h{} save {image}: {:?}", host.host(), saved.as_ref().map(drop));
+            saved
+        })
+    }
+
+    fn load(
+        &self,
+        image: &ImageReference,
+        diff_ids: &[Sha256],
+        archive: ContextBytes,
+    ) -> BoxFuture<'_, Answer<LocalImage>> {
+        let (image, diff_ids, host) = (image.clone(), diff_ids.to_vec(), self.engine.clone());
+        Box::pin(async move {
+            let archive: ContextBytes = Box::pin(stream::iter(send(archive).await?.into_iter().map(Ok)));
+            let work = |engine: Fake| async move {
+                sleep_global(host.archive_time()).await;
+                let loaded = engine.load(&image, &diff_ids, archive).await;
+                let (image, error) = (image.to_string(), loaded.as_ref().err().map(EngineError::to_string));
+                (host.shared.on_seen)(Seen::Image(ImageEvent::Loaded { host: host.host(), image, error }));
+                loaded
+            };
+            self.call(work).await
+        })
+    }
+
+    fn shared_layers(&self, diff_ids: &[Sha256]) -> BoxFuture<'_, Answer<usize>> {
+        let diff_ids = diff_ids.to_vec();
+        self.call(|engine| async move { engine.shared_layers(&diff_ids).await })
+    }
+
+    fn remove_image(&self, image: &ImageReference) -> BoxFuture<'_, Answer<()>> {
+        let (image, host) = (image.clone(), self.engine.clone());
+        self.call(|engine| async move {
+            let before = host.images();
+            engine.remove_image(&image).await?;
+            for image in &before - &host.images() {
+                (host.shared.on_seen)(Seen::Image(ImageEvent::Removed { host: host.host(), image }));
+            }
+            Ok(())
+        })
+    }
+
+    fn prune_build_cache(&self) -> BoxFuture<'_, Answer<()>> {
+        self.call(|engine| async move { engine.prune_build_cache().await })
     }
 
     fn create(&self, container: &NewContainer) -> BoxFuture<'_, Answer<String>> {

@@ -16,11 +16,12 @@ mod guard;
 pub(crate) mod outside;
 mod project_data;
 pub mod projects;
+mod registry;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 pub use self::guard::GuardPace;
+pub(crate) use self::registry::ARCH;
+pub use self::registry::ImageRegistry;
 use crate::event;
+use crate::observation::images::version_of;
 use crate::observation::{EngineCondition, Seen};
 use crate::plan::{CallBehaviour, EngineShape, HostId, Latency, PullBehaviour};
 use crate::random::draw;
@@ -47,103 +51,10 @@ use crate::runtime::{Context, HostClock, sleep_global};
 /// connection is noticed almost at once. Otherwise the next pull of that process would overlap the
 /// closed one, and the checkers would blame the node.
 const CLOSED_NOTICED: Latency = Latency::even(1_000, 50_000);
-/// Most layers of an image.
-const LAYERS_MAX: u64 = 3;
 type Fake = FakeEngine;
 
 /// Called when a pull or a container starts or ends, and when the engine's condition changes.
 pub type OnSeen = Arc<dyn Fn(Seen) + Send + Sync>;
-
-/// The images that all hosts of a run can pull.
-#[derive(Debug, Default)]
-pub struct ImageRegistry {
-    contents: Mutex<Contents>,
-}
-
-#[derive(Default)]
-struct Contents {
-    images: Vec<(ImageReference, Vec<u64>)>,
-    engines: Vec<Fake>,
-    do_tags_move: bool,
-    pulls: u64,
-    starts: u64,
-}
-
-impl fmt::Debug for Contents {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} images, {} pulls", self.images.len(), self.pulls)
-    }
-}
-
-impl ImageRegistry {
-    pub fn new() -> Arc<Self> {
-        Arc::default()
-    }
-
-    /// Makes an image available to all engines. Its layers depend only on its name. Panics if the
-    /// name is invalid.
-    pub fn publish(&self, image: &str) {
-        let reference: ImageReference = image.parse().expect("the workload publishes valid references");
-        let hash = blake3::hash(image.as_bytes());
-        let bytes = hash.as_bytes();
-        let count = 1 + u64::from(bytes[0]) % LAYERS_MAX;
-        // The lowest layer is one of four, like a common base image.
-        let layer =
-            |at: u64| if at == 0 { 1 + u64::from(bytes[1] % 4) } else { 1000 + u64::from(bytes[2]) * at };
-        self.push(reference, (0..count).map(|at| layer(at) << 20).collect());
-    }
-
-    /// From now on, somebody pushes a new image before each question for the digest of a tag. So no
-    /// two nodes get the same answer.
-    pub fn move_tags(&self) {
-        self.contents.lock().do_tags_move = true;
-    }
-
-    /// Somebody asks for the digest of a tag. The old image stays available by its digest.
-    fn asked_for_digest(&self, image: &ImageReference) {
-        let layers = {
-            let contents = self.contents.lock();
-            if !contents.do_tags_move {
-                return;
-            }
-            let mut newest_first = contents.images.iter().rev();
-            newest_first
-                .find(|(name, _)| name == image)
-                .map(|(_, layers)| layers.iter().map(|bytes| bytes + 1).collect())
-        };
-        if let Some(layers) = layers {
-            self.push(image.clone(), layers);
-        }
-    }
-
-    fn push(&self, image: ImageReference, layers: Vec<u64>) {
-        let mut contents = self.contents.lock();
-        for engine in &contents.engines {
-            engine.publish(&image, layers.clone());
-        }
-        contents.images.push((image, layers));
-    }
-
-    fn add(&self, engine: Fake) {
-        let mut contents = self.contents.lock();
-        for (image, layers) in &contents.images {
-            engine.publish(image, layers.clone());
-        }
-        contents.engines.push(engine);
-    }
-
-    fn next_pull(&self) -> u64 {
-        let mut contents = self.contents.lock();
-        contents.pulls += 1;
-        contents.pulls
-    }
-
-    fn next_start(&self) -> u64 {
-        let mut contents = self.contents.lock();
-        contents.starts += 1;
-        contents.starts
-    }
-}
 
 /// The engine of a host. Clones refer to the same engine.
 #[derive(Clone)]
@@ -167,7 +78,7 @@ struct Shared {
     volumes: volumes::Volumes,
     guard: Mutex<guard::Guard>,
     routes: Mutex<Option<longshore_node::ports::proxy::Routes>>,
-    made: Mutex<std::collections::BTreeSet<projects::Made>>,
+    made: Mutex<BTreeSet<projects::Made>>,
 }
 
 struct EngineBehaviour {
@@ -197,7 +108,8 @@ impl HostEngine {
         mut random: SmallRng,
         on_seen: OnSeen,
     ) -> Self {
-        let fake = Fake::new(&format!("h{host}"));
+        let name = format!("h{host}");
+        let fake = if shape.has_containerd { Fake::with_containerd(&name) } else { Fake::new(&name) };
         fake.set_programs(Arc::new(projects::program));
         registry.add(fake.clone());
         let starts = StartReporter {
@@ -313,6 +225,11 @@ impl HostEngine {
         if is_new {
             (self.shared.on_seen)(Seen::Engine { host: self.shared.host, condition });
         }
+    }
+
+    /// Its images, by [`version_of`].
+    pub(crate) fn images(&self) -> BTreeSet<String> {
+        self.shared.fake.images().iter().map(|(_, image)| version_of(image.config())).collect()
     }
 
     /// The engine loses all its images.

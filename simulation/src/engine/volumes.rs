@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_node::docker::{BoxFuture, ContainerState, VolumeUser};
-use longshore_node::ports::{
-    GuardReport, LeaseOrder, PAUSE_MAX, Pause, VolumeError, VolumeHost, VolumeResult,
-};
+use longshore_node::ports::{GuardReport, LeaseOrder, Pause, VolumeError, VolumeHost, VolumeResult};
 use longshore_volumes::{MemoryVolume, VolumeFiles};
 use parking_lot::Mutex;
 
@@ -202,10 +200,10 @@ impl VolumeHost for HostEngine {
         })
     }
 
-    fn pause<'a>(&'a self, users: &'a [VolumeUser]) -> VolumeResult<'a, Box<dyn Pause>> {
+    fn pause<'a>(&'a self, users: &'a [VolumeUser], limit: Duration) -> VolumeResult<'a, Box<dyn Pause>> {
         Box::pin(async move {
             sleep_global(CALL_TIME).await;
-            let until_ns = global_ns() + PAUSE_MAX.as_nanos() as u64;
+            let until_ns = global_ns() + limit.as_nanos() as u64;
             for user in users {
                 self.shared.volumes.0.lock().frozen.insert(user.id.clone(), until_ns);
                 let (host, container) = (self.shared.host, user.name.clone());

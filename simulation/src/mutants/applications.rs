@@ -131,3 +131,12 @@ pub(super) const ANNOUNCE_AGAIN: Mutant = Mutant {
     exposed_by: "A receiver, and a problem that lasts two minutes.",
     profiles: &[Profile::Applications],
 };
+
+pub(super) const SWITCH_WITHOUT_A_STOP: Mutant = Mutant {
+    name: "switch-without-a-stop",
+    description: "a restore or a move starts the new containers while the old ones run",
+    class: BugClass::LeaseOutlived,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/job.rs"]),
+    exposed_by: "Any move or failover.",
+    profiles: &[Profile::Points],
+};

@@ -1,7 +1,7 @@
 //! The list of mutants.
 
 use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
-use super::{applications, ingress};
+use super::{applications, images, ingress, offsite};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -587,12 +587,10 @@ pub const MUTANTS: &[Mutant] = &[
     rotation::KEEP_THE_FIRST_DATA_KEY,
     rotation::LEAVE_THE_DOOR_OPEN,
     rotation::RESTART_FOR_A_NEW_KEY,
-    Mutant {
-        name: "switch-without-a-stop",
-        description: "a restore or a move starts the new containers while the old ones run",
-        class: BugClass::LeaseOutlived,
-        plant: InjectionPoint::Hook(&["node/model/src/sessions/job.rs"]),
-        exposed_by: "Any move or failover.",
-        profiles: &[Profile::Points],
-    },
+    applications::SWITCH_WITHOUT_A_STOP,
+    images::FORGET_IMAGES_OF_ROLLBACKS,
+    images::RELEASE_HOLDERS_EARLY,
+    images::EVICT_HELD_LAYERS,
+    offsite::PRUNE_A_PACK_IN_USE,
+    offsite::SKIP_THE_WARM_DIFFERENCE,
 ];

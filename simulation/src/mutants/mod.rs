@@ -9,8 +9,10 @@
 //! decides how many seeds to try.
 
 mod applications;
+mod images;
 mod ingress;
 mod list;
+mod offsite;
 mod projects;
 mod rotation;
 
@@ -202,10 +204,17 @@ mod tests {
     /// Returns (name, file) of every hook in production code.
     fn hooks() -> BTreeSet<(String, String)> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate lies in the workspace");
-        let mut dirs: Vec<_> =
-            ["storage/src", "raft/core/src", "raft/src", "node/model/src", "node/api/src", "node/src"]
-                .map(|dir| root.join(dir))
-                .into();
+        let mut dirs: Vec<_> = [
+            "storage/src",
+            "storage/offsite/src",
+            "raft/core/src",
+            "raft/src",
+            "node/model/src",
+            "node/api/src",
+            "node/src",
+        ]
+        .map(|dir| root.join(dir))
+        .into();
         let mut found = BTreeSet::new();
         while let Some(dir) = dirs.pop() {
             for entry in std::fs::read_dir(&dir).expect("a folder of sources").flatten() {

@@ -7,6 +7,7 @@
 
 pub mod applications;
 pub mod cache;
+pub mod images;
 pub mod points;
 pub mod projects;
 pub mod rotation;
@@ -387,6 +388,7 @@ pub enum Seen {
     Validation(validation::ValidationEvent),
     Rotation(rotation::RotationEvent),
     Project(projects::ProjectEvent),
+    Image(images::ImageEvent),
     App(applications::AppEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {

@@ -54,6 +54,8 @@ pub enum PointEvent {
         point: String,
         state: Result<AppState, String>,
     },
+    /// All hosts are replaced by empty ones. Only the checker of points follows the new fleet.
+    FleetLost,
     /// After the faults: why a session does not run, or is not protected, if so.
     Ended {
         session: String,

@@ -130,6 +130,12 @@ impl Plan {
         if let Some(points) = &load.points {
             check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
         }
+        if let Some(images) = &load.images {
+            check_latency(&images.think).map_err(|what| format!("load: images: think: {what}"))?;
+            ensure((1_000..=PHASE_MAX_MS).contains(&images.grace_ms), || {
+                format!("load: images: grace_ms must be from 1000 to {PHASE_MAX_MS}")
+            })?;
+        }
         if let Some(cache) = &load.cache {
             ensure(cache.clients <= CLIENTS_MAX, || {
                 format!("load: cache: clients must be at most {CLIENTS_MAX}")
@@ -211,6 +217,7 @@ impl Fault {
             | Self::FailSync { host }
             | Self::FailRead { host }
             | Self::Rot { host }
+            | Self::DamageLayers { host, .. }
             | Self::Weigh { host, .. }
             | Self::Drain { host }
             | Self::Undrain { host }
@@ -226,6 +233,8 @@ impl Fault {
             | Self::AddRule { .. }
             | Self::RemoveRule { .. }
             | Self::HealNetwork
+            | Self::RegistryDown
+            | Self::RegistryUp
             | Self::PauseRing
             | Self::ResumeRing
             | Self::RebalanceRing
@@ -273,6 +282,9 @@ impl Fault {
             Self::FailSync { .. } => "fail_sync",
             Self::FailRead { .. } => "fail_read",
             Self::Rot { .. } => "rot",
+            Self::DamageLayers { .. } => "damage_layers",
+            Self::RegistryDown => "registry_down",
+            Self::RegistryUp => "registry_up",
             Self::Weigh { .. } => "weigh",
             Self::Drain { .. } => "drain",
             Self::Undrain { .. } => "undrain",

@@ -168,6 +168,7 @@ impl Fleet {
             Fault::RemoveRule { name } => drop(self.rules.remove(name)),
             Fault::HealNetwork => self.rules.clear(),
             Fault::PauseRing | Fault::ResumeRing | Fault::RebalanceRing => return Ok(()),
+            Fault::RegistryDown | Fault::RegistryUp => return Ok(()),
             Fault::Order { .. } | Fault::Mishap { .. } => return Ok(()),
             Fault::Recover { lost } => return self.recover(lost),
             _ => {

@@ -56,6 +56,9 @@ pub struct Load {
     /// Projects whose operator follows the plan. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applications: Option<ApplicationLoad>,
+    /// An operator who brings new images. There are no other clients then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub images: Option<ImageLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,6 +133,19 @@ pub struct PointLoad {
     /// Some orders to guards take seconds.
     #[serde(default)]
     pub has_busy_guards: bool,
+    /// The points are copied to a bucket, and applied to warm standbys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_target: bool,
+}
+
+/// The operator who deploys, builds, pushes and pulls images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImageLoad {
+    /// Pause between two commands.
+    pub think: Latency,
+    /// How long the fleet keeps an image that nothing needs. Its other periods follow from this.
+    pub grace_ms: u64,
 }
 
 /// The load of a run from a time on, which is relative to the formation of the fleet.

@@ -14,6 +14,7 @@ pub mod expand;
 pub mod fair;
 pub mod hold;
 mod hosts;
+mod images;
 mod load;
 mod points;
 pub mod profile;
@@ -38,7 +39,7 @@ use crate::observation::{Key, STEADY, VOLATILE};
 pub(crate) use self::check::CLIENTS_MAX;
 pub use self::check::HOSTS_MAX;
 use self::hold::Hold;
-pub use self::load::{CacheLoad, Calm, Demand, Load, PointLoad, Reporting, RingLoad, UserLoad};
+pub use self::load::{CacheLoad, Calm, Demand, ImageLoad, Load, PointLoad, Reporting, RingLoad, UserLoad};
 pub use crate::observation::HostId;
 pub use crate::random::Latency;
 
@@ -228,6 +229,9 @@ pub struct EngineShape {
     pub reply: Latency,
     /// Whether there is an engine. If not, the node runs with `--docker none`.
     pub present: bool,
+    /// Whether it keeps its images in containerd, which cannot export all of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_containerd: bool,
 }
 
 impl EngineShape {
@@ -238,7 +242,12 @@ impl EngineShape {
 
 impl Default for EngineShape {
     fn default() -> Self {
-        Self { step: Latency::even(1_000, 50_000), reply: Self::at_once(), present: true }
+        Self {
+            step: Latency::even(1_000, 50_000),
+            reply: Self::at_once(),
+            present: true,
+            has_containerd: false,
+        }
     }
 }
 
@@ -456,6 +465,14 @@ pub enum Fault {
     Rot {
         host: HostId,
     },
+    /// A bit flips in one random blob of the stored images, or in all. With `vanish` they are deleted.
+    DamageLayers {
+        host: HostId,
+        all: bool,
+        vanish: bool,
+    },
+    RegistryDown,
+    RegistryUp,
 
     /// The host supports only the formats of this version from its next start on.
     Install {

@@ -47,13 +47,25 @@ fn let_a_guard_forget(plan: &mut Plan) {
     script.replace(plan);
 }
 
+/// The same with a target, which refuses a host whose clock is wrong.
+pub(super) fn draw_with_target(plan: &mut Plan) {
+    draw(plan);
+    plan.load.points.iter_mut().for_each(|load| (load.has_target, load.rots) = (true, false));
+    plan.fleet.hosts.iter_mut().for_each(|host| host.wall_ahead_ms = 0);
+}
+
 /// Adds the operator, and gives every host an engine.
 pub(super) fn draw(plan: &mut Plan) {
     let dice = &mut Dice::new(plan.seed, "points");
     let think = Latency::even(0, dice.magnitude(500_000..=5_000_000));
     let rots = dice.percent(30) && departure(plan).is_none();
-    plan.load.points =
-        Some(PointLoad { think, rots, fences: dice.percent(30), has_busy_guards: has_busy_guards(plan) });
+    plan.load.points = Some(PointLoad {
+        think,
+        rots,
+        fences: dice.percent(30),
+        has_busy_guards: has_busy_guards(plan),
+        has_target: false,
+    });
     (plan.load.clients, plan.load.think) = (1, Latency::even(50_000, 150_000));
     (plan.load.writes, plan.load.reads, plan.load.others) = (100, 100, 0);
     // The other client has only to show that the fleet serves again.

@@ -52,10 +52,14 @@ pub enum Profile {
     Applications,
     /// The keys are rotated again and again, while hosts fail, are removed or are upgraded
     Rotation,
+    /// Images are shared, copied and deleted, while hosts, blobs, engines and the registry fail
+    Images,
+    /// As points, with warm standbys and a target that fails, while some 400 days pass
+    Offsite,
 }
 
 impl Profile {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -77,6 +81,8 @@ impl Profile {
         Self::Projects,
         Self::Applications,
         Self::Rotation,
+        Self::Images,
+        Self::Offsite,
     ];
 
     pub fn name(self) -> &'static str {

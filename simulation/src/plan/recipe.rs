@@ -6,8 +6,8 @@ use super::essentials::RequiredFaults;
 use super::expand::{FAULT_MS, add_fair, break_permanently};
 use super::profile::Profile;
 use super::{
-    EngineShape, Latency, Plan, applications, cache, hosts, points, recovery, rotation, scaling, storm,
-    upgrade, validation,
+    EngineShape, Latency, Plan, applications, cache, hosts, images, points, recovery, rotation, scaling,
+    storm, upgrade, validation,
 };
 
 /// Each function gets the dice of its aspect.
@@ -364,6 +364,41 @@ impl Profile {
                     (Kind::Restart, 2_000),
                 ],
                 finish: |plan, _| rotation::draw(plan),
+                ..FEATURE
+            },
+            Self::Offsite => Recipe {
+                name: "offsite",
+                fault_ms: 2 * points::FAULT_MS,
+                finish: |plan, _| {
+                    add_fair(points::episodes(plan), plan);
+                    points::draw_with_target(plan);
+                },
+                ..Self::Points.recipe()
+            },
+            Self::Images => Recipe {
+                name: "images",
+                // Only with more than three can another node take a holder's place.
+                hosts: |dice| if dice.percent(5) { 5 } else { dice.pick(&[2, 3, 3, 4, 4]) },
+                engine: images::engine,
+                fault_ms: images::FAULT_MS,
+                kinds: &[
+                    (Kind::Kill, 3_000),
+                    (Kind::PowerLoss, 3_000),
+                    (Kind::PowerLossAll, 500),
+                    (Kind::Isolate, 3_000),
+                    (Kind::Split, 1_000),
+                    (Kind::OneWay, 1_000),
+                    (Kind::Pause, 1_500),
+                    (Kind::Wipe, 1_000),
+                    (Kind::Remove, 400),
+                    (Kind::Leave, 400),
+                    (Kind::Drain, 700),
+                    (Kind::FullDisk, 1_500),
+                    (Kind::EngineDown, 1_000),
+                    (Kind::EngineTrouble, 1_500),
+                    (Kind::EngineForgets, 4_000),
+                ],
+                finish: |plan, _| images::draw(plan),
                 ..FEATURE
             },
         }

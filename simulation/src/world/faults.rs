@@ -62,6 +62,11 @@ impl World {
                 true
             }
             Fault::Mishap { project, mishap } => self.befall(project, *mishap),
+            Fault::DamageLayers { host, all, vanish } => self.damage_layers(*host, *all, *vanish),
+            Fault::RegistryDown | Fault::RegistryUp => {
+                self.registry.set_down(*fault == Fault::RegistryDown);
+                true
+            }
             Fault::PowerLoss { host, at_call: 0 } => self.kill(*host, true),
             Fault::PowerLoss { host, at_call } => self.lose_power_at_call(*host, *at_call),
             Fault::PowerLossAll => {

@@ -11,9 +11,11 @@ mod applications;
 mod cache;
 mod faults;
 mod host;
+mod images;
 mod load;
 mod points;
 mod process;
+mod rebuild;
 mod recovery;
 mod thief;
 mod traffic;
@@ -74,15 +76,30 @@ pub struct World {
     /// Random stream for faults: what survives a power loss, which bits rot.
     random: Mutex<SmallRng>,
     conditions: Mutex<applications::Conditions>,
+    image_watch: Mutex<images::ImageWatch>,
     /// The commands of the plan that the operator has not begun yet.
     pub(crate) orders: Mutex<Vec<(String, Order)>>,
     pub(crate) servers: Arc<Servers>,
+    pub(crate) bucket: points::Bucket,
 }
 
 impl std::fmt::Debug for World {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("World").field("hosts", &*self.hosts.lock()).finish_non_exhaustive()
     }
+}
+
+fn new_engine(
+    (id, shape): (HostId, &crate::plan::HostShape),
+    registry: &Arc<ImageRegistry>,
+    random: SmallRng,
+    recorder: &Arc<Recorder>,
+) -> Option<HostEngine> {
+    let seen = Arc::clone(recorder);
+    shape
+        .engine
+        .present
+        .then(|| HostEngine::new(id, registry, &shape.engine, random, Arc::new(move |it| seen.see(it))))
 }
 
 impl World {
@@ -92,18 +109,22 @@ impl World {
         let zones = plan.fleet.hosts.iter().map(|host| host.zone.clone()).collect();
         let fabric = Fabric::new(plan.seed, plan.fleet.network.clone(), zones, Arc::clone(&context));
         let registry = ImageRegistry::new();
-        registry.move_tags();
+        // A drill rightly fails for an image that has lost all its names.
+        if plan.load.images.is_none() && !plan.load.points.is_some_and(|load| load.has_target) {
+            registry.move_tags();
+        }
         let observer = Arc::clone(&recorder);
         let servers = Arc::new(Servers::new(plan.seed, Arc::new(move |seen| observer.see(seen))));
         let hosts = (1..).zip(&plan.fleet.hosts).map(|(id, shape): (HostId, _)| {
             let clock =
                 Arc::new(HostClock::new(u64::from(id) * 1_000_000_007, shape.drift_ppm, shape.wall_ahead_ms));
             let disk = HostDisk::new(id, shape.disk.sync, random::stream(plan.seed, &format!("disk h{id}")));
-            let seen = Arc::clone(&recorder);
-            let engine = shape.engine.present.then(|| {
-                let random = random::stream(plan.seed, &format!("engine h{id}"));
-                HostEngine::new(id, &registry, &shape.engine, random, Arc::new(move |it| seen.see(it)))
-            });
+            let engine = new_engine(
+                (id, shape),
+                &registry,
+                random::stream(plan.seed, &format!("engine h{id}")),
+                &recorder,
+            );
             let host = Host {
                 id,
                 shape: shape.clone(),
@@ -140,8 +161,10 @@ impl World {
             invitation: Mutex::default(),
             formed_ns: Mutex::default(),
             conditions: Mutex::default(),
+            image_watch: Mutex::default(),
             orders: Mutex::default(),
             servers,
+            bucket: points::Bucket::new(),
             random: Mutex::new(random::stream(plan.seed, "faults")),
         })
     }
@@ -257,6 +280,7 @@ impl World {
     pub fn heal(self: &Arc<Self>) {
         let unhealed = &self.plan.unhealed;
         self.fabric.heal_except(unhealed);
+        self.registry.set_down(false);
         self.recorder.see(Seen::Deaf { hosts: self.fabric.deaf() });
         let ids: Vec<HostId> =
             self.hosts.lock().keys().copied().filter(|id| !unhealed.contains(id)).collect();

@@ -1,17 +1,20 @@
 //! What the operator of recovery points can see and do outside the API.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use longshore_node::docker::BoxFuture;
-use longshore_node::ports::Fence;
+use longshore_node::ports::{ConnectTarget, Fence};
+use longshore_offsite::MemoryObjects;
 use rand::rngs::SmallRng;
 
 use super::World;
 use crate::engine::HostEngine;
 use crate::plan::{Fault, HostId};
 use crate::runtime;
+use crate::runtime::{EPOCH_UNIX_MS, global_ns};
 
 /// What it takes to ask a host's power supply.
 const FENCE_TIME: Duration = Duration::from_millis(300);
@@ -29,7 +32,34 @@ impl Fence for PowerSupply {
     }
 }
 
+/// The one target, whatever its URL.
+pub(crate) struct Bucket {
+    pub(crate) objects: MemoryObjects,
+    /// How far all wall clocks were set forward.
+    passed_ms: Arc<AtomicU64>,
+}
+
+impl Bucket {
+    pub(super) fn new() -> Self {
+        let passed_ms = Arc::new(AtomicU64::new(0));
+        let passed = Arc::clone(&passed_ms);
+        let clock = move || EPOCH_UNIX_MS + global_ns() / 1_000_000 + passed.load(Ordering::Relaxed);
+        Self { objects: MemoryObjects::new().with_clock(clock), passed_ms }
+    }
+
+    pub(super) fn connector(&self) -> ConnectTarget {
+        let objects = self.objects.clone();
+        Arc::new(move |_, _| Ok(Arc::new(objects.clone())))
+    }
+}
+
 impl World {
+    /// Sets the wall clocks of all hosts and of the bucket forward.
+    pub(crate) fn let_time_pass(&self, ms: u64) {
+        self.bucket.passed_ms.fetch_add(ms, Ordering::Relaxed);
+        self.hosts.lock().values().for_each(|host| host.clock.step_wall(ms as i64));
+    }
+
     /// The host of a node, and its number of starts, if it is without power.
     pub(crate) fn without_power(&self, node: &str) -> Option<(HostId, u64)> {
         let hosts = self.hosts.lock();

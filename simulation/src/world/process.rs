@@ -2,7 +2,7 @@
 //! the operator react.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use longshore_api::config::{
@@ -25,13 +25,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::World;
 use super::cache::MemoryCachePort;
-use super::host::Process;
+use super::host::{Host, Process};
 use super::load::SimHost;
 use crate::disk;
 use crate::event;
 use crate::network::network_port;
 use crate::observation::{PlacementView, ReplicaStatus, RingView, Seen};
-use crate::plan::{HostId, UNUSED_RING};
+use crate::plan::{HostId, ImageLoad, UNUSED_RING};
 use crate::random;
 use crate::recorder::Recorder;
 use crate::runtime::{self, Context};
@@ -65,6 +65,11 @@ const POINT_TIMINGS: PointTimings = PointTimings {
     node_lease: Duration::from_secs(5),
     engine_away_max: Duration::from_secs(8),
 };
+
+fn image_timings(load: ImageLoad) -> PointTimings {
+    let grace = Duration::from_millis(load.grace_ms);
+    PointTimings { grace, survey_every: grace / 4, check_every: grace * 2, ..POINT_TIMINGS }
+}
 
 impl World {
     /// Starts the host's node unless it is running. The data folder decides whether it founds,
@@ -133,6 +138,7 @@ impl World {
             host: id,
             recorder: Arc::clone(&self.recorder),
             robbed: self.plan.load.rotates.then(OnceLock::new),
+            image_watcher: self.plan.load.images.map(|_| Arc::downgrade(self)),
         };
         let ports = context.enter(|| Ports {
             disk: Arc::new(host.disk.clone()),
@@ -155,6 +161,7 @@ impl World {
             collector: None,
             git: self.servers.clone(),
             webhooks: self.servers.clone(),
+            targets: self.bucket.connector(),
             certifier: self.internet_of(id),
             edge: self.internet_of(id),
             volumes: host.engine.clone().map(|engine| Arc::new(engine) as _),
@@ -162,15 +169,21 @@ impl World {
             fence: self.fence(),
             observer: Some(Arc::new(observer)),
         });
+        let options = self.options_of(host);
+        event!("start host {id} as {} ({})", options.profile.name, kind(&how));
+        Some((process, ports, options, how))
+    }
+
+    pub(super) fn options_of(&self, host: &Host) -> NodeOptions {
         let timings = Timings {
             snapshot_every_entries: self.plan.fleet.snapshot_entries,
             keep_entries: self.plan.fleet.snapshot_entries / 10,
             ..Timings::control()
         };
-        let options = NodeOptions {
+        NodeOptions {
             version: host.version.clone(),
-            advertise: self.fabric.address_of(id),
-            listen: self.fabric.address_of(id),
+            advertise: self.fabric.address_of(host.id),
+            listen: self.fabric.address_of(host.id),
             profile: ProfileConfig {
                 name: host.node_name(),
                 zone: host.shape.zone.clone(),
@@ -206,14 +219,14 @@ impl World {
             timings,
             small_fleet: if self.plan.fleet.gossips { 1 } else { SMALL_FLEET },
             segment_bytes: self.plan.fleet.segment_bytes,
+            image_bytes: None,
+            prunes_images: true,
             given: Default::default(),
             point_timings: match &self.plan.load.applications {
                 Some(load) if load.has_real_timings => PointTimings::default(),
-                _ => POINT_TIMINGS,
+                _ => self.plan.load.images.map_or(POINT_TIMINGS, image_timings),
             },
-        };
-        event!("start host {id} as {} ({})", options.profile.name, kind(&how));
-        Some((process, ports, options, how))
+        }
     }
 
     /// Handles an event that a real node shows on its terminal.
@@ -377,6 +390,8 @@ struct Watcher {
     host: HostId,
     /// The identity, if a thief tries keys on it.
     robbed: Option<OnceLock<Identity>>,
+    /// The world, if it follows the records of images.
+    image_watcher: Option<Weak<World>>,
     recorder: Arc<Recorder>,
 }
 
@@ -403,6 +418,14 @@ impl Observer for Watcher {
     }
 
     fn on_replica(&self, node: NodeId, replica: Arc<dyn ReplicaView>) {
+        if let Some(world) = self.image_watcher.as_ref().and_then(Weak::upgrade)
+            && replica.status().group.0 == 0
+        {
+            drop(runtime::spawn_in(
+                &runtime::current(),
+                world.watch_records(self.host, node, Arc::clone(&replica)),
+            ));
+        }
         if let Some(identity) = self.robbed.as_ref().and_then(OnceLock::get)
             && replica.status().group.0 == 0
         {

@@ -147,17 +147,22 @@ impl BlobStore {
         let limit = self.limits.all_bytes;
         let _guard = self.naming.lock();
         let mut state = self.state.lock();
-        if state.retained_bytes(self.limits.settle) + state.reserved + bytes + spare_bytes > limit {
+        let stored = state.bytes();
+        let exceeds = |kept: u64| kept + bytes + spare_bytes > limit;
+        if exceeds(stored) && exceeds(state.retained_bytes(self.limits.settle) + state.reserved) {
             return Err(BlobError::Full { limit });
         }
         let space = self.disk.space().map_err(|error| BlobError::io("reading the free disk space", error))?;
         let floor = self.limits.floor.of(space);
-        let over_limit = (state.bytes() + bytes).saturating_sub(limit);
+        let over_limit = (stored + bytes).saturating_sub(limit);
         // Space reserved for other blobs is not all used on the disk yet.
         let over_disk = (floor + state.unwritten + bytes).saturating_sub(space.free_bytes);
         let (mut freed, mut to_remove) = (0, Vec::new());
-        for (digest, length) in state.droppable(self.limits.settle) {
-            if freed >= over_limit.max(over_disk) {
+        let excess = over_limit.max(over_disk);
+        // A large blob reserves thousands of times, so the blobs are sorted only if some must go.
+        let droppable = if excess > 0 { state.droppable(self.limits.settle) } else { Vec::new() };
+        for (digest, length) in droppable {
+            if freed >= excess {
                 break;
             }
             freed += length;

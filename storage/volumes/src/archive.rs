@@ -11,6 +11,8 @@ use crate::tree::Entry;
 const BLOCK: u64 = 512;
 /// Bytes of a name that fit into a header.
 const NAME_BYTES: usize = 100;
+/// Most bytes of a part that stands for a hole.
+const ZEROS_BYTES_MAX: u64 = 64 << 10;
 /// The two blocks that end a tar.
 pub const END: [u8; 1_024] = [0; 1_024];
 
@@ -63,6 +65,21 @@ pub fn parts(volume: &str, entry: &Entry) -> Vec<TarPart> {
     }
     parts.extend(zeros(size.next_multiple_of(BLOCK) - size));
     parts
+}
+
+/// The plain bytes of a file, with zeros for its holes. A later name of a hard link has no content
+/// of its own: take the entry from [`Tree::subtree`](crate::Tree::subtree).
+pub fn contents(entry: &Entry) -> impl Iterator<Item = TarPart> + Send + use<> {
+    let (mut extents, size, mut at) = (entry.extents.clone().into_iter().peekable(), entry.stat.size, 0);
+    std::iter::from_fn(move || {
+        if let Some(extent) = extents.next_if(|extent| extent.at <= at) {
+            at = extent.end();
+            return Some(TarPart::Chunk(extent.chunk));
+        }
+        let zeros = extents.peek().map_or(size, |next| next.at).saturating_sub(at).min(ZEROS_BYTES_MAX);
+        at += zeros;
+        (zeros > 0).then(|| TarPart::Bytes(vec![0; zeros as usize]))
+    })
 }
 
 /// The pax records that every file has.

@@ -39,6 +39,15 @@ pub struct Stat {
     pub device: (u32, u32),
 }
 
+impl Stat {
+    /// An empty file or folder that is on no disk, and only for root.
+    pub(crate) const fn private(kind: Kind) -> Self {
+        let mode = if matches!(kind, Kind::Folder) { 0o700 } else { 0o600 };
+        let (uid, gid, size, mtime_ns, ctime_ns, inode) = (0, 0, 0, 0, 0, 0);
+        Self { kind, mode, uid, gid, size, mtime_ns, ctime_ns, inode, is_linked: false, device: (0, 0) }
+    }
+}
+
 /// A file of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
@@ -89,6 +98,15 @@ pub trait VolumeFiles: Send + Sync + Debug {
     fn details(&self, path: &[u8], kind: Kind) -> io::Result<Details>;
     /// Opens a regular file. `from_disk`: bypass what the kernel has cached.
     fn read(&self, path: &[u8], from_disk: bool) -> io::Result<Box<dyn FileReader>>;
+    /// Opens a copy of a regular file that shares its blocks and has no name. Later changes of the
+    /// file do not show in it. `Unsupported`: the file system cannot do that.
+    fn clone_file(&self, _path: &[u8]) -> io::Result<Box<dyn FileReader>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Proves that [`Self::clone_file`] works, also in an empty volume. No listing shows a trace.
+    fn check_clones(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Creates an empty file of the kind in `stat`. `target`: that of a symbolic link.
     fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()>;
     /// Gives a file another name.
@@ -111,6 +129,13 @@ pub trait FileReader: Send + Sync {
     }
     /// Fills `buffer`; less only at the end of the file. Returns the number of bytes.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+}
+
+impl dyn FileReader {
+    /// Fails with `NotFound` if the file is no longer as it was listed.
+    pub(crate) fn check_unchanged(&self, listed: &Stat) -> io::Result<()> {
+        if self.stat()? == *listed { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
 }
 
 /// A regular file that is open for writing.

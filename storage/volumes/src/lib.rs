@@ -10,11 +10,13 @@
 
 pub mod archive;
 mod chunk;
+mod cutter;
 mod files;
 mod fill;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
 mod pack;
+mod range;
 mod real;
 mod root;
 mod scan;
@@ -23,6 +25,7 @@ mod single;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod untar;
 
 use std::io;
 
@@ -32,9 +35,10 @@ pub use fill::{Filler, Piece};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryVolume;
 pub use pack::{PACK_BYTES_MAX, Pack, PackInfo};
+pub use range::{RangeJob, RangeResult};
 pub use real::{RealVolume, ZFS};
-pub use root::{ROOT_HEADER_BYTES, Root, VolumeSummary};
-pub use scan::{Round, SETTLED_AFTER, Scanner};
+pub use root::{BLOBS_VOLUME, ROOT_HEADER_BYTES, Root, VolumeSummary};
+pub use scan::{Pending, Round, SETTLED_AFTER, Scanner};
 pub use seal::{Opener, PointKeys};
 pub use single::{SINGLE_FILE, SingleFile};
 pub use tree::{Entry, Extent, Tree};
@@ -60,6 +64,11 @@ pub enum PointError {
     /// A filled volume does not match its tree.
     #[error("{path} differs from the point after it was written: its {what}")]
     Differs { path: String, what: &'static str },
+    /// The tar that should replace a folder is not whole, or not safe to restore.
+    #[error("the tar cannot be used: {0}")]
+    Tar(String),
+    #[error("volume {volume:?} cannot clone files, which needs XFS or btrfs; use `--consistency pause`")]
+    NoClones { volume: String },
 }
 
 impl PointError {

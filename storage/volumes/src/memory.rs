@@ -21,6 +21,7 @@ struct State {
     nodes: BTreeMap<Vec<u8>, Node>,
     synced: BTreeMap<Vec<u8>, Node>,
     inodes: u64,
+    can_clone: bool,
 }
 
 /// Clones are the same volume.
@@ -94,6 +95,11 @@ impl MemoryVolume {
         self.node(path.as_bytes()).ok().map(|node| node.bytes)
     }
 
+    /// Whether it can clone files, as XFS can. At first it cannot.
+    pub fn set_clones(&self, can_clone: bool) {
+        self.state.lock().can_clone = can_clone;
+    }
+
     /// Forgets what was not synced.
     pub fn lose_power(&self) {
         let mut state = self.state.lock();
@@ -121,6 +127,16 @@ impl VolumeFiles for MemoryVolume {
 
     fn read(&self, path: &[u8], _: bool) -> io::Result<Box<dyn FileReader>> {
         self.node(path).map(|_| Box::new(Handle(self.clone(), path.to_vec())) as _)
+    }
+
+    fn clone_file(&self, path: &[u8]) -> io::Result<Box<dyn FileReader>> {
+        self.check_clones()?;
+        let state = State { nodes: BTreeMap::from([(path.to_vec(), self.node(path)?)]), ..State::default() };
+        Self { state: Arc::new(Mutex::new(state)), clock: Arc::clone(&self.clock) }.read(path, false)
+    }
+
+    fn check_clones(&self) -> io::Result<()> {
+        if self.state.lock().can_clone { Ok(()) } else { Err(ErrorKind::Unsupported.into()) }
     }
 
     fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()> {

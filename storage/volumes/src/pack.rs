@@ -1,6 +1,6 @@
 //! Cuts bytes into chunks, and collects new chunks in packs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use fastcdc::v2020::FastCDC;
@@ -15,7 +15,7 @@ pub(crate) const CHUNK_MAX: usize = 64 << 10;
 /// Most bytes of a pack, and of a root.
 pub const PACK_BYTES_MAX: usize = 16 << 20;
 /// More than nonce, flag and tag of a chunk.
-const SEAL_BYTES: usize = 64;
+pub(crate) const SEAL_BYTES: usize = 64;
 
 /// The name of a pack, which is the blake3 of its bytes, and their number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -41,6 +41,10 @@ impl Pack {
 /// Chunks that need not be stored again, by id.
 pub(crate) type Known = BTreeMap<[u8; 32], Chunk>;
 
+pub(crate) fn known<'a>(chunks: impl Iterator<Item = &'a Chunk>, sparse_packs: &BTreeSet<u32>) -> Known {
+    chunks.filter(|chunk| !sparse_packs.contains(&chunk.pack)).map(|chunk| (chunk.id, *chunk)).collect()
+}
+
 /// Length of the first chunk of `bytes`, which have [`CHUNK_MAX`] at least or are all that is left.
 pub(crate) fn cut(bytes: &[u8]) -> usize {
     FastCDC::new(bytes, CHUNK_MIN, CHUNK_AVERAGE, CHUNK_MAX).cut(0, bytes.len()).1
@@ -64,15 +68,25 @@ impl Packer {
     /// Stores a chunk unless it is known.
     pub(crate) fn add(&mut self, bytes: &[u8], known: &mut Known) -> Chunk {
         let id = self.sealer.keys.id(bytes);
-        *known.entry(id).or_insert_with(|| {
-            if self.open.len() + bytes.len() + SEAL_BYTES > PACK_BYTES_MAX {
-                self.close();
-            }
-            let offset = self.open.len();
-            self.sealer.seal(&id, bytes, &mut self.open);
-            let stored = (self.open.len() - offset) as u32;
-            Chunk { id, pack: self.number, offset: offset as u32, stored, len: bytes.len() as u32 }
-        })
+        *known.entry(id).or_insert_with(|| self.store(id, bytes))
+    }
+
+    pub(crate) fn store(&mut self, id: [u8; 32], bytes: &[u8]) -> Chunk {
+        self.append(id, bytes.len() as u32, |sealer, pack| sealer.seal(&id, bytes, pack))
+    }
+
+    /// Stores a chunk of `len` plain bytes that another thread has sealed.
+    pub(crate) fn store_sealed(&mut self, id: [u8; 32], len: u32, stored: &[u8]) -> Chunk {
+        self.append(id, len, |_, pack| pack.extend_from_slice(stored))
+    }
+
+    fn append(&mut self, id: [u8; 32], len: u32, write: impl FnOnce(&mut Sealer, &mut Vec<u8>)) -> Chunk {
+        if self.open.len() + len as usize + SEAL_BYTES > PACK_BYTES_MAX {
+            self.close();
+        }
+        let offset = self.open.len();
+        write(&mut self.sealer, &mut self.open);
+        Chunk { id, pack: self.number, offset: offset as u32, stored: (self.open.len() - offset) as u32, len }
     }
 
     /// Finishes the open pack, if it has a chunk.

@@ -126,6 +126,11 @@ impl RealVolume {
         Ok(fs::open(again, flags | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
     }
 
+    fn reader(&self, file: File) -> io::Result<Box<dyn FileReader>> {
+        let has_false_holes = fs::fstatfs(&file)?.f_type == self.false_holes_on;
+        Ok(if has_false_holes { Box::new(WithoutHoles(file)) } else { Box::new(file) })
+    }
+
     /// `own`: the device of the volume's own folder.
     fn list_folder(&self, path: &[u8], own: fs::Dev, all: &mut Vec<Listed>) -> io::Result<()> {
         let folder = self.folder(path)?;
@@ -144,6 +149,31 @@ impl RealVolume {
             all.extend(stat_of(&found).map(|stat| Listed { path, stat, nested }));
         }
         Ok(())
+    }
+}
+
+/// It changes no time of the folder, and vanishes with its descriptor, also in a crash.
+fn unnamed_file(folder: &OwnedFd) -> io::Result<File> {
+    let flags = OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;
+    Ok(fs::openat(folder, ".", flags, Mode::RUSR | Mode::WUSR).map_err(clone_error)?.into())
+}
+
+fn clone_into(folder: &OwnedFd, original: &File) -> io::Result<File> {
+    let clone = unnamed_file(folder)?;
+    // Btrfs clones only between files that agree in `chattr +C`, which databases often have.
+    if let (Ok(wanted), Ok(flags)) = (fs::ioctl_getflags(original), fs::ioctl_getflags(&clone))
+        && (wanted ^ flags).contains(fs::IFlags::NOCOW)
+    {
+        fs::ioctl_setflags(&clone, flags ^ fs::IFlags::NOCOW)?;
+    }
+    fs::ioctl_ficlone(&clone, original).map_err(clone_error)?;
+    Ok(clone)
+}
+
+fn clone_error(errno: Errno) -> io::Error {
+    match errno {
+        Errno::NOTSUP | Errno::NOTTY | Errno::INVAL | Errno::XDEV => ErrorKind::Unsupported.into(),
+        other => other.into(),
     }
 }
 
@@ -235,8 +265,18 @@ impl VolumeFiles for RealVolume {
         if from_disk {
             fs::fadvise(&file, 0, None, fs::Advice::DontNeed)?;
         }
-        let has_false_holes = fs::fstatfs(&file)?.f_type == self.false_holes_on;
-        Ok(if has_false_holes { Box::new(WithoutHoles(file)) } else { Box::new(file) })
+        self.reader(file)
+    }
+
+    fn clone_file(&self, path: &[u8]) -> io::Result<Box<dyn FileReader>> {
+        let (original, (folder, _)) = (self.regular(path, OFlags::RDONLY)?, self.locate(path)?);
+        self.reader(clone_into(&folder, &original)?)
+    }
+
+    fn check_clones(&self) -> io::Result<()> {
+        let original = unnamed_file(&self.top)?;
+        original.write_all_at(b"x", 0)?;
+        clone_into(&self.top, &original).map(drop)
     }
 
     fn create(&self, path: &[u8], stat: &Stat, target: &[u8]) -> io::Result<()> {

@@ -8,8 +8,11 @@ use crate::PointError;
 use crate::chunk::Chunk;
 use crate::pack::{PACK_BYTES_MAX, Pack, PackInfo};
 use crate::seal::{Opener, PointKeys, Sealer};
-use crate::tree::encode;
+use crate::tree::{Tree, encode};
 
+/// The hidden volume with the blobs of a point. It is the last one, and absent if it has no file.
+/// Docker's volume names begin with a letter or digit, and those of folders have a `/`.
+pub const BLOBS_VOLUME: &str = ".longshore-blobs";
 const MAGIC: &[u8; 8] = b"LSPOINT\n";
 const VERSION: u16 = 1;
 /// The number of its keys follows the header. Roots with key 0 keep the first format.
@@ -52,9 +55,23 @@ fn split_number(stored: &[u8]) -> Option<(u32, &[u8])> {
 }
 
 impl Root {
-    /// Bytes of all volumes, without holes.
+    /// Bytes of all data volumes, without holes.
     pub fn bytes(&self) -> u64 {
-        self.volumes.iter().map(|volume| volume.bytes).sum()
+        self.data_volumes().iter().map(|volume| volume.bytes).sum()
+    }
+
+    /// The volumes without [`BLOBS_VOLUME`].
+    pub fn data_volumes(&self) -> &[VolumeSummary] {
+        match self.volumes.split_last() {
+            Some((last, data)) if last.name == BLOBS_VOLUME => data,
+            _ => &self.volumes,
+        }
+    }
+
+    /// Splits its trees into those of the data volumes, and that of the blobs, which may be empty.
+    pub fn split_trees(&self, mut trees: Vec<Tree>) -> (Vec<Tree>, Tree) {
+        let blobs = trees.split_off(self.data_volumes().len().min(trees.len())).pop();
+        (trees, blobs.unwrap_or_default())
     }
 
     pub(crate) fn seal(&self, sealer: &mut Sealer) -> Result<Pack, PointError> {

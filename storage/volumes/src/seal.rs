@@ -73,6 +73,11 @@ impl Sealer {
         Self { keys, nonce, compressor, compressed: Vec::new() }
     }
 
+    /// One for another thread.
+    pub(crate) fn fork(&self) -> Self {
+        Self::new(self.keys.clone(), self.nonce)
+    }
+
     /// Appends the stored form of `bytes`, which have this `id`.
     pub(crate) fn seal(&mut self, id: &[u8; 32], bytes: &[u8], out: &mut Vec<u8>) {
         self.compressed.clear();

@@ -9,18 +9,7 @@ use crate::files::{Details, FileReader, FileWriter, Kind, Stat, VolumeFiles};
 pub const SINGLE_FILE: &str = ".longshore-file";
 
 /// The volume's own folder. The real one has other files, whose changes must not show.
-const FOLDER: Stat = Stat {
-    kind: Kind::Folder,
-    mode: 0o700,
-    uid: 0,
-    gid: 0,
-    size: 0,
-    mtime_ns: 0,
-    ctime_ns: 0,
-    inode: 0,
-    is_linked: false,
-    device: (0, 0),
-};
+const FOLDER: Stat = Stat::private(Kind::Folder);
 
 /// The file can be written, but not replaced: its container would keep the old one.
 #[derive(Debug)]
@@ -59,6 +48,14 @@ impl VolumeFiles for SingleFile {
 
     fn read(&self, path: &[u8], from_disk: bool) -> io::Result<Box<dyn FileReader>> {
         self.folder.read(self.name(path)?, from_disk)
+    }
+
+    fn clone_file(&self, path: &[u8]) -> io::Result<Box<dyn FileReader>> {
+        self.folder.clone_file(self.name(path)?)
+    }
+
+    fn check_clones(&self) -> io::Result<()> {
+        self.folder.check_clones()
     }
 
     fn create(&self, _: &[u8], _: &Stat, _: &[u8]) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! The list of a volume's files, with their metadata and chunks.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bincode::{Decode, Encode};
@@ -40,6 +41,18 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Without details and content, and not settled.
+    pub(crate) fn new(path: Vec<u8>, stat: Stat) -> Self {
+        Self {
+            path,
+            stat,
+            details: Details::default(),
+            same_as: None,
+            extents: Vec::new(),
+            is_settled: false,
+        }
+    }
+
     /// The parts of the file that are no holes, widened to multiples of `block` bytes.
     pub(crate) fn data(&self, block: u64) -> Vec<Range<u64>> {
         let mut ranges: Vec<Range<u64>> = Vec::new();
@@ -62,8 +75,40 @@ pub struct Tree {
 
 impl Tree {
     pub fn find(&self, path: &[u8]) -> Option<&Entry> {
-        let at = self.entries.binary_search_by(|entry| entry.path[..].cmp(path));
-        at.ok().map(|at| &self.entries[at])
+        self.position(path).map(|at| &self.entries[at])
+    }
+
+    pub(crate) fn position(&self, path: &[u8]) -> Option<usize> {
+        self.entries.binary_search_by(|entry| entry.path[..].cmp(path)).ok()
+    }
+
+    /// All that is below a folder. It need not follow the folder directly: `a.b` sorts before `a/b`.
+    fn descendants(&self, folder: &[u8]) -> &[Entry] {
+        let prefix = joined(folder, b"");
+        let rest = &self.entries[self.entries.partition_point(|entry| entry.path <= prefix)..];
+        &rest[..rest.partition_point(|entry| entry.path.starts_with(&prefix))]
+    }
+
+    /// The entries directly in a folder.
+    pub fn children<'a>(&'a self, folder: &[u8]) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        let start = joined(folder, b"").len();
+        self.descendants(folder).iter().filter(move |entry| !entry.path[start..].contains(&b'/'))
+    }
+
+    /// The entry at `path`, which gets the empty path, and all below it. Of the names of a file, the
+    /// first one in the subtree has the content.
+    pub fn subtree(&self, path: &[u8]) -> Option<Self> {
+        let (mut entries, mut first_names) = (Vec::new(), BTreeMap::new());
+        for entry in [self.find(path)?].into_iter().chain(self.descendants(path)) {
+            let relative = below(path, &entry.path).unwrap_or_default();
+            let file = entry.same_as.as_ref().map_or(Some(entry), |first| self.find(first))?;
+            let first = *first_names.entry(&file.path).or_insert(relative);
+            entries.push(match first == relative {
+                true => Entry { path: relative.to_vec(), ..file.clone() },
+                false => Entry { same_as: Some(first.to_vec()), ..Entry::new(relative.to_vec(), entry.stat) },
+            });
+        }
+        Some(Self { entries })
     }
 
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
@@ -85,6 +130,16 @@ impl Tree {
         let decoded = bincode::decode_from_slice(bytes, config);
         decoded.map(|(trees, _)| trees).map_err(|_| PointError::Damaged("its list of files is invalid"))
     }
+}
+
+/// `path` relative to `folder`, if it is below it.
+pub(crate) fn below<'a>(folder: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
+    let rest = if folder.is_empty() { path } else { path.strip_prefix(folder)?.strip_prefix(b"/")? };
+    Some(rest).filter(|rest| !rest.is_empty())
+}
+
+pub(crate) fn joined(folder: &[u8], path: &[u8]) -> Vec<u8> {
+    if folder.is_empty() { path.to_vec() } else { [folder, b"/", path].concat() }
 }
 
 pub(crate) fn encode(value: &impl Encode) -> Vec<u8> {

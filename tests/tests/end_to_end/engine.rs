@@ -146,6 +146,20 @@ async fn docker_conforms_with_containers(kind: Engine) {
     assert_eq!(engine.list_containers().await.expect("a list"), [], "the suites remove their containers");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn docker_conforms_with_archives_in_each_image_store() {
+    if !have(Tool::Docker) || !have(Tool::ModernEngine) {
+        return;
+    }
+    let hosts = DockerHosts::of_each_engine().expect("engines start");
+    for host in 0..3 {
+        let engine = engine(hosts.socket(host));
+        let info = engine.info().await.expect("the engine is up");
+        eprintln!("Engine {} with {}", info.version, info.storage_driver);
+        conformance::archives_conform(engine.as_ref(), hosts.small_image()).await;
+    }
+}
+
 async fn docker_conforms_with_builds(kind: Engine) {
     // BuildKit runs build steps in the network `bridge`.
     let hosts = DockerHosts::with_bridges_on(kind, 1).expect("engines start");

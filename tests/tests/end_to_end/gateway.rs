@@ -181,6 +181,28 @@ fn docker_commands_print_the_same_through_the_gateway() {
 }
 
 #[test]
+fn operator_loads_any_archive_but_one_with_a_reserved_tag() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let _machine = machine::lock_shared();
+    let testbed = Testbed::of(1, "loads", UNLIMITED);
+    let (direct, through) = (testbed.hosts.socket(0), install(&testbed, "olga", "operator"));
+    let folder = tempfile::tempdir().expect("a folder");
+    for (tag, code) in [("1".to_owned(), Some(0)), (format!("longshore-{}", "a".repeat(64)), Some(1))] {
+        let image = format!("{}:{tag}", testbed.hosts.small_image().name());
+        let docker = |socket: &Path, line: &str| run_line(line, socket, &image, folder.path());
+        let save = "$ touch a; tar -c a | docker import - IMAGE && docker save -o saved IMAGE";
+        assert_eq!(docker(direct, save).0, Some(0));
+        assert_eq!(docker(direct, "rmi IMAGE").0, Some(0));
+        for program in ["cat", "gzip", "xz"] {
+            let loaded = docker(&through, &format!("$ {program} <saved | docker load"));
+            assert_eq!((loaded.0, docker(direct, "rmi IMAGE").0), (code, code), "{program}: {loaded:?}");
+        }
+    }
+}
+
+#[test]
 fn developer_reaches_neither_the_host_nor_containers_of_others() {
     if !have(Tool::Docker) {
         return;

@@ -293,7 +293,7 @@ fn broken_link_and_stalled_guard_kill_nothing_and_a_failover_keeps_the_last_depl
 
     // Without a schedule, the deploy ends with no point. The holders have the image of the old one.
     hosts.run(0, "session set shop0 --no-points").ok();
-    // Only the standby gets the image of a service without data.
+    // No point has the image of this service.
     let web = server("web", "echo", "").replace("${IMAGE}", &hosts.engines.other_small_image().to_string());
     let text = std::fs::read_to_string(&shop.file).expect("the file exists");
     hosts.write("shop0/compose.yaml", &text.replace("services:\n", &format!("services:\n{web}")));

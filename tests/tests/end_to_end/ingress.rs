@@ -1,21 +1,12 @@
 //! HTTPS by host name: the quick suites of `tests/ingress`. `scripts/bench ingress` runs them all.
 
-use std::process::Command;
-use std::time::Duration;
-
-use longshore_tests::cli::{Cli, Running, clean_environment};
-use longshore_tests::machine;
+use longshore_tests::suites::run_suite;
 use longshore_tests::tools::{Tool, have};
 
 fn run(suite: &str, hosts: &str) {
-    if ![Tool::Docker, Tool::AppImages, Tool::Web].into_iter().all(have) {
-        return;
+    if [Tool::Docker, Tool::AppImages, Tool::Web].into_iter().all(have) {
+        run_suite("ingress", &[suite, hosts]);
     }
-    let (_machine, mut python) = (machine::lock_shared(), Command::new("/usr/bin/python3"));
-    clean_environment(&mut python);
-    python.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/ingress/main.py")]);
-    python.arg(Cli::new([""; 0]).command().get_program()).args([suite, hosts]);
-    Running::start(python).wait(Duration::from_mins(10)).ok();
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use longshore_client::api::types::{
     AccessTokenView, CopyStateView, EvictionPolicy, FleetHealth, KeyPageView, NamespaceView, OperationState,
@@ -13,10 +14,12 @@ use longshore_client::api::types::{
 use longshore_tests::binary::workspace;
 use longshore_tests::fleet::Sandbox;
 use longshore_tests::peer::{Peer, PeerSpec, Start};
-use longshore_tests::{http::Http, machine};
+use longshore_tests::{eventually, http::Http, machine};
+use serde_json::json;
 
 /// The name of the node in the archives.
 const NAME: &str = "birch";
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 fn data_folders_of_earlier_releases_can_be_used() {
@@ -52,6 +55,8 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_images(&peer, &folder);
+    assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
     assert_projects(&peer, &folder.join("compose.yaml"));
     // The folder must also be usable after this release has written to it.
@@ -65,6 +70,8 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_images(&peer, &folder);
+    assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
     assert_projects(&peer, &folder.join("compose.yaml"));
 
@@ -76,6 +83,13 @@ fn assert_usable(archive: &Path) {
         peer.http().tokens().expect("the node answers").iter().map(|token| token.uses).collect();
     uses.sort();
     assert_eq!(uses, if is_rotated { vec![0, 0, 1] } else { vec![0, 1] });
+
+    // The new node gets its copy only if the listing and all blobs can be read.
+    if folder.join("pushed").exists() {
+        eventually("a second copy of the pushed image", COPY_TIMEOUT, || {
+            pushed_image(&peer).is_some_and(|image| image["platforms"][0]["holders"][1].is_string())
+        });
+    }
 
     peer.cli(["rotate", "--yes"]).run().ok();
     assert_cache(&peer.http(), &folder);
@@ -138,13 +152,40 @@ fn assert_points(peer: &Peer, folder: &Path) {
         serde_json::from_str(&run(&["session", "inspect", "shop", "--format", "json"])).expect("JSON");
     assert_eq!(shop.failover.map(|auto| auto.max_loss_ms), shop.schedule.map(|_| 90 * 60_000));
     run(&["point", "import", &export.to_string_lossy()]);
-    let (points, tar) = (run(&["point", "ls", "--quiet"]), folder.join("shop.tar"));
+    let (points, tar) = (run(&["point", "ls", "shop", "--quiet"]), folder.join("shop.tar"));
     assert!(points.lines().count() >= 2, "{points}");
     for point in points.lines() {
         run(&["point", "export", point, "--tar", "--force", &tar.to_string_lossy()]);
         let note = Command::new("tar").arg("-xOf").arg(&tar).arg("data/note").output().expect("tar runs");
         assert_eq!(note.stdout, b"saved\n");
     }
+}
+
+fn pushed_image(peer: &Peer) -> Option<serde_json::Value> {
+    let listed = peer.cli(["image", "ls", "--format", "json"]).run();
+    let images: Vec<serde_json::Value> = serde_json::from_str(listed.ok()).expect("JSON");
+    images.into_iter().find(|image| image["origin"] == "pushed")
+}
+
+/// Releases before 0.20.0 store no images.
+fn assert_images(peer: &Peer, folder: &Path) {
+    let found = pushed_image(peer).map(|it| json!([it["name"], it["platforms"][0]["holders"]]));
+    let name = std::fs::read_to_string(folder.join("pushed")).ok();
+    assert_eq!(found, name.map(|name| json!([name.trim(), [NAME]])));
+}
+
+/// Releases before 0.21.0 have no targets. The archive has the content of one, under another path.
+fn assert_target(peer: &Peer, folder: &Path) {
+    let run = |args: &[&str]| peer.cli(args.iter().copied()).run().ok().to_owned();
+    let (key, target) = (folder.join("recovery.key"), folder.join("target"));
+    if !key.exists() {
+        return assert_eq!(run(&["target", "ls", "--quiet"]), "");
+    }
+    assert_eq!(run(&["target", "key", "vault"]), std::fs::read_to_string(&key).expect("it is text"));
+    assert!(run(&["session", "inspect", "blog"]).contains("9 daily"));
+    let listed =
+        run(&["rebuild", &target.to_string_lossy(), "--key-file", &key.to_string_lossy(), "--dry-run"]);
+    assert!(listed.contains("blog"), "{listed}");
 }
 
 /// Releases before 0.8.0 have no settings of namespaces.

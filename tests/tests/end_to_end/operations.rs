@@ -12,8 +12,8 @@ use longshore_tests::testbed::{PULL_TIMEOUT, Testbed};
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{Stopwatch, eventually, machine};
 
-/// A rate at which a pull of the large image to three engines takes about ten seconds.
-const SLOW_BYTES_PER_SECOND: u64 = 2 << 20;
+/// A rate at which a pull of the large image takes about ten seconds.
+const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
 /// Time limit of a cancellation. It is shorter than the five seconds after which a node would
 /// notice by itself, when it renews its lease: nodes must be notified.
 const CANCELLED_WITHIN: Duration = Duration::from_secs(4);
@@ -52,8 +52,8 @@ fn a_cancelled_pull_stops_on_every_engine_and_can_be_retried() {
     let testbed = Testbed::of(3, "cancel", SLOW_BYTES_PER_SECOND);
     let image = testbed.registry.image(testbed.hosts.large_image());
     let submitted = testbed.pull(0, &[&image], Strategy::Replicated);
-    eventually("all engines to pull", PULL_TIMEOUT, || {
-        testbed.proxies.iter().all(|proxy| proxy.pulls(&image).active == 1)
+    eventually("one engine to pull for all", PULL_TIMEOUT, || {
+        testbed.proxies.iter().any(|proxy| proxy.total_pulls().active == 1)
     });
 
     let refused = testbed.fleet.peers[1].cli(["op", "retry", &submitted.id]).run();
@@ -62,7 +62,7 @@ fn a_cancelled_pull_stops_on_every_engine_and_can_be_retried() {
     let cancelled = testbed.fleet.peers[1].cli(["op", "cancel", &submitted.id]).run();
     assert!(cancelled.ok().contains("cancelled: 0 of 3 done, 3 cancelled"), "{cancelled}");
     eventually("all engines to stop pulling", PULL_TIMEOUT, || {
-        testbed.proxies.iter().all(|proxy| proxy.pulls(&image).active == 0)
+        testbed.proxies.iter().all(|proxy| proxy.total_pulls().active == 0)
     });
     let took = watch.elapsed();
     println!("cancelled on three engines after {} ms", took.as_millis());
@@ -78,11 +78,10 @@ fn a_cancelled_pull_stops_on_every_engine_and_can_be_retried() {
     testbed.registry.set_rate(UNLIMITED);
     let again = json(&testbed, 2, &["op", "retry", &submitted.id]);
     assert_eq!((again.state, again.retry_of), (OperationState::Succeeded, Some(submitted.id.clone())));
-    for (engine, proxy) in testbed.proxies.iter().enumerate() {
-        assert!(testbed.image_id(engine, &image).is_some());
-        let counts = proxy.pulls(&image);
-        assert_eq!((counts.started, counts.aborted, counts.max_concurrent), (2, 1, 1), "{counts:?}");
-    }
+    assert!((0..3).all(|engine| testbed.image_id(engine, &image).is_some()));
+    let counts = Vec::from_iter(testbed.proxies.iter().map(|proxy| proxy.total_pulls()));
+    assert_eq!(counts.iter().map(|it| it.started - it.aborted).sum::<u64>(), 1, "{counts:?}");
+    assert!(counts.iter().all(|it| it.max_concurrent <= 1), "{counts:?}");
     let done = testbed.fleet.peers[0].cli(["op", "retry", &again.id]).run();
     done.fails(1, &["no failed parts to retry"], &[]);
     let late = testbed.fleet.peers[0].cli(["op", "cancel", &again.id]).run();

@@ -230,13 +230,13 @@ fn check_refusals(fleet: &Protected) {
     let refused = fleet.cli("point create shared");
     assert!(refused.code == 1 && refused.stderr.contains("\"remote\" is not covered"), "{refused}");
 
-    // With the containerd store every image has a digest, so the restore asks this registry for it.
+    // No registry has this image, so p1 gets it from the fleet.
     let name = format!("{}/made-here", fleet.testbed.hosts.registry());
     fleet.tell_engine(2, &format!("/images/{}/tag?repo={name}&tag=1", fleet.image));
     run_idle(fleet, "made", &format!("-v made:/data --pull never {name}:1"));
     fleet.point("made");
-    fleet.cli("point restore made --as copy --on p1").fails(1, &["made-here:1"], &["nothing was changed"]);
-    fleet.cli("op rm --force shared made").ok();
+    fleet.cli("point restore made --as copy --on p1").ok();
+    fleet.cli("op rm --force shared made made.copy").ok();
 }
 
 #[test]

@@ -7,11 +7,11 @@ use longshore_tests::cli::CommandOutput;
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::{PULL_TIMEOUT, Testbed};
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{eventually, machine};
+use longshore_tests::{eventually, eventually_value, machine};
 use rustix::process::Signal;
 
-/// A rate at which a pull of the large image to three engines takes about ten seconds.
-const SLOW_BYTES_PER_SECOND: u64 = 2 << 20;
+/// A rate at which a pull of the large image takes about ten seconds.
+const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Asserts that the operation has ended and that every sub-operation succeeded and has complete
 /// records.
@@ -40,23 +40,20 @@ fn a_replicated_pull_outlives_its_coordinator() {
     let image = testbed.registry.image(testbed.hosts.large_image());
     let leader = testbed.fleet.leader();
     let asked = testbed.fleet.follower();
-    let survivors: Vec<usize> = (0..3).filter(|peer| *peer != leader).collect();
 
     let submitted = testbed.pull(asked, &[&image], Strategy::Replicated);
     assert_eq!(submitted.sub_operations.len(), 3, "{submitted:?}");
-    // Waits until every engine is pulling and some layers have been downloaded.
-    eventually("all engines to be in the middle of the pull", PULL_TIMEOUT, || {
-        let pulling = testbed.proxies.iter().all(|proxy| proxy.pulls(&image).active == 1);
-        pulling && testbed.registry.downloaded_bytes() > 6 << 20
+    let source = eventually_value("one engine to be in the middle of the pull", PULL_TIMEOUT, || {
+        let pulling = testbed.proxies.iter().position(|proxy| proxy.total_pulls().active == 1);
+        let bytes = testbed.registry.downloaded_bytes();
+        pulling.filter(|_| bytes > 2 << 20).ok_or_else(|| format!("{bytes} bytes were downloaded"))
     });
     testbed.fleet.peers[leader].kill9();
     let view = testbed.fleet.peers[asked].http().operation(&submitted.id).expect("the record is there");
     assert!(!view.state.is_terminal(), "the operation ended before the leader was killed: {view:?}");
 
-    // The other nodes finish their pulls without the leader.
-    eventually("the survivors to have the image", PULL_TIMEOUT, || {
-        survivors.iter().all(|survivor| testbed.image_id(*survivor, &image).is_some())
-    });
+    // It returns before the fleet gives up its part.
+    testbed.fleet.wait_settled_as(2, None);
     testbed.registry.set_rate(UNLIMITED);
     testbed.fleet.peers[leader].restart();
     let view = testbed.wait_ended(asked, &submitted.id);
@@ -71,22 +68,16 @@ fn a_replicated_pull_outlives_its_coordinator() {
             .iter()
             .find(|sub| sub.node == peer.name() || sub.node == peer.node_id())
             .expect("each node has a sub-operation");
-        let counts = testbed.proxies[index].pulls(&image);
+        let counts = testbed.proxies[index].total_pulls();
         println!("{}: {} attempts, {counts:?}", peer.name(), sub.attempts);
-        assert_eq!(counts.max_concurrent, 1, "two concurrent pulls on the engine of {}", peer.name());
-        assert_eq!(counts.active, 0, "{}: {counts:?}", peer.name());
-        assert_eq!(counts.started, u64::from(sub.attempts), "{}: {counts:?}, {sub:?}", peer.name());
-        if index == leader {
-            assert!(
-                counts.aborted >= 1 && sub.attempts >= 2,
-                "the dead leader's pull was not repeated: {counts:?}"
-            );
-        } else {
+        assert!(counts.max_concurrent <= 1 && counts.active == 0, "{}: {counts:?}", peer.name());
+        if index != leader {
             assert_eq!(sub.attempts, 1, "the new coordinator restarted a running pull: {sub:?}");
         }
     }
-    let ids: Vec<Option<String>> = (0..3).map(|engine| testbed.image_id(engine, &image)).collect();
-    assert!(ids[0].is_some() && ids.iter().all(|id| *id == ids[0]), "{ids:?}");
+    let started: u64 = testbed.proxies.iter().map(|proxy| proxy.total_pulls().started).sum();
+    assert_eq!(started, 1 + u64::from(source == leader), "only the pull of a dead node is repeated");
+    assert!((0..3).all(|engine| testbed.image_id(engine, &image).is_some()));
 }
 
 #[test]

@@ -70,7 +70,9 @@ fn operation_on_three_hosts_is_one_trace() {
         );
     }
     let pulls = spans.values().filter(|one| one.span.name == "engine images/create");
-    let nodes: BTreeSet<&str> = pulls.map(|one| one.node.as_str()).collect();
+    assert_eq!(pulls.count(), 1, "one host pulls for all");
+    let attempts = spans.values().filter(|one| one.span.name == "attempt");
+    let nodes: BTreeSet<&str> = attempts.map(|one| one.node.as_str()).collect();
     assert_eq!(nodes, BTreeSet::from(["p1", "p2", "p3"]), "each host reports its own work");
     for one in spans.values() {
         let (start, end) = (one.span.start_time_unix_nano, one.span.end_time_unix_nano);

@@ -84,6 +84,7 @@ impl TomlReader<'_> {
 
     fn setting(&mut self, key: &'static Key, at: Source, value: &Spanned<DeValue<'_>>) {
         let (parsed, expected) = match key.kind {
+            Kind::Scalar if key.is_boolean() => (boolean(value.get_ref()).map(Value::Text), "true or false"),
             Kind::Scalar => (scalar(value.get_ref()).map(Value::Text), "a string or a whole number"),
             Kind::List => (list(value.get_ref()).map(Value::List), "an array of strings"),
             Kind::Table => (string_table(value.get_ref()).map(Value::Table), "a table of strings"),
@@ -103,6 +104,10 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
         DeValue::Integer(number) if number.radix() == 10 => Some(number.as_str().to_owned()),
         _ => None,
     }
+}
+
+fn boolean(value: &DeValue<'_>) -> Option<String> {
+    value.as_bool().map(|it| it.to_string()).or_else(|| scalar(value))
 }
 
 /// A node saves a list of its first start as one string.

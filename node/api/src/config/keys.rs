@@ -319,7 +319,7 @@ settings! {
             .default("512")
             .kept(),
 
-        /// Largest body of an API request. Build contexts have a limit of their own.
+        /// Largest body of an API request. Build contexts and layers have limits of their own.
         body_max_bytes: usize = required("limits.api_body", size("1KiB", "64MiB"))
             .default("1MiB")
             .kept(),
@@ -367,12 +367,24 @@ settings! {
             .default("2GiB")
             .kept(),
 
-        /// Free space that build contexts leave on the disk of the data folder. Default: 5 % of the
-        /// disk, at least 1GiB and at most 16GiB.
+        /// Free space that build contexts and layers leave on the disk of the data folder. Default:
+        /// 5 % of the disk, at least 1GiB and at most 16GiB.
         // With less than 64 MiB free, a new segment of the log may not fit.
         disk_floor: Option<u64> = optional("limits.disk_floor", size("64MiB", "1TiB"))
             .example("\"1GiB\"")
             .kept(),
+    }
+
+    /// The images that this node stores for the fleet, and those in its engine.
+    pub struct ImagesConfig {
+        /// Disk space for the layers of images in the data folder. Default: a quarter of the disk.
+        bytes: Option<u64> = optional("limits.images", size("64KiB", "64TiB"))
+            .example("\"50GiB\"")
+            .kept(),
+
+        /// Whether the node deletes images that it has brought to its engine and that nothing needs:
+        /// after 7 days, or with the build cache while the engine's disk is over 85 % full.
+        prunes: bool = required("images.prune", parse_boolean).default("true").example("true").kept(),
     }
 }
 
@@ -407,6 +419,10 @@ fn parse_switch(text: &str) -> Result<bool, String> {
         "on" | "off" => Ok(text == "on"),
         _ => Err(format!("{text:?} is neither on nor off")),
     }
+}
+
+fn parse_boolean(text: &str) -> Result<bool, String> {
+    text.parse().or_else(|_| parse_switch(text)).map_err(|_| format!("{text:?} is neither true nor false"))
 }
 
 fn parse_name_servers(items: &[String]) -> Result<Vec<SocketAddr>, String> {

@@ -30,7 +30,7 @@ pub use error::{ConfigError, Problem};
 pub use gateway::{DOCKER_SOCKET, ENGINE_SOCKET, GATEWAY_SOCKETS_MAX, GatewaySocket, GatewaySockets};
 pub use host::{Host, SystemHost};
 pub use keys::{
-    ApiLimits, FailoverConfig, HistoryConfig, HostConfig, IngressConfig, JoinConfig, LogConfig,
+    ApiLimits, FailoverConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig, JoinConfig, LogConfig,
     MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 pub use layers::{FILE_NAME, Flags, Settings, Source, Value, Variables};

@@ -11,8 +11,8 @@ use super::defaults::SYSTEM_DATA_DIR;
 use super::error::{ConfigError, Problem, Problems};
 use super::host::Host;
 use super::keys::{
-    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, IngressConfig, JoinConfig, KEYS, LogConfig,
-    MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
+    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig, JoinConfig,
+    KEYS, LogConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 use super::layers::{Settings, Source};
 use super::setting::Section;
@@ -67,6 +67,7 @@ pub struct NodeConfig {
     pub ingress: IngressConfig,
     pub api_limits: ApiLimits,
     pub work_limits: WorkLimits,
+    pub images: ImagesConfig,
     /// The address at which other nodes reach this one. Port 0 stands for the port that the
     /// listener gets.
     pub advertise: SocketAddr,
@@ -154,6 +155,7 @@ impl Settings {
                 ingress: self.section()?,
                 api_limits: self.section()?,
                 work_limits,
+                images: self.section()?,
                 advertise: advertise?,
                 peers: self.section::<JoinConfig>()?.peers,
                 keep: self.kept(),

@@ -81,6 +81,11 @@ impl Key {
         doc.strip_suffix('.').unwrap_or(&doc).to_owned()
     }
 
+    /// Whether a file may set it to `true` or `false`, without quotes.
+    pub(super) fn is_boolean(&self) -> bool {
+        matches!(self.default_text(), Some("true" | "false"))
+    }
+
     /// The default, or a description of it.
     pub fn default_text(&self) -> Option<&str> {
         match &self.default {

@@ -93,6 +93,18 @@ fn defaults_apply_without_any_setting() {
 }
 
 #[test]
+fn pruning_is_turned_off_with_or_without_quotes() {
+    let images = |text: &str| {
+        let settings = load(Flags::default(), &[], Some(&file(text).1)).ok()?;
+        settings.node_config(&HOST).ok().map(|config| (config.images.bytes, config.images.prunes))
+    };
+    assert_eq!(images(""), Some((None, true)));
+    assert_eq!(images("images.prune = false\nlimits.images = '1GiB'"), Some((Some(1 << 30), false)));
+    assert_eq!(images("images.prune = 'false'"), Some((None, false)));
+    assert_eq!(images("images.prune = 'never'"), None);
+}
+
+#[test]
 fn collector_of_other_programs_is_used_if_possible_and_stops_no_node() {
     let of = |url| {
         let settings = load(Flags::default(), &[("OTEL_EXPORTER_OTLP_ENDPOINT", url)], None).unwrap();

@@ -6,6 +6,7 @@
 
 mod ingress;
 mod notifications;
+mod offsite;
 pub(crate) mod table;
 
 // Outside the macro, where rustfmt finds them.
@@ -13,6 +14,7 @@ mod access;
 mod audit;
 mod containers;
 mod health;
+mod images;
 mod keys;
 mod nodes;
 mod operations;
@@ -52,8 +54,8 @@ macro_rules! subjects {
 }
 
 subjects! {
-    access, audit, containers, health, ingress, keys, nodes, notifications, operations, points, policy, projects, ring, rotation,
-    scaling, validation
+    access, audit, containers, health, images, ingress, keys, nodes, notifications, offsite, operations, points, policy,
+    projects, ring, rotation, scaling, validation
 }
 
 /// What declarations, handlers and client methods need.

@@ -23,6 +23,7 @@ impl ProjectService for FakeFleet {
 
     async fn deploy(&self, project: String, request: DeployRequest) -> Result<DeployView, ApiError> {
         self.enter("deploy", &project).await?;
+        self.state.lock().deploys.push(request.clone());
         let added = |it: ServiceRequest| ServiceChangeView {
             service: it.name,
             change: ServiceChange::Added,

@@ -115,6 +115,20 @@ impl PointService for FakeFleet {
         Ok(Box::pin(stream::iter([Ok(Bytes::from_static(b"root")), rest])))
     }
 
+    async fn list_point_files(
+        &self,
+        id: String,
+        PointPath { path }: PointPath,
+    ) -> Result<Vec<PointFile>, ApiError> {
+        self.enter("list_point_files", &id).await?;
+        Ok(vec![PointFile { path, kind: "file".to_owned(), bytes: 4, ..PointFile::default() }])
+    }
+
+    async fn read_point_file(&self, id: String, _: String) -> Result<ApiStream<Bytes>, ApiError> {
+        self.enter("read_point_file", &id).await?;
+        Ok(Box::pin(stream::iter([Ok(Bytes::from_static(b"text"))])))
+    }
+
     async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
         let pieces: Vec<Bytes> = pieces.try_collect().await?;
         self.enter("import_point", &pieces.concat().len().to_string()).await?;

@@ -30,6 +30,7 @@ pub fn status() -> StatusView {
         clock_skew_max_ms: Some(-12),
         warnings: vec!["node gamma is suspected to be dead".into()],
         unprotected: Vec::new(),
+        offsite: Default::default(),
     }
 }
 

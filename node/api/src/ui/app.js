@@ -1,6 +1,7 @@
 // Draws the fleet. Asks the node once a second, but not while the page is hidden. Text from outside
 // only gets into the page with `textContent`.
 
+import { drawCopies } from "./copies.js";
 import { $, clock, count, digits, make, set, setWithCommands, sync } from "./dom.js";
 import { askForToken, call, isLoggedIn, logIn } from "./login.js";
 import { refreshNames } from "./names.js";
@@ -294,6 +295,7 @@ function drawPlots(plots) {
 
 function draw(page) {
   drawHeader(page);
+  drawCopies(page.offsite);
   drawProblems(page.health?.problems ?? []);
   drawHosts(page.hosts);
   drawRing(page.ring, page.hosts, page.header);

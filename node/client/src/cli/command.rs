@@ -163,6 +163,7 @@ Examples:
   longshore up
   longshore up --dry-run
   longshore up --build web
+  longshore up --build local
   longshore up -f compose.yaml -f prod.yaml --project shop --env-file prod.env
 
 Exit codes: 0 done; 1 failed and rolled back; 2 a mistake in the file; 5 only some services run")]
@@ -190,6 +191,9 @@ Examples:
     Docker(DockerVerb),
     #[command(flatten)]
     Verb(super::deploy::ProjectVerb),
+    /// Send images to the fleet without a registry, and manage those that it stores
+    #[command(subcommand)]
+    Image(super::images::ImageCommand),
     /// Use a fleet from another machine, over ssh or TLS
     #[command(subcommand)]
     Context(super::contexts::ContextCommand),
@@ -305,6 +309,20 @@ Examples:
     /// Save the fleet's state to a file, or restore a fleet from one
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Keep copies of the backups outside the fleet, in a bucket or a folder
+    #[command(subcommand)]
+    Target(super::offsite::TargetCommand),
+    /// Bring a lost fleet back from a target, on new hosts
+    #[command(after_help = "\
+Run it on the first new host. It starts the node there, prints the command for the other hosts, and
+restores each project. If it is interrupted, run it again.
+
+Examples:
+  longshore rebuild s3://backups/prod --credentials-file s3.env --key-file key --hosts 3
+  longshore rebuild /mnt/backups --key-file key --dry-run
+
+Exit code 5: some projects are not back")]
+    Rebuild(Box<super::offsite::RebuildArgs>),
     /// Form a fleet of hosts over ssh, or run a test fleet on this machine
     #[command(after_help = "\
 Examples:

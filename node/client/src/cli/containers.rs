@@ -21,8 +21,8 @@ use longshore_api::config::text;
 use longshore_api::config::units::{parse_memory, parse_seconds};
 use longshore_api::run_options::RunOptions;
 use longshore_api::types::{
-    Action, CopyStateView, ExecRequest, FailoverMode, OutputStream, PointSchedule, RunChange, RunRequest,
-    RunView, SessionEdit,
+    Action, BackupEdit, CopyStateView, ExecRequest, FailoverMode, OutputStream, PointSchedule, RunChange,
+    RunRequest, RunView, SessionEdit,
 };
 
 #[derive(Debug, Args)]
@@ -199,7 +199,9 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
         keep: restart_on_failure,
     };
     match (points.schedule(), points.failover()?) {
-        (Some(schedule), failover) => protect(session, (schedule, failover), &request, &mut how).await?,
+        (Some(schedule), failover) => {
+            protect(session, (schedule, failover, points.backup()), &request, &mut how).await?
+        }
         (None, Some(FailoverMode::Auto { .. })) => {
             return Err(
                 CliError::new(Exit::Usage, "--failover auto needs --points").hint("add --points every=15m")
@@ -218,7 +220,7 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
 /// Gives the run's session a schedule of recovery points, unless it has one.
 async fn protect(
     session: &mut Session<'_>,
-    (schedule, failover): (PointSchedule, Option<FailoverMode>),
+    (schedule, failover, backup): (PointSchedule, Option<FailoverMode>, BackupEdit),
     request: &RunRequest,
     how: &mut SubmitArgs,
 ) -> Result<(), CliError> {
@@ -231,8 +233,13 @@ async fn protect(
         return Err(usage("--restart-on-failure").hint("a restore starts only what the fleet keeps up"));
     }
     let name = how.session_or(request.name.as_deref()).ok_or_else(|| usage("--session or --name"))?;
-    let edit =
-        SessionEdit { points: Some(schedule), failover, keep_schedule: true, ..SessionEdit::default() };
+    let edit = SessionEdit {
+        points: Some(schedule),
+        failover,
+        backup,
+        keep_schedule: true,
+        ..SessionEdit::default()
+    };
     let view = session.client.edit_session(name, &edit).await?;
     let has =
         view.failover.map_or(FailoverMode::Manual, |it| FailoverMode::Auto { max_loss_ms: it.max_loss_ms });

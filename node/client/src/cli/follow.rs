@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use longshore_core::{Instant, Runtime};
 
 use super::args::Format;
 use super::error::{CliError, Exit};
+use super::images::sources;
 use super::op::with_list_hint;
 use super::output;
 use super::output::is_json;
@@ -132,6 +134,7 @@ async fn follow(
     let started = Instant::now();
     let now_ms = || started.elapsed().as_millis() as u64;
     progress.update(&operation, now_ms(), session.terminal);
+    let mut sources = Box::pin(sources::news(session.client.clone(), operation.clone()));
     while !operation.state.is_terminal() {
         let next = tokio::select! {
             biased;
@@ -142,6 +145,10 @@ async fn follow(
                 return Err(CliError::quiet(Exit::Interrupted));
             }
             next = views.next() => next?,
+            Some(line) = sources.next(), if !matches!(progress, Progress::Silent) => {
+                progress.note(&line, session.terminal);
+                continue;
+            }
         };
         match next {
             Next::View(view) => {

@@ -24,10 +24,10 @@ const fn named(heading: &'static str, commands: &'static str) -> Group {
 
 pub(super) const GROUPS: &[Group] = &[
     explained("Applications", "up down ls ps logs exec run restart stop start rm scale secret ingress"),
-    explained("Images", "pull build push tag images login logout"),
+    explained("Images", "pull build push tag images image login logout"),
     explained("Fleet", "init join leave node status health ui"),
     named("Deploys", "history rollback jobs outdated update follow sync unfollow resume"),
-    named("Data", "project point session volume snapshot cache"),
+    named("Data", "project point target rebuild session volume snapshot cache"),
     named("Watch", "events top stats metrics doctor validate notify"),
     named("Access", "access policy audit gateway token rotate context"),
     named("More", "op deploy cp serve launch recover config api debug completions man version help"),

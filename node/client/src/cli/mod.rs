@@ -40,6 +40,7 @@ mod group;
 mod guard;
 mod health;
 mod help;
+mod images;
 mod ingress;
 mod launch;
 mod launch_hosts;
@@ -50,6 +51,7 @@ mod namespaces;
 mod new_file;
 mod node;
 mod notify;
+mod offsite;
 mod op;
 mod output;
 mod parser;
@@ -94,6 +96,7 @@ pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
 pub use longshore_api::config::addresses::join_command;
+pub use offsite::{RebuildSource, TargetSurvey};
 pub use server::{Announcer, ServerCommands, UserKey, needs_a_node};
 use session::Session;
 pub use snapshot::{RestoreSource, RestoredFleet, open_file, unusable};
@@ -149,6 +152,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         | Command::Serve(_)
         | Command::Launch(_)
         | Command::Proxy
+        | Command::Rebuild(_)
         | Command::Guard(_)
             if !server.has_node() =>
         {
@@ -162,6 +166,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Context(command) => contexts::context(command, terminal),
         Command::Sim(args) => sim::sim(args, terminal),
         Command::Snapshot(command) => snapshot::snapshot(&global, command, terminal, server),
+        Command::Rebuild(args) => offsite::rebuild(&global, *args, terminal, server),
         Command::Version(args) => version::version(args, server.commit(), terminal),
         Command::Validate(args) => validate::validate(&global, args, terminal),
         Command::Cache(command) => {
@@ -212,8 +217,10 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Project(command) => points::project(session, "project", command).await,
         Command::Docker(verb) => docker_verbs::run_short(session, verb).await,
         Command::Verb(verb) => verb.run(session).await,
+        Command::Image(command) => images::image(session, command).await,
         Command::Ingress(command) => ingress::ingress(session, command).await,
         Command::Notify(command) => notify::notify(session, command).await,
+        Command::Target(command) => offsite::target(session, command).await,
         Command::Up(args) => deploy::up(session, *args).await,
         Command::Down(args) => deploy::down(session, args).await,
         Command::Ls(args) => deploy::ls(session, args).await,

@@ -208,7 +208,13 @@ pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<
                     matches!(&error, ClientError::Api { error, .. } if error.code == ErrorCode::Invalid);
                 if is_no_id { CliError::from(error).hint(INSPECT_HINT) } else { with_list_hint(error) }
             })?;
-            session.show(format.format, &operation, render)
+            session.show(format.format, &operation, render)?;
+            if !super::output::is_json(format.format) {
+                for line in super::images::sources::current(&session.client, &operation).await {
+                    session.print(&format!("{line}\n"))?;
+                }
+            }
+            Ok(())
         }
         OpCommand::Watch { id, output } => {
             let mut watch = session.client.watch_operation(&id).await.map_err(with_list_hint)?;

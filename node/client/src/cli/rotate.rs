@@ -137,6 +137,11 @@ fn render(view: &RotationView) -> String {
         ),
         (&view.old_registries, "Registries whose passwords a thief may know", "longshore login REGISTRY"),
         (&view.old_receivers, "Receivers whose URLs a thief may know", "longshore notify add NAME < FILE"),
+        (
+            &view.old_targets,
+            "Targets whose credentials and recovery keys a thief may know",
+            "longshore target rm NAME, and add it again with new credentials",
+        ),
     ] {
         if !names.is_empty() {
             text += &format!("{what}: {}\n  {remedy}\n", output::one_line(&names.join(", ")));

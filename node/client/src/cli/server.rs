@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 
 use super::args::GlobalArgs;
 use super::error::{CliError, Exit};
+use super::offsite::{RebuildSource, TargetSurvey};
 use super::service;
 use super::snapshot::{RestoreSource, RestoredFleet};
 use super::terminal::Terminal;
@@ -52,6 +53,16 @@ pub trait ServerCommands {
         source: RestoreSource,
         on_step: &mut OnStep<'_>,
     ) -> Result<RestoredFleet, CliError>;
+    /// Reads what a target has. Unless it is a dry run, it then restores the snapshot as
+    /// [`Self::restore`] does. `on_line` receives the progress.
+    fn rebuild(
+        &self,
+        _config: NodeConfig,
+        _source: RebuildSource,
+        _on_line: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<TargetSurvey, CliError> {
+        Err(needs_a_node())
+    }
     /// Runs the guard of a data folder. Returns only if that fails.
     fn guard(&self, _data_dir: &std::path::Path, _on_ready: &mut dyn FnMut()) -> io::Error {
         io::ErrorKind::Unsupported.into()
@@ -108,6 +119,8 @@ impl Args for SettingArgs {
             Commands::Only(only) => only == name,
             Commands::All => false,
         });
+        // `rebuild` has a --region of its own, for the bucket.
+        let own = own.filter(|(key, _)| (name.as_str(), key.name) != ("rebuild", "region"));
         command.args(own.map(|(key, flag)| argument(key, flag)))
     }
 

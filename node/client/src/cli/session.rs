@@ -53,6 +53,19 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// Runs `command` against the node of this data folder, whatever context is chosen.
+    pub(super) fn of_this_host(
+        data_dir: &std::path::Path,
+        terminal: &'a mut Terminal,
+        command: impl AsyncFnOnce(&mut Session<'a>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let client = Client::new(Target::Unix(data_dir.join(SOCKET_NAME)));
+        block_on(async {
+            let interrupt = super::signals::interrupt();
+            command(&mut Session { client, others: Vec::new(), terminal, interrupt }).await
+        })?
+    }
+
     /// All nodes that the arguments name, in order.
     pub(super) fn clients(&self) -> impl Iterator<Item = &Client> {
         std::iter::once(&self.client).chain(&self.others)

@@ -3,13 +3,14 @@
 use super::args::FormatArgs;
 use super::error::{CliError, Exit};
 use super::session::Session;
-use super::{output, points};
+use super::{offsite, output, points};
 use longshore_api::types::StatusView;
 
 pub(super) async fn status(session: &mut Session<'_>, args: FormatArgs) -> Result<(), CliError> {
     let status = session.client.status().await?;
-    session
-        .show(args.format, &status, |status, _| points::unprotected(&status.unprotected) + &render(status))?;
+    session.show(args.format, &status, |status, _| {
+        points::unprotected(&status.unprotected) + &offsite::summary(&status.offsite) + &render(status)
+    })?;
     match status.unprotected.iter().any(|gap| gap.is_failure) {
         true => Err(CliError::quiet(Exit::Failed)),
         false => Ok(()),

@@ -17,6 +17,8 @@ pub(super) const EQUIVALENTS: &[(&str, &[&str])] = &[
     ("stack", &["up"]),
     ("cron", &["jobs"]),
     ("backup", &["point"]),
+    ("rmi", &["image rm"]),
+    ("load", &["image push"]),
     ("kill", &["stop"]),
     ("inspect", &["ps", "project inspect", "node inspect"]),
     ("kv", &["cache get"]),

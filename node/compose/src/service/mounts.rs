@@ -7,7 +7,7 @@ use super::options;
 use crate::context::Context;
 use crate::error::Result;
 use crate::paths::{clean_text, relative, resolve};
-use crate::project::{Mount, Service, Source};
+use crate::project::{Mount, PointHook, Service, Source};
 use crate::scalars::{self, boolean, bytes};
 use crate::scope::Scope;
 use crate::tree::{Node, last_of_each};
@@ -57,7 +57,21 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
             Err(_) => service.scratch.push(target(item, item.text())?),
         }
     }
+    service.point = node.get("x-longshore").and_then(|marks| marks.get("point")).map(point).transpose()?;
     Ok(())
+}
+
+/// As in a health check, a shell runs a text, so that it can have pipes.
+fn point(node: &Node) -> Result<PointHook> {
+    let (command, path) = (node.get("tar").map_or_else(|| node.required("tar"), Ok)?, node.required("path")?);
+    let tar = match command.is_text() {
+        true => ["/bin/sh", "-c", command.text()].map(str::to_owned).into(),
+        false => node.strings("tar"),
+    };
+    match tar.last().is_none_or(|last| last.trim().is_empty()) {
+        true => Err(command.error("it is empty; write a command that prints a tar")),
+        false => Ok(PointHook { tar, path: target(path, path.text())?, user: node.string("user") }),
+    }
 }
 
 /// Reads what `x-longshore` says about the data of a mount.
@@ -71,9 +85,10 @@ fn add_marks(node: &Node, mount: &Mount, service: &mut Service) -> Result<()> {
     match (&mount.source, mark("x-longshore.backup")?) {
         (_, None) => {}
         (Source::Host(path), Some(false)) => service.unsaved.push(path.clone()),
-        (Source::Host(_), Some(true)) => {
-            return Err(node.error("no recovery point can have an absolute path; write a relative one"));
+        (Source::Host(path), Some(true)) if path == "/" || path.ends_with(".sock") => {
+            return Err(node.error("`backup` is for a folder or a file with data; remove it"));
         }
+        (Source::Host(path), Some(true)) => service.saved.push(path.clone()),
         _ => return Err(node.error("`backup` is for a bind mount with an absolute path; remove it")),
     }
     Ok(())

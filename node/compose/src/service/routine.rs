@@ -89,7 +89,7 @@ fn make_job(scope: &Scope<'_>, node: &Node, job: &mut Service) -> Result<()> {
     }
     (job.container_name, job.ports, job.post_start, job.pre_stop, job.routine.pre_start) = Default::default();
     (job.copies, job.restart, job.scratch) = (Copies::Replicas(0), Restart::No, vec!["/".to_owned()]);
-    job.web = Default::default();
+    (job.web, job.point) = Default::default();
     job.routine.job = Some(Triggers { schedules, refuses_manual });
     Ok(())
 }

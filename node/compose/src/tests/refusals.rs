@@ -11,7 +11,10 @@ const CASES: &[(&str, &str, &str)] = &[
     ("", "x-longshore: {data: true}", ":3: unknown key \"data\" in x-longshore"),
     ("deploy: {x-longshore: {data: true}}", "", "it belongs at the top level, a service"),
     ("volumes: [{type: bind, source: /a, target: /t, x-longshore: {scratch: true}}]", "", "anonymous"),
-    ("volumes: [{type: bind, source: /a, target: /t, x-longshore: {backup: true}}]", "", "relative"),
+    ("volumes: [{type: bind, source: /, target: /t, x-longshore: {backup: true}}]", "", "with data"),
+    ("x-longshore: {point: {path: /d}}", "", "`tar` is missing"),
+    ("x-longshore: {point: {path: /d, tar: []}}", "", "prints a tar"),
+    ("x-longshore: {point: {path: d, tar: a}}", "", "absolute path"),
     ("image: b", "", ":2: the key \"image\" is also in line 2"),
     (
         "",

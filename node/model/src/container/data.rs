@@ -14,6 +14,23 @@ use crate::build::BuildContext;
 /// In [`DataSetup::scratch`]: all anonymous volumes.
 pub const ALL_TARGETS: &str = "/";
 
+/// What the [`FolderMount::path`] of an absolute path begins with. Since release 0.21.0.
+const ABSOLUTE: &str = "_absolute/";
+
+/// The [`FolderSource::path`] of an absolute path that recovery points have. It has no further
+/// slash, so the link for `/srv/a` is not beneath that for `/srv`.
+pub fn absolute_folder(path: &str) -> String {
+    let name = path.trim_start_matches('/').replace('%', "%25").replace('+', "%2B").replace('/', "+");
+    format!("{ABSOLUTE}{name}")
+}
+
+/// The reverse of [`absolute_folder`], also for a path beneath one.
+pub fn absolute_path(folder: &str) -> Option<String> {
+    let rest = folder.strip_prefix(ABSOLUTE)?;
+    let (name, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some(format!("/{}{below}", name.replace('+', "/").replace("%2B", "+").replace("%25", "%")))
+}
+
 /// The name of a project's folder among volumes. Docker's own names have no slash.
 pub fn folder_volume(project: &str, path: &str) -> String {
     format!("{project}/data/{path}")
@@ -37,6 +54,9 @@ pub fn are_nested(a: &str, b: &str) -> bool {
 
 /// A [`FolderMount::path`] as a compose file has it, such as `./data` or `../media`.
 pub fn written_path(path: &str) -> String {
+    if let Some(absolute) = absolute_path(path) {
+        return absolute;
+    }
     let part = |part| match part {
         "_project" => ".",
         "_parent" => "..",
@@ -61,6 +81,13 @@ impl FolderMount {
     /// Whether it is the folder `path`, or a part of it.
     pub fn is_within(&self, path: &str) -> bool {
         Path::new(&self.path).starts_with(path)
+    }
+}
+
+impl FolderSource {
+    /// Whether it is in place on whichever host runs the project first.
+    pub fn is_absolute(&self) -> bool {
+        self.in_place.as_ref().is_some_and(|(_, path)| absolute_path(&self.path).as_ref() == Some(path))
     }
 }
 
@@ -116,7 +143,7 @@ impl ServiceSetup {
 }
 
 /// The target in a value of `--mount`, `--volume` or `--tmpfs`.
-fn target_in<'a>(option: &str, text: &'a str) -> Option<&'a str> {
+pub(crate) fn target_in<'a>(option: &str, text: &'a str) -> Option<&'a str> {
     let field = |field: &'a str| {
         let (name, value) = field.trim().trim_matches('"').split_once('=')?;
         ["target", "dst", "destination"].iter().any(|it| name.eq_ignore_ascii_case(it)).then_some(value)
@@ -170,6 +197,14 @@ mod tests {
         let all = ["/kept", "/named", "/named/below", "/read", "/z", "/m", "/t", "/cache"];
         let kept: Vec<&str> = all.into_iter().filter(|target| spec.keeps_volume_at(target)).collect();
         assert_eq!(kept, ["/kept", "/named/below"]);
+    }
+
+    #[test]
+    fn absolute_paths_get_names_that_are_not_nested() {
+        let paths = ["/srv", "/srv/a", "/srv+a", "/srv/%2B"];
+        assert_eq!(paths.map(|path| written_path(&absolute_folder(path))), paths);
+        assert!(!are_nested(&absolute_folder("/srv"), &absolute_folder("/srv/a")));
+        assert_eq!(written_path("_absolute/srv+a/b+c"), "/srv/a/b+c");
     }
 
     #[test]

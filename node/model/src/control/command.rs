@@ -119,4 +119,6 @@ pub enum Command {
     },
     Notify(Box<super::notifications::NotifyCommand>),
     Ingress(Box<crate::ingress::IngressCommand>),
+    Image(Box<crate::layers::ImageCommand>),
+    Target(Box<crate::offsite::TargetCommand>),
 }

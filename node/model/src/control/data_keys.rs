@@ -25,6 +25,7 @@ impl ControlState {
         let receivers = self.notifications.receivers.keys().cloned().map(SealedItem::Receiver);
         secrets
             .chain(receivers)
+            .chain(self.targets.all.keys().cloned().map(SealedItem::Target))
             .chain(self.credentials.all().map(|(name, _)| SealedItem::Registry(name.clone())))
     }
 
@@ -48,6 +49,7 @@ impl ControlState {
                 let sealed = match &item {
                     SealedItem::Secret(name) => self.secrets.sealed_mut(name),
                     SealedItem::Registry(name) => self.credentials.sealed_mut(name),
+                    SealedItem::Target(name) => self.targets.all.get_mut(name).map(|it| &mut it.sealed),
                     SealedItem::Receiver(name) => {
                         self.notifications.receivers.get_mut(name).map(|it| &mut it.sealed)
                     }

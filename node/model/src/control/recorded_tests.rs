@@ -127,6 +127,14 @@ fn commands() -> Vec<(&'static str, Command)> {
             "command.ingress",
             Command::Ingress(Box::new(crate::ingress::IngressCommand::Release("shop".into())))
         ),
+        (
+            "command.image",
+            Command::Image(Box::new(crate::layers::ImageCommand {
+                key: crate::layers::ImageKey::of(&"shop-web:1".parse().unwrap()),
+                change: crate::layers::ImageChange::Needed(true),
+            }))
+        ),
+        ("command.target", Command::Target(Box::new(crate::offsite::TargetCommand::Remove("vault".into())))),
         ("command.notify", Command::Notify(Box::new(super::NotifyCommand::Remove("team".into())))),
     ]
 }
@@ -266,6 +274,8 @@ fn state() -> ControlState {
     ControlState {
         notifications: Default::default(),
         ingress: Default::default(),
+        images: Default::default(),
+        targets: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,
         tokens,

@@ -217,6 +217,7 @@ impl ControlState {
             self.membership.set_standing(*node, MemberStatus::Removed).map_err(|e| e.to_string())?;
         }
         self.skip_lost_ids();
+        self.targets.restore(std::array::from_fn(|at| key_hash[at]));
         if self.policy.revision() > 0 {
             self.policy.skip_lost_revisions(unix_ms);
         }

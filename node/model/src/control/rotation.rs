@@ -33,6 +33,8 @@ pub enum SealedItem {
     Registry(String),
     /// Its URL. Since release 0.18.0.
     Receiver(String),
+    /// Its credentials and its recovery key. Since release 0.21.0.
+    Target(String),
 }
 
 /// A rotation, counted from 1, and its step.

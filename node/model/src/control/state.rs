@@ -30,6 +30,8 @@ use crate::access::check_patterns;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
 use crate::ingress::Ingress;
+use crate::layers::{ImageError, StoredImages};
+use crate::offsite::{TargetCommand, Targets};
 
 /// Version of the encoded state in release 0.1.0. Each format level increases it.
 const STATE_VERSION: u16 = 8;
@@ -76,6 +78,10 @@ pub struct ControlState {
     pub notifications: Notifications,
     /// Encoded since release 0.19.0. Older releases leave it empty.
     pub ingress: Ingress,
+    /// Encoded since release 0.20.0. Older releases leave it empty.
+    pub images: StoredImages,
+    /// Encoded since release 0.21.0. Older releases leave it empty.
+    pub targets: Targets,
 }
 
 /// The encoded fields of a state of this level.
@@ -114,6 +120,7 @@ impl ControlState {
         self.secrets.forget();
         self.notifications = Notifications::default();
         self.ingress.forget_secrets();
+        self.targets = Targets::default();
         self.rotation.retired.iter_mut().for_each(|authority| authority.key_pem.clear());
         self.access.forget_secrets();
     }
@@ -209,6 +216,10 @@ impl ControlState {
                 self.ingress.apply(*command, now).map_err(|why| Refusal::new(RefusalKind::Conflict, why))?;
                 Ok(Reply::Done)
             }
+            Command::Image(command) => {
+                self.images.apply(*command, now).map(|()| Reply::Done).map_err(refusal_of)
+            }
+            Command::Target(command) => self.change_targets(*command).map(|()| Reply::Done),
             Command::Rotation(command) => self.rotate(*command).map(|()| Reply::Done),
             Command::Troubles { node, all } => {
                 self.troubles.set(node, all, &self.membership);
@@ -297,6 +308,17 @@ impl ControlState {
         Ok(())
     }
 
+    fn change_targets(&mut self, command: TargetCommand) -> Result<(), Refusal> {
+        // Other credentials leave the recovery key as it is.
+        let removed = match &command {
+            TargetCommand::Remove(name) => Some(SealedItem::Target(name.clone())),
+            _ => None,
+        };
+        self.targets.apply(command).map_err(|why| Refusal::new(RefusalKind::Conflict, why))?;
+        self.rotation.exposed.retain(|item| Some(item) != removed.as_ref());
+        Ok(())
+    }
+
     fn share_secret(&mut self, name: String, projects: Vec<String>) -> Result<(), Refusal> {
         if self.secrets.get(&name).is_none() {
             return Err(Refusal::new(RefusalKind::NotFound, format!("there is no secret {name:?}")));
@@ -317,6 +339,15 @@ impl ControlState {
         let members: std::collections::BTreeSet<_> = self.membership.members().map(|node| node.id).collect();
         self.cache.retain(&self.namespaces, |node| members.contains(&node));
     }
+}
+
+fn refusal_of(error: ImageError) -> Refusal {
+    let kind = match error {
+        ImageError::Changed => RefusalKind::Conflict,
+        ImageError::Unknown => RefusalKind::NotFound,
+        ImageError::Invalid(_) => RefusalKind::Invalid,
+    };
+    Refusal::new(kind, error.to_string())
 }
 
 impl StateMachine for ControlState {
@@ -370,6 +401,12 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_19 {
             codec::encode_into(&self.ingress, &mut bytes);
         }
+        if level >= FormatLevel::V0_20 {
+            codec::encode_into(&self.images, &mut bytes);
+        }
+        if level >= FormatLevel::V0_21 {
+            codec::encode_into(&self.targets, &mut bytes);
+        }
         bytes
     }
 
@@ -402,6 +439,8 @@ impl StateMachine for ControlState {
             secret_projects: fields.since(FormatLevel::V0_17)?,
             notifications: fields.since(FormatLevel::V0_18)?,
             ingress: fields.since(FormatLevel::V0_19)?,
+            images: fields.since(FormatLevel::V0_20)?,
+            targets: fields.since(FormatLevel::V0_21)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -427,6 +466,8 @@ impl StateMachine for ControlState {
             Command::Rotation(_) | Command::ShareSecret { .. } => FormatLevel::V0_17,
             Command::Notify(_) => FormatLevel::V0_18,
             Command::Ingress(_) => FormatLevel::V0_19,
+            Command::Image(_) => FormatLevel::V0_20,
+            Command::Target(_) => FormatLevel::V0_21,
             _ => FormatLevel::V0_1,
         }
     }

@@ -19,6 +19,8 @@ use bincode::enc::{Encode, Encoder};
 use bincode::error::{DecodeError, EncodeError};
 use serde::{Deserialize, Serialize};
 
+/// See [`ImageReference::loaded_name`].
+const LOADED_PREFIX: &str = "longshore-";
 /// The registry of a reference that names none.
 pub const DEFAULT_REGISTRY: &str = "docker.io";
 /// The name of `docker.io` in old references. Parsing replaces it.
@@ -92,6 +94,23 @@ impl ImageReference {
     /// The reference without its digest. `None`: it has no tag.
     pub fn without_digest(&self) -> Option<Self> {
         self.tag.is_some().then(|| Self { digest: None, ..self.clone() })
+    }
+
+    /// The reference without its tag. `None`: it has no digest.
+    pub fn without_tag(&self) -> Option<Self> {
+        self.digest.is_some().then(|| Self { tag: None, ..self.clone() })
+    }
+
+    /// The tag under which an engine has this digest after a load, which loses digests.
+    pub fn loaded_name(&self) -> Option<Self> {
+        let hex = self.digest()?.strip_prefix("sha256:")?;
+        Some(Self { tag: Some(format!("{LOADED_PREFIX}{hex}")), digest: None, ..self.clone() })
+    }
+
+    /// The inverse of [`Self::loaded_name`]. Users must not set a tag for which this is `Some`.
+    pub fn loaded_digest(&self) -> Option<Self> {
+        let hex = self.tag()?.strip_prefix(LOADED_PREFIX)?;
+        self.with_digest(&format!("sha256:{hex}")).ok()?.without_tag()
     }
 
     /// The short spelling that Docker shows: `nginx:latest`, `a/b:1`, `localhost:5000/x:latest`.

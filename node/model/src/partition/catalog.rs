@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
-use longshore_core::machine::LogTime;
+use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::ring::PartitionId;
 
 use super::PartitionState;
-use crate::operations::{Kept, SessionId};
+use crate::operations::{CopyId, Kept, Occasion, OperationId, SessionId};
 use crate::projects::Project;
-use crate::sessions::{POINTS_MAX, Point, Session, SessionInfo};
+use crate::sessions::{Backup, POINTS_MAX, Point, Session, SessionError, SessionInfo, SessionReply};
 
 /// What a group has of one application.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -31,6 +31,7 @@ impl CatalogEntry {
     /// Without its project and its runs.
     pub fn of_session(mut session: Session, age: (u64, LogTime)) -> Self {
         (session.job, session.ended, session.previous, session.last_attempt) = (None, Vec::new(), None, None);
+        **session.backup = Backup { settings: session.backup.settings.clone(), ..Backup::default() };
         Self { age, session, project: None, runs: Vec::new() }
     }
 
@@ -77,6 +78,46 @@ impl PartitionState {
             runs,
             ..CatalogEntry::of_session(session, self.age())
         }
+    }
+
+    /// Its runs are then on the hosts of the point, from which a failover takes them.
+    pub(super) fn rebuild(
+        &mut self,
+        at: ApplyContext,
+        partition: PartitionId,
+        entry: CatalogEntry,
+    ) -> Result<SessionReply, SessionError> {
+        let (CatalogEntry { session, project, runs, .. }, now) = (entry, at.time);
+        let name = session.name.clone();
+        if name.partition() != partition || project.as_ref().is_some_and(|it| it.name != name) {
+            return Err(SessionError::Invalid("the session belongs to another partition".to_owned()));
+        }
+        if self.sessions.get(&name).ok_or(SessionError::Unknown)?.job.is_some() {
+            return Err(SessionError::Busy);
+        }
+        if let Some(mut project) = project {
+            // All that has happened was before the point.
+            project.continuity.completed_at.values_mut().for_each(|at| *at = LogTime(0));
+            project.daily.hooks.values_mut().for_each(|it| it.at = LogTime(0));
+            project.continuity.begun = project.continuity.begun.min(now);
+            if !self.projects.replace(project, now) {
+                return Err(SessionError::Invalid("its group has no room for the project".to_owned()));
+            }
+        }
+        let id = OperationId { index: at.index, position: at.position, partition };
+        let occasion = Occasion { id, now, unix_ms: 0, by: NodeId(0) };
+        for run in self.catalog_entry(&name).runs {
+            for copy in (0..run.copies.len() as u32).rev() {
+                self.operations.release_copy(CopyId { run: run.run, copy }, occasion);
+            }
+        }
+        self.sessions.rebuild(session, now);
+        for run in runs.into_iter().filter(|run| run.session == name) {
+            let id = run.run;
+            self.operations.revive(run, now);
+            self.note_survivor(id);
+        }
+        Ok(SessionReply::Done)
     }
 
     /// Takes from a copy what this group has lost. One from after its last restart has no news.

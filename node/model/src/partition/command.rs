@@ -72,6 +72,8 @@ pub enum PartitionCommand {
     Project(Box<ProjectCommand>),
     /// A node offers its copy of an application after the group has restarted.
     Revive(Box<super::CatalogEntry>),
+    /// Replaces an application whose hosts are lost by what one of its points has.
+    Rebuild(Box<super::CatalogEntry>),
 }
 
 /// Commands on keys.

@@ -230,6 +230,7 @@ impl PartitionState {
             PartitionCommand::Session(command) => {
                 Reply::Session(self.change_session(at, request.partition, *command))
             }
+            PartitionCommand::Rebuild(entry) => Reply::Session(self.rebuild(at, request.partition, *entry)),
             PartitionCommand::Revive(entry) => {
                 self.revive(request.partition, *entry);
                 Reply::Revived
@@ -369,6 +370,7 @@ impl StateMachine for PartitionState {
             PartitionCommand::Session(command) => command.change.level(),
             PartitionCommand::Project(command) => command.change.level(),
             PartitionCommand::Revive(_) => FormatLevel::V0_16,
+            PartitionCommand::Rebuild(_) => FormatLevel::V0_21,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)

@@ -8,6 +8,7 @@ pub mod audited;
 mod catalog;
 mod command;
 mod events;
+mod images;
 mod keys;
 mod limits;
 pub mod machine;

@@ -7,6 +7,7 @@ use longshore_core::machine::{LogTime, Queries};
 use super::{PartitionId, PartitionState, PartitionStatus};
 use crate::audit::{AuditAnswer, AuditRead};
 use crate::keys::{KeyError, Page, Scan, StoredValue, VersionPage, VersionScan};
+use crate::layers::ImageNeed;
 use crate::operations::{
     Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, SessionId, Verdict,
 };
@@ -60,6 +61,12 @@ pub enum Read {
         project: SessionId,
         revision: u64,
     },
+    /// The images that the sessions after this one need. Since release 0.20.0.
+    ImageNeeds {
+        after: Option<SessionId>,
+    },
+    /// On how many nodes an operation has parts. Since release 0.20.0.
+    Spread(OperationId),
 }
 
 /// Most containers in one query.
@@ -93,6 +100,8 @@ pub enum Answer {
     Sessions(SessionAnswer),
     Project(Option<Box<ProjectInfo>>),
     Release(Option<Box<Release>>),
+    ImageNeeds(Vec<ImageNeed>),
+    Spread(u32),
 }
 
 impl Queries for PartitionState {
@@ -135,6 +144,11 @@ impl Queries for PartitionState {
             Read::Project(read) => Answer::Project(self.project(now, &read).map(Box::new)),
             Read::Release { project, revision } => {
                 Answer::Release(self.projects.release(&project, revision).cloned().map(Box::new))
+            }
+            Read::ImageNeeds { after } => Answer::ImageNeeds(self.image_needs(after.as_ref())),
+            Read::Spread(id) => {
+                let parts = self.operations().get(id).into_iter().flat_map(|it| it.subs.iter());
+                Answer::Spread(std::collections::BTreeSet::from_iter(parts.map(|it| it.node)).len() as u32)
             }
             Read::Audit(read) => Answer::Audit(self.audit().answer(&read)),
             Read::Operations(filter) => Answer::Operations(self.operations().list(&filter)),

@@ -41,6 +41,11 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn entry() -> Box<CatalogEntry> {
+    let session = crate::sessions::Session::named("shop".parse().expect("a valid name"));
+    Box::new(CatalogEntry::of_session(session, (391, LogTime(392))))
+}
+
 fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
     let (namespace, key) = ("app".into(), vec![1]);
     let delete = KeyCommand::Delete { namespace, key, condition: Condition::Always };
@@ -64,13 +69,8 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
             }
         ),
         ("partition-command.session", PartitionCommand::Session(session())),
-        (
-            "command.revive",
-            PartitionCommand::Revive(Box::new(CatalogEntry::of_session(
-                crate::sessions::Session::named("shop".parse().expect("a valid name")),
-                (391, LogTime(392))
-            )))
-        ),
+        ("command.revive", PartitionCommand::Revive(entry())),
+        ("command.rebuild", PartitionCommand::Rebuild(entry())),
         (
             "partition-command.project",
             PartitionCommand::Project(Box::new(ProjectCommand {
@@ -195,6 +195,8 @@ fn reads() -> Vec<(&'static str, Read)> {
         ("read.sessions", Read::Sessions(SessionRead::Page { after: None, concerning: None })),
         ("read.namespace-size", Read::NamespaceSize { namespace: "app".into() }),
         ("read.release", Read::Release { project: "shop".parse().unwrap(), revision: 801 }),
+        ("read.image-needs", Read::ImageNeeds { after: "shop".parse().ok() }),
+        ("read.spread", Read::Spread("op-1-802-3".parse().unwrap())),
     ]
 }
 
@@ -224,6 +226,8 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("answer.sessions", Answer::Sessions(Vec::new())),
         ("answer.namespace-size", Answer::NamespaceSize { keys: 356, bytes: 358 }),
         ("answer.release", Answer::Release(None)),
+        ("answer.image-needs", Answer::ImageNeeds(Vec::new())),
+        ("answer.spread", Answer::Spread(803)),
     ]
 }
 

@@ -34,6 +34,8 @@ pub struct Service {
     /// Since release 0.19.0.
     pub web: Added<super::Web, 8>,
     pub elasticity: Added<super::Elasticity, 9>,
+    /// Since release 0.21.0.
+    pub tar_hook: Added<Option<TarHook>, 10>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -44,6 +46,15 @@ pub struct Service {
     pub published: Vec<Published>,
     /// TCP ports that other services reach by its name, besides those of its image.
     pub exposed: Vec<u16>,
+}
+
+/// A command in a service's container whose output, a tar, replaces a folder in recovery points.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct TarHook {
+    pub command: Vec<String>,
+    pub user: Option<String>,
+    /// In the container.
+    pub path: String,
 }
 
 /// What `depends_on` says besides the conditions. Both name services of [`Service::needs`].
@@ -192,7 +203,7 @@ impl Service {
     }
 
     /// Whether it runs, or may at any time.
-    pub(super) fn needs_image(&self) -> bool {
+    pub fn needs_image(&self) -> bool {
         self.has_replicas() || self.is_on_demand()
     }
 

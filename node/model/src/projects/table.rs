@@ -367,6 +367,17 @@ impl Projects {
         true
     }
 
+    /// The same in place of the project's present record, which stays if that fails.
+    pub(crate) fn replace(&mut self, project: Project, now: LogTime) -> bool {
+        let (name, former) = (project.name.clone(), self.records.remove(&project.name));
+        let is_replaced = self.revive(project, now);
+        match is_replaced {
+            true => drop(self.releases.remove(&name)),
+            false => self.records.extend(former.map(|it| (name, it))),
+        }
+        is_replaced
+    }
+
     /// Follows a job of a project's session, which may have replaced runs.
     pub(crate) fn follow_session(&mut self, name: &SessionId, operations: &mut Operations, all: &Sessions) {
         self.records.get_mut(name).into_iter().for_each(|it| it.share_stores(operations, all.get(name)));

@@ -16,6 +16,7 @@ use crate::operations::{CopyState, OperationCommand, Origin, Progress, SessionId
 use crate::partition::{Command, Envelope, PartitionCommand, PartitionRange, PartitionState, Reply};
 use crate::sessions::{SessionChange, SessionCommand};
 
+mod images;
 mod neighbours;
 mod stores;
 mod web;
@@ -29,6 +30,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
         Some(Box::new(ServiceSetup { project: "shop".into(), service: name.into(), ..Default::default() }));
     Service {
         elasticity: Default::default(),
+        tar_hook: Default::default(),
         web: Default::default(),
         name: name.into(),
         container,

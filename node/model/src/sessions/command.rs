@@ -6,9 +6,10 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, FormatLevel, NodeId};
 
+use super::backup::{BackupChange, BackupSetting};
 use super::job::{JobId, JobProgress, Task};
 use super::point::{Point, PointChange, PointId};
-use super::record::{PointPolicy, Session, Values};
+use super::record::{Consistency, PointPolicy, Session, Values};
 use crate::added::Added;
 use crate::operations::{Kept, OperationId, RunPlan, SessionId};
 
@@ -74,12 +75,27 @@ pub enum SessionChange {
         update: SessionUpdate,
         max_loss_ms: Option<u64>,
     },
+    /// The same with these settings. `failover`: `None` leaves it as it is.
+    Configure {
+        update: SessionUpdate,
+        failover: Option<Option<u64>>,
+        settings: Vec<BackupSetting>,
+    },
+    Backup(BackupChange),
 }
 
 impl SessionChange {
     /// The first level that has it.
     pub fn level(&self) -> FormatLevel {
+        let clones =
+            |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
+            Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,
+            Self::Update(update) | Self::UpdateWithFailover { update, .. } if clones(update) => {
+                FormatLevel::V0_21
+            }
+            Self::Begin(request) if request.task.is_of_0_21() => FormatLevel::V0_21,
+            Self::Report { report: Report::GaveUp { .. } | Report::TakeWarm(_), .. } => FormatLevel::V0_21,
             Self::UpdateWithFailover { .. } => FormatLevel::V0_16,
             Self::Begin(request) if *request.is_bounded => FormatLevel::V0_16,
             Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
@@ -143,6 +159,13 @@ pub enum Report {
         error: String,
         may_pass: bool,
     },
+    /// Ends a point that would need too long a pause. The holders have all of the draft.
+    GaveUp {
+        error: String,
+        draft: Box<Point>,
+    },
+    /// In place of `Stage`: the warm volumes, which have this point, become the new generation.
+    TakeWarm(PointId),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -225,6 +248,11 @@ impl SessionInfo {
     /// [`SessionError::Scattered`].
     pub fn home(&self) -> Result<Option<NodeId>, SessionError> {
         home_of(self.runs.iter())
+    }
+
+    /// Whether it belongs to a project, as far as its runs and points tell.
+    pub fn is_project(&self) -> bool {
+        self.runs.iter().any(|run| run.service().is_some()) || self.session.last_deploy().is_some()
     }
 
     /// Whether a container with this name belongs to one of the stateful runs.

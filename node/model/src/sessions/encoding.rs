@@ -18,8 +18,8 @@ impl Encode for Session {
         }
         (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
-        (&self.retained, &self.previous, &self.points, &self.covered, &self.last_attempt).encode(encoder)?;
-        (&self.job, &self.ended).encode(encoder)
+        (&self.retained, &self.previous, &self.points, &self.covered, &self.backup).encode(encoder)?;
+        (&self.last_attempt, &self.job, &self.ended).encode(encoder)
     }
 }
 
@@ -44,6 +44,7 @@ impl<Context> Decode<Context> for Session {
             previous: Decode::decode(decoder)?,
             points: Decode::decode(decoder)?,
             covered: Decode::decode(decoder)?,
+            backup: Decode::decode(decoder)?,
             last_attempt: Decode::decode(decoder)?,
             job: Decode::decode(decoder)?,
             ended: Decode::decode(decoder)?,

@@ -44,6 +44,17 @@ pub enum Task {
     AutoFailover {
         epoch: u64,
     },
+    /// Imports a point from a target. Since release 0.21.0.
+    Fetch(FetchedPoint),
+}
+
+/// A point in a target.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct FetchedPoint {
+    pub target: String,
+    pub unix_ms: u64,
+    /// What it was called in the fleet that has taken it.
+    pub id: String,
 }
 
 /// A step of a job.
@@ -130,7 +141,7 @@ impl Task {
         use Step::*;
         match self {
             Self::Point { .. } => &[Capture],
-            Self::Import => &[Spread],
+            Self::Import | Self::Fetch(_) => &[Spread],
             Self::Restore | Self::Copy | Self::Test | Self::Failover { .. } => {
                 &[Validate, Fill, Stop, Switch, Verify]
             }
@@ -145,6 +156,15 @@ impl Task {
         matches!(self, Self::Failover { is_off: true } | Self::AutoFailover { .. })
     }
 
+    pub(super) fn is_of_0_21(&self) -> bool {
+        matches!(
+            self,
+            Self::Fetch(_)
+                | Self::Point { consistency: Consistency::Clone, .. }
+                | Self::Point { reason: PointReason::Deploy(_), .. }
+        )
+    }
+
     pub fn is_failover(&self) -> bool {
         matches!(self, Self::Failover { .. } | Self::AutoFailover { .. })
     }
@@ -153,7 +173,7 @@ impl Task {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Point { .. } => "point",
-            Self::Import => "import",
+            Self::Import | Self::Fetch(_) => "import",
             Self::Restore | Self::Copy => "restore",
             Self::Test => "test",
             Self::Move => "move",

@@ -6,6 +6,7 @@ use longshore_core::FormatLevel;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
+use super::backup::ChoreKind;
 use super::command::*;
 use super::job::{EndedJob, Job, JobId, JobProgress, Step, Task};
 use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, POINTS_MAX, Point, PointId, PointReason};
@@ -21,7 +22,7 @@ const ERROR_BYTES_MAX: usize = 600;
 /// How long the record of a test stays after its end.
 const TEST_TTL_MS: u64 = 60_000;
 
-fn clipped(mut text: String) -> String {
+pub(super) fn clipped(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
     text
 }
@@ -84,7 +85,9 @@ impl Stored {
         let session = &self.session;
         request.source.iter().try_for_each(check_point)?;
         // An older point shares packs with a damaged one, which may be the damaged ones.
-        let base = || session.own_points().next().filter(|point| !point.is_damaged).cloned();
+        let newest =
+            || session.backup.draft.as_ref().or(session.own_points().next()).or(session.last_deploy());
+        let base = || newest().filter(|point| !point.is_damaged).cloned();
         let given = || request.source.clone().ok_or_else(|| invalid("the job needs a point")).map(Some);
         let (needed_home, target) = (home.ok_or(SessionError::NoVolumes), request.target);
         let named = || target.ok_or_else(|| invalid("the job needs a node"));
@@ -93,7 +96,15 @@ impl Stored {
             Task::Point { label: Some(label), .. } if !is_label(label) => {
                 Err(invalid("the label of a point has 1 to 64 bytes and no control characters"))
             }
+            Task::Point { reason: PointReason::Deploy(_), .. } if home.is_some() => {
+                Err(SessionError::Changed)
+            }
+            Task::Point { reason: PointReason::Deploy(_), .. } => Ok((base(), named()?)),
             Task::Point { .. } => Ok((base(), needed_home?)),
+            Task::Fetch(point) if point.target.len() + point.id.len() > NAME_BYTES_MAX => {
+                Err(invalid("the name of the point is too long"))
+            }
+            Task::Fetch(_) => Ok((None, named()?)),
             Task::Move => needed_home.and_then(|_| Ok((base(), other()?))),
             Task::Failover { .. } | Task::AutoFailover { .. } => {
                 needed_home.and_then(|_| Ok((given()?, other()?)))
@@ -153,6 +164,12 @@ impl Stored {
             (_, Report::Failed { error, may_pass }) => return Ok(self.fail(context, error, may_pass)),
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
+            (Step::Fill, Report::TakeWarm(at)) => return self.session.take_warm(context.now, at),
+            (Step::Capture, Report::GaveUp { error, draft }) => {
+                check_point(&draft)?;
+                self.session.backup.draft = Some(*draft);
+                return Ok(self.fail(context, error, false));
+            }
             (Step::Switch, Report::Values(values)) => {
                 let staged = self.staged.clone().into_iter().chain(values).collect();
                 check_values(&staged)?;
@@ -213,26 +230,34 @@ impl Stored {
             self.advance(context);
             return Ok(());
         }
-        let keep_ms =
-            session.policy.filter(|_| point.reason != PointReason::Import).map(|policy| policy.keep_ms);
+        let is_own = point.reason.is_own();
+        let keep_ms = session.policy.filter(|_| is_own).map(|policy| policy.keep_ms);
         // Otherwise the schedule would replace every good point by one of emptied volumes.
-        let before = session.points.iter_mut().rfind(|old| old.reason != PointReason::Import);
+        let before = session.points.iter_mut().rfind(|old| old.reason.is_own());
         if let Some(old) = before.filter(|_| context.level >= FormatLevel::V0_16) {
-            old.is_pinned |= point.reason != PointReason::Import && point.is_far_smaller_than(old);
+            old.is_pinned |= is_own && point.is_far_smaller_than(old);
         }
-        let stays = |old: &Point| {
-            old.is_pinned || keep_ms.is_none_or(|keep| point.taken.0 < old.taken.0.saturating_add(keep))
+        let own = session.points.iter().filter(|old| old.reason.is_own()).chain([&point]);
+        let thinned = session.backup.settings.retention.keep(own.map(|it| it.unix_ms), point.unix_ms);
+        let thins = session.backup.settings.retention.total() > 0;
+        let copied = session.backup.chore.as_ref().map(|chore| chore.kind);
+        let stays = |old: &Point| match old.reason {
+            _ if old.is_pinned || copied == Some(ChoreKind::Copy(old.id)) => true,
+            PointReason::Deploy(_) => point.reason == PointReason::Import,
+            reason if thins && reason.is_own() && thinned.contains(&old.unix_ms) => true,
+            _ => keep_ms.is_none_or(|keep| point.taken.0 < old.taken.0.saturating_add(keep)),
         };
         if session.points.iter().filter(|old| stays(old)).count() >= POINTS_MAX {
             return Err(invalid("the session has 1,000 recovery points, its limit: remove some"));
         }
         session.points.retain(stays);
         if point.reason != PointReason::Import {
-            (session.home, session.last_attempt) =
-                (job.home, Some(PointAttempt { began: job.began, error: None }));
+            (session.home, session.backup.draft) = (job.home.or(session.home), None);
+            // A project's first data must not wait for the time that a point of its deploy has set.
+            session.last_attempt = is_own.then_some(PointAttempt { began: job.began, error: None });
         }
         job.source = Some(point.clone());
-        if context.level >= FormatLevel::V0_16 && point.reason != PointReason::Import {
+        if context.level >= FormatLevel::V0_16 && is_own {
             session.cover_with(&point, context.operations);
         }
         session.points.push(point);
@@ -294,7 +319,7 @@ fn is_label(label: &str) -> bool {
     (1..=LABEL_BYTES_MAX).contains(&label.len()) && !label.contains(char::is_control)
 }
 
-fn check_point(point: &Point) -> Result<(), SessionError> {
+pub(super) fn check_point(point: &Point) -> Result<(), SessionError> {
     let is_valid =
         (1..=HOLDERS_MAX).contains(&point.holders.len()) && point.label.as_deref().is_none_or(is_label);
     is_valid.then_some(()).ok_or_else(|| invalid("the point has no holder, or its label is invalid"))

@@ -8,6 +8,8 @@
 //! Invariants: a session has at most one job; a listed point was complete on its holders; a volume
 //! that a run uses is not among the retained ones.
 
+mod backup;
+mod chores;
 mod command;
 mod encoding;
 mod failover;
@@ -23,13 +25,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use backup::*;
 pub use command::{
     JobRequest, Report, SessionAnswer, SessionChange, SessionCommand, SessionError, SessionInfo, SessionRead,
     SessionReply, SessionUpdate,
 };
 pub use failover::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
-pub use job::{EndedJob, Job, JobId, JobProgress, Step, Task};
-pub use mounts::{rename_volume, without_copying};
+pub use job::{EndedJob, FetchedPoint, Job, JobId, JobProgress, Step, Task};
+pub use mounts::{rename_volume, volume_with, without_copying};
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason};
 pub use record::*;
 pub use table::Sessions;

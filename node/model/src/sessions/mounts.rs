@@ -1,6 +1,8 @@
 //! Changes the named volumes of a container, in all three ways to write them.
 
-use crate::container::{ContainerSpec, MountSource};
+use std::path::Path;
+
+use crate::container::{ContainerSpec, MountSource, Spot, target_in};
 
 /// Whether a field of `--mount` names this volume.
 fn is_source(field: &str, volume: &str) -> bool {
@@ -37,6 +39,45 @@ pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
     }
 }
 
+/// The volume that has this path of a container, and the path in that volume.
+pub fn volume_with<'a>(spec: &'a ContainerSpec, path: &str) -> Option<(&'a str, String)> {
+    // For each target: its volume, and the folder of it that is mounted. Later ones count.
+    let mut mounts: Vec<(&str, Option<(&str, &Path)>)> = Vec::new();
+    let whole = |volume: &'a str| Some((volume, Path::new("")));
+    for mount in &spec.mounts {
+        let volume = if let MountSource::Volume(name) = &mount.source { whole(name) } else { None };
+        mounts.push((&mount.target, volume));
+    }
+    for (option, texts) in &spec.more.options {
+        for (text, target) in texts.iter().filter_map(|text| Some((text, target_in(option, text)?))) {
+            let is_its = |volume: &&String| {
+                text.split(':').next() == Some(volume) || text.split(',').any(|it| is_source(it, volume))
+            };
+            let folder =
+                text.split(',').find_map(|field| field.trim_matches('"').strip_prefix("volume-subpath="));
+            let volume = spec.more.volumes.iter().find(is_its);
+            mounts.push((target, volume.map(|it| (it.as_str(), Path::new(folder.unwrap_or_default())))));
+        }
+    }
+    for (setup, store) in
+        spec.service.iter().flat_map(|it| it.data.stores.iter().map(move |store| (it, store)))
+    {
+        match &store.spot {
+            Spot::Volume(target) => mounts.push((target, whole(&store.volume))),
+            Spot::Folder(top) => mounts.extend(setup.folders.iter().filter_map(|folder| {
+                let below = Path::new(&folder.path).strip_prefix(top).ok()?;
+                Some((folder.target.as_str(), Some((store.volume.as_str(), below))))
+            })),
+        }
+    }
+    let above =
+        mounts.into_iter().filter_map(|(target, it)| Some((Path::new(path).strip_prefix(target).ok()?, it)));
+    let (rest, mount) = above.max_by_key(|(rest, _)| std::cmp::Reverse(rest.components().count()))?;
+    mount.map(|(volume, folder)| {
+        (volume, folder.join(rest).to_string_lossy().trim_end_matches('/').to_owned())
+    })
+}
+
 /// Keeps the engine from filling an empty volume with the files of the image.
 pub fn without_copying(spec: &mut ContainerSpec, volume: &str) {
     for text in values(spec, "volume") {
@@ -62,6 +103,22 @@ pub fn without_copying(spec: &mut ContainerSpec, volume: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn path_belongs_to_the_innermost_mount() {
+        let mut spec = ContainerSpec::of("busybox".parse().unwrap());
+        spec.mounts = ["data:/var/lib", "/srv:/var/lib/host"].map(|it| it.parse().unwrap()).into();
+        spec.more.volumes = vec!["wal".into()];
+        spec.more
+            .options
+            .insert("mount".into(), vec!["source=wal,target=/var/lib/wal,volume-subpath=a".into()]);
+        let found = |path| volume_with(&spec, path).map(|(volume, folder)| format!("{volume}:{folder}"));
+        let paths = ["/var/lib", "/var/lib/db/x", "/var/lib/wal/b", "/var/lib/host/x", "/var/library"];
+        assert_eq!(
+            paths.map(found).map(Option::unwrap_or_default),
+            ["data:", "data:db/x", "wal:a/b", "", ""]
+        );
+    }
 
     #[test]
     fn volumes_are_found_however_they_are_written() {

@@ -8,6 +8,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionId;
 
+use crate::added::Added;
 use crate::operations::OperationId;
 
 /// Most points of a session.
@@ -50,6 +51,20 @@ pub enum PointReason {
     Manual,
     Move,
     Import,
+    /// It has a project without data, as of this revision. Since release 0.21.0.
+    Deploy(u64),
+}
+
+impl PointReason {
+    /// Otherwise only a rebuild has a use for it.
+    pub fn has_data(self) -> bool {
+        !matches!(self, Self::Deploy(_))
+    }
+
+    /// Whether it shows the session's volumes at the time at which it entered the log.
+    pub fn is_own(self) -> bool {
+        self.has_data() && self != Self::Import
+    }
 }
 
 /// What a holder has of a point.
@@ -90,6 +105,9 @@ pub struct Point {
     /// How long its containers were paused or stopped.
     pub paused_ms: u32,
     pub holders: Vec<Holder>,
+    /// It has the images that the fleet had, as a target needs it. That of a deploy: all of them.
+    /// Since release 0.21.0.
+    pub has_images: Added<bool, 2>,
     pub is_pinned: bool,
     /// No holder has an intact copy of one of its packs.
     pub is_damaged: bool,

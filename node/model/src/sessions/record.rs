@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, NodeId};
 
+use super::backup::Backup;
 use super::job::{EndedJob, Job, JobId};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use crate::added::Added;
@@ -49,6 +50,8 @@ pub enum Consistency {
     Pause,
     /// The application shuts down, and is started again.
     Stop,
+    /// As `Pause`, but large files are only cloned during the pause. Since release 0.21.0.
+    Clone,
 }
 
 /// When points are taken, and how long they stay.
@@ -145,6 +148,8 @@ pub struct Session {
     pub points: Vec<Point>,
     /// For each volume of the newest point: since when all points have it. Since release 0.16.0.
     pub covered: Added<BTreeMap<String, LogTime>, 2>,
+    /// Since release 0.21.0.
+    pub backup: Added<Box<Backup>, 3>,
     pub last_attempt: Option<PointAttempt>,
     pub job: Option<Job>,
     /// The last few, oldest first.
@@ -171,6 +176,7 @@ impl Session {
             previous: None,
             points: Vec::new(),
             covered: Added::default(),
+            backup: Added::default(),
             last_attempt: None,
             job: None,
             ended: Vec::new(),
@@ -184,7 +190,12 @@ impl Session {
 
     /// The points that were taken of this session, newest first. Imported ones can be of any age.
     pub fn own_points(&self) -> impl Iterator<Item = &Point> {
-        self.points.iter().rev().filter(|point| point.reason != PointReason::Import)
+        self.points.iter().rev().filter(|point| point.reason.is_own())
+    }
+
+    /// The newest point of a project without data.
+    pub fn last_deploy(&self) -> Option<&Point> {
+        self.points.iter().rfind(|point| !point.reason.has_data() && !point.is_damaged)
     }
 
     /// The newest point that is not known to be damaged.
@@ -231,7 +242,7 @@ impl Session {
     pub fn concerns(&self, node: NodeId) -> bool {
         self.job.is_some()
             || self.retained.iter().any(|retained| retained.node == node)
-            || self.points.iter().any(|point| point.holder(node).is_some())
+            || self.points.iter().chain(self.backup.unlisted()).any(|point| point.holder(node).is_some())
     }
 
     /// Whether the record may go, unless the session has runs.

@@ -32,6 +32,7 @@ pub(crate) fn point() -> Point {
         }],
         is_pinned: false,
         is_damaged: false,
+        has_images: false.into(),
         reason: PointReason::Manual,
         label: Some("label".into()),
     }
@@ -107,6 +108,7 @@ fn session() -> Session {
         )),
         points: vec![point()],
         covered: Default::default(),
+        backup: Default::default(),
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
         ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
@@ -140,6 +142,15 @@ fn check_commands(records: &mut Records) {
         ("points", SessionChange::Points { points: vec![PointId(JOB)], change: PointChange::Check }),
         ("set-failover", SessionChange::SetFailover { max_loss_ms: Some(454) }),
         ("arm", SessionChange::Arm { seen: JOB, lease: Some((NODE, 456)) }),
+        ("backup", SessionChange::Backup(BackupChange::DropWarm)),
+        (
+            "configure",
+            SessionChange::Configure {
+                update: SessionUpdate::default(),
+                failover: Some(None),
+                settings: vec![BackupSetting::Warm(true)]
+            }
+        ),
         ("forget", SessionChange::Forget { node: NODE, volume: "data".into() }),
     ]);
     records.check_standard(each![
@@ -151,6 +162,8 @@ fn check_commands(records: &mut Records) {
         ("captured", Report::Captured(Box::new(point()))),
         ("switch", Report::Switch(vec![run()])),
         ("switch-back", Report::SwitchBack { error: Some("ill".into()) }),
+        ("gave-up", Report::GaveUp { error: "busy".into(), draft: Box::new(point()) }),
+        ("take-warm", Report::TakeWarm(PointId(JOB))),
         ("failed", Report::Failed { error: "why".into(), may_pass: true }),
     ]);
     records.check_standard(each![

@@ -19,25 +19,34 @@ fn volumes_of(runs: &[RunPlan]) -> BTreeSet<&str> {
     runs.iter().flat_map(|run| run.spec.container.named_volumes()).collect()
 }
 
+/// The names on the engine for the next generation of these volumes.
+pub(super) fn generation_of(
+    session: &Session,
+    volumes: Vec<String>,
+    context: &Context<'_>,
+) -> Result<BTreeMap<String, String>, SessionError> {
+    if volumes.len() > RUNS_MAX || volumes.iter().any(|name| name.len() > VOLUME_NAME_BYTES_MAX) {
+        return Err(invalid("a session can have 32 volumes, with names of 200 bytes"));
+    }
+    if session.retained.len() + volumes.len() > RETAINED_MAX {
+        return Err(invalid("the session has 512 retained volumes, its limit: wait until some expire"));
+    }
+    // Sessions of other groups, and other commands of this entry, have the same index.
+    let (generation, id) = (session.switches + 2, context.id);
+    let suffix = match context.level >= longshore_core::FormatLevel::V0_12 {
+        true => format!(".g{generation}-{}-{}-{}", id.partition.0, id.index, id.position),
+        false => format!(".g{generation}-{}", id.index),
+    };
+    Ok(volumes.into_iter().map(|name| (name.clone(), name + &suffix)).collect())
+}
+
 impl Stored {
     /// Names new volumes. Each attempt gets names of its own, so that it never has to remove a
     /// volume, and no late request of an earlier one can hit its volumes.
     pub(super) fn stage(&mut self, context: &Context<'_>, volumes: Vec<String>) -> Replied {
-        let session = &mut self.session;
+        let (staged, session) = (generation_of(&self.session, volumes, context)?, &mut self.session);
         let job = session.job.as_mut().ok_or(SessionError::Outdated)?;
-        if volumes.len() > RUNS_MAX || volumes.iter().any(|name| name.len() > VOLUME_NAME_BYTES_MAX) {
-            return Err(invalid("a session can have 32 volumes, with names of 200 bytes"));
-        }
-        if session.retained.len() + volumes.len() > RETAINED_MAX {
-            return Err(invalid("the session has 512 retained volumes, its limit: wait until some expire"));
-        }
-        // Sessions of other groups, and other commands of this entry, have the same index.
-        let (generation, id) = (session.switches + 2, context.id);
-        let suffix = match context.level >= longshore_core::FormatLevel::V0_12 {
-            true => format!(".g{generation}-{}-{}-{}", id.partition.0, id.index, id.position),
-            false => format!(".g{generation}-{}", id.index),
-        };
-        job.staged = volumes.into_iter().map(|name| (name.clone(), name + &suffix)).collect();
+        job.staged = staged;
         session.retained.iter_mut().for_each(|earlier| earlier.until = earlier.until.or(Some(context.now)));
         let retained = |volume: &String| Retained { node: job.target, volume: volume.clone(), until: None };
         session.retained.extend(job.staged.values().map(retained));

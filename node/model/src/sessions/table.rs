@@ -7,6 +7,7 @@ use longshore_core::FormatLevel;
 use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::ring::PartitionRange;
 
+use super::backup::Backup;
 use super::command::*;
 use super::job::JobId;
 use super::point::{PointChange, PointId};
@@ -91,7 +92,10 @@ impl Sessions {
         }
         let may_create = matches!(
             change,
-            SessionChange::Update(_) | SessionChange::UpdateWithFailover { .. } | SessionChange::Begin(_)
+            SessionChange::Update(_)
+                | SessionChange::UpdateWithFailover { .. }
+                | SessionChange::Configure { .. }
+                | SessionChange::Begin(_)
         );
         let mut stored = match self.0.remove(&name) {
             Some(stored) => stored,
@@ -134,6 +138,15 @@ impl Sessions {
                     .and_then(|_| changed.set_failover(context, max_loss_ms));
                 replied.inspect(|_| stored = changed)
             }
+            SessionChange::Configure { update, failover, settings } => {
+                let mut changed = stored.clone();
+                let replied = changed
+                    .update(update, others(), now)
+                    .and_then(|done| failover.map_or(Ok(done), |it| changed.set_failover(context, it)))
+                    .and_then(|_| changed.session.configure(settings));
+                replied.inspect(|_| stored = changed)
+            }
+            SessionChange::Backup(change) => stored.session.change_backup(context, change),
         };
         if replied.is_ok() {
             stored.session.version = stored.session.version.max(1);
@@ -169,6 +182,46 @@ impl Sessions {
             let name = session.name.clone();
             self.0.entry(name.clone()).or_insert(Stored { session, ..Stored::new(name) });
         }
+    }
+
+    /// Gives a session the settings and the volumes that a point has seen. It keeps its imports.
+    pub(crate) fn rebuild(&mut self, saved: Session, now: LogTime) {
+        let name = saved.name.clone();
+        let stored = self.0.entry(name.clone()).or_insert_with(|| Stored::new(name.clone()));
+        let Session {
+            labels,
+            policy,
+            quota_bytes,
+            ttl_ms,
+            home,
+            switches,
+            volumes,
+            backup,
+            mut failover,
+            ..
+        } = saved;
+        if let Some(auto) = &mut failover {
+            (auto.lease, auto.happened, auto.points_from) = (None, Vec::new(), LogTime(now.0 + 1));
+        }
+        let mut points = std::mem::take(&mut stored.session.points);
+        points.retain(|point| !point.is_damaged && !point.reason.is_own());
+        stored.session = Session {
+            version: stored.session.version.max(1),
+            changed: now,
+            backup: Box::new(Backup { settings: backup.0.settings, ..Backup::default() }).into(),
+            ended: std::mem::take(&mut stored.session.ended),
+            labels,
+            policy,
+            quota_bytes,
+            ttl_ms,
+            home,
+            switches,
+            volumes,
+            points,
+            failover,
+            ..Session::named(name)
+        };
+        stored.previous = None;
     }
 
     /// Sessions that have stateful runs and no record are answered too.
@@ -289,6 +342,7 @@ impl Stored {
             session.policy = update.policy.unwrap_or(session.policy);
         }
         session.failover.take_if(|_| session.policy.is_none());
+        session.backup.settings.is_warm &= session.policy.is_some();
         session.quota_bytes = update.quota_bytes.unwrap_or(session.quota_bytes);
         session.ttl_ms = update.ttl_ms.unwrap_or(session.ttl_ms);
         Ok(SessionReply::Done)

@@ -24,7 +24,7 @@ const SEND_BYTES: usize = 256 << 10;
 /// See the module's docs. One per node.
 pub(crate) struct BuildRunner {
     core: Arc<Core>,
-    contexts: Arc<Contexts>,
+    pub(crate) contexts: Arc<Contexts>,
     transport: TransportRef,
 }
 
@@ -88,7 +88,12 @@ impl BuildRunner {
             Some(reader) if reader.bytes() == context.bytes => return Ok(Some(reader)),
             _ => {}
         }
-        let fetcher = ContextFetcher { contexts: &self.contexts, transport: &self.transport, on_progress };
+        let fetcher = ContextFetcher {
+            contexts: &self.contexts,
+            transport: &self.transport,
+            on_progress,
+            encode: |call| crate::wire::encode(&call),
+        };
         fetcher.get(context, self.sources(context)).await
     }
 

@@ -8,7 +8,7 @@ use crate::wire::{Kind, Message};
 pub(super) const CHUNK_BYTES: u32 = 512 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum BuildCall {
+pub(crate) enum BuildCall {
     /// Asks whether the node has a context.
     Has { digest: [u8; 32] },
     /// Reads a chunk of a context: [`CHUNK_BYTES`], or less at its end.
@@ -18,7 +18,7 @@ pub(super) enum BuildCall {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum BuildReply {
+pub(crate) enum BuildReply {
     /// The node has the context, with this size.
     Has {
         bytes: u64,

@@ -11,10 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use longshore_core::{Instant, Runtime};
-use longshore_raft::transport::Replier;
 use longshore_storage::{
     BlobDigest, BlobError, BlobInfo, BlobLimits, BlobReader, BlobRefs, BlobReservation, BlobStore, Disk,
     MinFreeSpace,
@@ -23,10 +21,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::calls::{BuildCall, BuildReply, CHUNK_BYTES};
+use super::serving::ServingLimits;
 use super::upload::Upload;
 use crate::fleet::ring::OpenContexts;
-use crate::wire;
 
 /// Subfolder of the data folder.
 const DIR: &str = "contexts";
@@ -40,10 +37,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the list of needed contexts is reused, and the time limit for reading it.
 const REFS_MAX_AGE: Duration = Duration::from_secs(2);
 const REFS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most calls of other nodes served at a time, since each holds a chunk in memory, and most calls
-/// that wait for their turn.
-const CALLS_MAX: usize = 16;
-const WAITING_MAX: usize = 1_024;
 /// Most contexts received from clients at a time.
 const UPLOADS_MAX: usize = 16;
 
@@ -54,7 +47,7 @@ pub(crate) enum ContextError {
     Blob(#[from] BlobError),
     /// There is no space, and it is unknown which contexts can be deleted.
     #[error(
-        "there is no space for the build context, and this node cannot find out which stored contexts are still needed: {why}"
+        "there is no space, and this node cannot find out which of its stored blobs are still needed: {why}"
     )]
     Unsure { why: String },
 }
@@ -68,6 +61,7 @@ type TimedResult<I> = (I, Result<(), String>);
 /// See the module's docs. One per node.
 pub(crate) struct Contexts {
     disk: Arc<dyn Disk>,
+    dir: &'static str,
     limits: BlobLimits,
     /// `None` until its folder can be opened.
     store: Mutex<Option<Arc<BlobStore>>>,
@@ -77,8 +71,7 @@ pub(crate) struct Contexts {
     read_refs: OnceLock<ReadRefs>,
     /// The last attempt to read the needed contexts.
     last_refs: tokio::sync::Mutex<Option<TimedResult<Instant>>>,
-    calls: Semaphore,
-    waiting: Semaphore,
+    pub(super) serving: ServingLimits,
     uploads: Arc<Semaphore>,
 }
 
@@ -91,20 +84,25 @@ impl Contexts {
         all_bytes: u64,
         floor: MinFreeSpace,
     ) -> Arc<Self> {
+        Self::open_at(disk, DIR, BlobLimits { one_bytes, all_bytes, keep: KEEP, settle: SETTLE, floor })
+    }
+
+    /// The same for other blobs, in this subfolder of the data folder.
+    pub(crate) fn open_at(disk: Arc<dyn Disk>, dir: &'static str, limits: BlobLimits) -> Arc<Self> {
         let this = Self {
             disk,
-            limits: BlobLimits { one_bytes, all_bytes, keep: KEEP, settle: SETTLE, floor },
+            dir,
+            limits,
             store: Mutex::default(),
             opening: Mutex::default(),
             opened: Instant::now(),
             read_refs: OnceLock::new(),
             last_refs: tokio::sync::Mutex::default(),
-            calls: Semaphore::new(CALLS_MAX),
-            waiting: Semaphore::new(WAITING_MAX),
+            serving: ServingLimits::default(),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
         };
         if let Err(error) = this.store(Duration::ZERO) {
-            tracing::error!(%error, "cannot open the folder of build contexts; builds wait until it can be opened");
+            tracing::error!(dir, %error, "cannot open a folder of blobs; what needs it waits until it can be opened");
         }
         Arc::new(this)
     }
@@ -132,8 +130,12 @@ impl Contexts {
 
     /// Looks up a context and renews the time of its last use.
     pub(super) async fn find(self: &Arc<Self>, digest: BlobDigest) -> Result<Option<BlobInfo>, BlobError> {
-        let found = self.with_store(move |store, now| store.read(digest, now)).await?;
-        Ok(found.map(|reader| BlobInfo { digest, bytes: reader.bytes() }))
+        Ok(self.read(digest).await?.map(|reader| BlobInfo { digest, bytes: reader.bytes() }))
+    }
+
+    /// The same, with a reader, which keeps it from being deleted.
+    pub(crate) async fn read(self: &Arc<Self>, digest: BlobDigest) -> Result<Option<BlobReader>, BlobError> {
+        self.with_store(move |store, now| store.read(digest, now)).await
     }
 
     /// Verifies a context before returning it. A damaged one counts as missing.
@@ -160,9 +162,9 @@ impl Contexts {
         Upload::begin(self, reservation, Some(permit)).await.map(Some)
     }
 
-    /// Starts to receive a context of this size from another node.
-    pub(super) async fn begin_fetch(self: &Arc<Self>, bytes: u64) -> Result<Upload, ContextError> {
-        Upload::begin(self, BlobReservation { bytes: Some(bytes), ..BlobReservation::default() }, None).await
+    /// Starts a blob for this node's own use. `bytes`: its size, if known.
+    pub(crate) async fn begin(self: &Arc<Self>, bytes: Option<u64>) -> Result<Upload, ContextError> {
+        Upload::begin(self, BlobReservation { bytes, ..BlobReservation::default() }, None).await
     }
 
     /// The store's clock: the time since it was opened.
@@ -179,7 +181,7 @@ impl Contexts {
         if let Some(store) = &*self.store.lock() {
             return Ok(Arc::clone(store));
         }
-        let store = Arc::new(BlobStore::open(Arc::clone(&self.disk), DIR, self.limits, now)?);
+        let store = Arc::new(BlobStore::open(Arc::clone(&self.disk), self.dir, self.limits, now)?);
         *self.store.lock() = Some(Arc::clone(&store));
         Ok(store)
     }
@@ -227,64 +229,19 @@ impl Contexts {
         Ok(self.with_store(|store, now| store.sweep(now)).await?)
     }
 
-    /// Handles a call from another node. Returns at once.
-    pub(crate) fn receive(self: &Arc<Self>, body: &Bytes, replier: Replier) {
-        let call = match wire::decode::<BuildCall>(body) {
-            Ok(call) => call,
-            Err(error) => return replier.refuse(error),
-        };
-        let this = Arc::clone(self);
-        Runtime::run_task("build context call", async move {
-            replier.reply(wire::encode_reply(&this.answer(call).await))
-        });
-    }
-
-    pub(super) async fn answer(self: &Arc<Self>, call: BuildCall) -> BuildReply {
-        let busy = || {
-            BuildReply::Failed(format!(
-                "the node already has {WAITING_MAX} waiting build context calls, its limit"
-            ))
-        };
-        let Ok(_slot) = self.waiting.try_acquire() else { return busy() };
-        // The caller has its own time limit.
-        let Ok(_permit) = self.calls.acquire().await else { return busy() };
-        let reply = match call {
-            BuildCall::Has { digest } => self
-                .find(BlobDigest(digest))
-                .await
-                .map(|found| found.map_or(BuildReply::Missing, |info| BuildReply::Has { bytes: info.bytes })),
-            BuildCall::Piece { digest, offset } => {
-                let read = move |store: &Arc<BlobStore>, now| {
-                    let reader = store.read(BlobDigest(digest), now)?;
-                    reader.map(|reader| reader.piece(offset, CHUNK_BYTES as usize)).transpose()
-                };
-                let chunk = self.with_store(read).await;
-                chunk.map(|chunk| chunk.map_or(BuildReply::Missing, |chunk| BuildReply::Piece(chunk.into())))
-            }
-            BuildCall::Doubt { digest } => {
-                let checked = self.read_checked(BlobDigest(digest)).await;
-                checked.map(|reader| match reader {
-                    Some(reader) => BuildReply::Has { bytes: reader.bytes() },
-                    None => BuildReply::Missing,
-                })
-            }
-        };
-        reply.unwrap_or_else(|error| BuildReply::Failed(error.to_string()))
-    }
-
     /// Deletes old contexts until stopped.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = Runtime::sleep(SWEEP_INTERVAL) => {}
+                () = Runtime::sleep(SWEEP_INTERVAL.min(self.limits.keep)) => {}
             }
             match self.sweep().await {
                 Ok(0) => {}
-                Ok(dropped) => tracing::info!(dropped, "deleted old build contexts"),
+                Ok(dropped) => tracing::info!(dir = self.dir, dropped, "deleted old blobs"),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot delete old build contexts; retrying in a minute")
+                    tracing::warn!(dir = self.dir, %error, "cannot delete old blobs; retrying in a minute")
                 }
             }
         }

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use longshore_storage::MemDisk;
 use tokio::time::advance;
 
+use super::super::calls::{BuildCall, BuildReply};
+use super::super::serving::{CHUNKS_MAX, SENDING_MAX};
 use super::super::upload::WRITE_BYTES;
 use super::*;
+use crate::wire;
 
 type Store = Arc<Contexts>;
 
@@ -37,6 +40,10 @@ async fn send(contexts: &Store, byte: u8, bytes: usize) -> Result<BlobDigest, Co
     Ok(upload.finish(None).await?.expect("any digest is accepted").digest)
 }
 
+async fn answer(contexts: &Store, call: BuildCall) -> BuildReply {
+    wire::decode_reply(&contexts.answer(call, || ()).await).unwrap()
+}
+
 fn digests(contexts: &Store) -> BTreeSet<BlobDigest> {
     contexts.list().iter().map(|info| info.digest).collect()
 }
@@ -51,16 +58,34 @@ async fn received_context_is_found_and_read_in_chunks() {
     }
     let BlobInfo { digest, bytes: length } = upload.finish(None).await.unwrap().unwrap();
     assert_eq!(length, bytes.len() as u64);
-    let has = contexts.answer(BuildCall::Has { digest: digest.0 }).await;
+    let has = answer(&contexts, BuildCall::Has { digest: digest.0 }).await;
     assert_eq!(has, BuildReply::Has { bytes: length });
     let mut read = Vec::new();
     while read.len() < bytes.len() {
         let call = BuildCall::Piece { digest: digest.0, offset: read.len() as u64 };
-        let BuildReply::Piece(chunk) = contexts.answer(call).await else { panic!("the context exists") };
+        let BuildReply::Piece(chunk) = answer(&contexts, call).await else { panic!("the context exists") };
         read.extend(chunk);
     }
     assert_eq!(read, bytes);
-    assert_eq!(contexts.answer(BuildCall::Has { digest: [0; 32] }).await, BuildReply::Missing);
+    assert_eq!(answer(&contexts, BuildCall::Has { digest: [0; 32] }).await, BuildReply::Missing);
+}
+
+#[tokio::test(start_paused = true)]
+async fn chunk_is_read_only_when_an_earlier_one_is_sent_or_stuck() {
+    let contexts = contexts();
+    let digest = send(&contexts, 1, MIB).await.unwrap().0;
+    let chunk = || contexts.answer(BuildCall::Piece { digest, offset: 0 }, || ());
+    let (began, mut unsent) = (Instant::now(), Vec::new());
+    for _ in 0..CHUNKS_MAX {
+        unsent.push(chunk().await);
+    }
+    assert!(Runtime::timeout(SENDING_MAX / 2, chunk()).await.is_err());
+    assert_eq!(answer(&contexts, BuildCall::Has { digest }).await, BuildReply::Has { bytes: MIB as u64 });
+    unsent.pop();
+    unsent.push(chunk().await);
+    assert!(began.elapsed() < SENDING_MAX);
+    assert_eq!(chunk().await, unsent[0]);
+    assert!(began.elapsed() >= SENDING_MAX);
 }
 
 #[tokio::test]
@@ -104,7 +129,7 @@ async fn contexts_of_open_builds_are_not_deleted() {
     assert!(full(send(&contexts, 3, 4 * MIB).await), "open builds need both");
     // There is still space for one context that this node has to build.
     for byte in 5..8 {
-        let mut fetched = contexts.begin_fetch(4 << 20).await.unwrap();
+        let mut fetched = contexts.begin(Some(4 << 20)).await.unwrap();
         fetched.push(&vec![byte; 4 * MIB]).await.unwrap();
         fetched.finish(None).await.unwrap().unwrap();
         assert_eq!(contexts.list().len(), 3);
@@ -168,7 +193,7 @@ async fn failed_folder_is_opened_again() {
     let error = send(&contexts, 1, 10).await.unwrap_err();
     assert!(error.to_string().contains("opening the folder contexts"), "{error}");
     assert!(contexts.find(BlobDigest([1; 32])).await.is_err() && contexts.list().is_empty());
-    let answer = contexts.answer(BuildCall::Has { digest: [1; 32] }).await;
+    let answer = answer(&contexts, BuildCall::Has { digest: [1; 32] }).await;
     assert!(matches!(answer, BuildReply::Failed(_)), "{answer:?}");
     disk.remove(DIR).unwrap();
     let digest = send(&contexts, 1, 10).await.unwrap();

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::operations::BuildContext;
 use longshore_raft::transport::{Lane, TransportRef};
-use longshore_storage::{BlobDigest, BlobError, BlobReader};
+use longshore_storage::{BlobDigest, BlobError, BlobInfo, BlobReader};
 
 use super::calls::{BuildCall, BuildReply, CHUNK_BYTES};
 use super::contexts::{ContextError, Contexts};
@@ -45,14 +45,16 @@ pub(super) struct Sources {
 }
 
 /// See the module's docs.
-pub(super) struct ContextFetcher<'a> {
-    pub(super) contexts: &'a Arc<Contexts>,
-    pub(super) transport: &'a TransportRef,
-    pub(super) on_progress: &'a OnProgress,
+pub(crate) struct ContextFetcher<'a> {
+    pub(crate) contexts: &'a Arc<Contexts>,
+    pub(crate) transport: &'a TransportRef,
+    pub(crate) on_progress: &'a OnProgress,
+    /// Makes the message for the same store on other nodes.
+    pub(crate) encode: fn(BuildCall) -> bytes::Bytes,
 }
 
 /// Whether a node has a context.
-enum ContextAvailability {
+pub(crate) enum ContextAvailability {
     Has,
     Missing,
     /// The node did not answer, for this reason.
@@ -60,13 +62,13 @@ enum ContextAvailability {
 }
 
 /// Why fetching a context from a node failed.
-enum Failed {
+pub(crate) enum FetchError {
     /// The transfer failed.
     Broken(String),
     /// The digest or length is wrong.
     Damaged,
     /// This node cannot store it.
-    Here(EngineError),
+    Here(ContextError),
 }
 
 pub(super) fn unavailable(detail: impl Into<String>) -> EngineError {
@@ -103,14 +105,15 @@ impl ContextFetcher<'_> {
         if context.bytes > limit {
             return Err(EngineError::ContextTooLarge { bytes: context.bytes, limit });
         }
+        let context = BlobInfo { digest: BlobDigest(context.digest), bytes: context.bytes };
         let (mut holder_error, mut transfer_error, mut unanswered) = (None, None, unreachable);
         if let Some((node, name)) = holder {
             match self.query(context, node).await {
                 ContextAvailability::Has => match self.fetch(context, node).await {
                     Ok(reader) => return Ok(Some(reader)),
-                    Err(Failed::Here(error)) => return Err(error),
-                    Err(Failed::Broken(why)) => transfer_error = Some(format!("{name}: {why}")),
-                    Err(Failed::Damaged) => {}
+                    Err(FetchError::Here(error)) => return Err(local_error(error)),
+                    Err(FetchError::Broken(why)) => transfer_error = Some(format!("{name}: {why}")),
+                    Err(FetchError::Damaged) => {}
                 },
                 ContextAvailability::Missing => {}
                 ContextAvailability::Silent(why) => {
@@ -126,9 +129,9 @@ impl ContextFetcher<'_> {
             match reply {
                 ContextAvailability::Has => match self.fetch(context, node).await {
                     Ok(reader) => return Ok(Some(reader)),
-                    Err(Failed::Here(error)) => return Err(error),
-                    Err(Failed::Broken(why)) => transfer_error = Some(format!("{node}: {why}")),
-                    Err(Failed::Damaged) => {}
+                    Err(FetchError::Here(error)) => return Err(local_error(error)),
+                    Err(FetchError::Broken(why)) => transfer_error = Some(format!("{node}: {why}")),
+                    Err(FetchError::Damaged) => {}
                 },
                 ContextAvailability::Missing => {}
                 ContextAvailability::Silent(_) => unanswered += 1,
@@ -143,8 +146,8 @@ impl ContextFetcher<'_> {
         }
     }
 
-    async fn query(&self, context: &BuildContext, node: NodeId) -> ContextAvailability {
-        let call = BuildCall::Has { digest: context.digest };
+    pub(crate) async fn query(&self, context: BlobInfo, node: NodeId) -> ContextAvailability {
+        let call = BuildCall::Has { digest: context.digest.0 };
         match self.call(node, Lane::Control, call, REPLY_TIMEOUT).await {
             Ok(BuildReply::Has { bytes }) if bytes == context.bytes => ContextAvailability::Has,
             Ok(BuildReply::Failed(why)) | Err(why) => ContextAvailability::Silent(why),
@@ -152,11 +155,10 @@ impl ContextFetcher<'_> {
         }
     }
 
-    async fn fetch(&self, context: &BuildContext, from: NodeId) -> Result<BlobReader, Failed> {
-        let digest = BlobDigest(context.digest);
-        let store_error = |error: ContextError| Failed::Here(local_error(error));
-        tracing::debug!(%digest, %from, bytes = context.bytes, "fetching a build context from another node");
-        let mut upload = self.contexts.begin_fetch(context.bytes).await.map_err(store_error)?;
+    pub(crate) async fn fetch(&self, context: BlobInfo, from: NodeId) -> Result<BlobReader, FetchError> {
+        let digest = context.digest;
+        tracing::debug!(%digest, %from, bytes = context.bytes, "fetching a blob from another node");
+        let mut upload = self.contexts.begin(Some(context.bytes)).await.map_err(FetchError::Here)?;
         let offsets = (0..context.bytes).step_by(CHUNK_BYTES as usize);
         let chunks = offsets.map(|offset| self.chunk(context, from, offset));
         let mut chunks = stream::iter(chunks).buffered(CONCURRENT_CHUNKS);
@@ -167,47 +169,46 @@ impl ContextFetcher<'_> {
                 is_complete = false;
                 break;
             };
-            upload.push(&chunk).await.map_err(store_error)?;
+            upload.push(&chunk).await.map_err(FetchError::Here)?;
             current_bytes += chunk.len() as u64;
             let total_bytes = context.bytes;
             (self.on_progress)(PullProgress { current_bytes, total_bytes, ..PullProgress::default() });
         }
         drop(chunks);
-        if is_complete && upload.finish(Some(digest)).await.map_err(store_error)?.is_some() {
-            let read =
-                self.contexts.read_checked(digest).await.map_err(|error| Failed::Here(local_error(error)))?;
-            return read.ok_or_else(|| {
-                Failed::Here(unavailable(
-                    "it was received, but its copy on this node is missing or damaged; check the disk",
-                ))
-            });
+        if is_complete && upload.finish(Some(digest)).await.map_err(FetchError::Here)?.is_some() {
+            let read = self.contexts.read(digest).await.map_err(|error| FetchError::Here(error.into()))?;
+            let source = std::io::Error::other("it is missing; check the disk");
+            let lost = BlobError::Io { context: "reading a blob that was just received".to_owned(), source };
+            return read.ok_or(FetchError::Here(lost.into()));
         }
-        let call = BuildCall::Doubt { digest: context.digest };
+        let call = BuildCall::Doubt { digest: context.digest.0 };
         let checked = self.call(from, Lane::Control, call, CHUNK_TIMEOUT).await;
-        tracing::warn!(%digest, %from, ?checked, "received a damaged build context");
-        Err(Failed::Damaged)
+        tracing::warn!(%digest, %from, ?checked, "received a damaged blob");
+        Err(FetchError::Damaged)
     }
 
     /// Fetches a chunk. Returns `None` if its length is wrong.
     async fn chunk(
         &self,
-        context: &BuildContext,
+        context: BlobInfo,
         from: NodeId,
         offset: u64,
-    ) -> Result<Option<Vec<u8>>, Failed> {
+    ) -> Result<Option<Vec<u8>>, FetchError> {
         let expected = (context.bytes - offset).min(u64::from(CHUNK_BYTES));
         let (mut attempts, mut pause) = (1, FIRST_RETRY_PAUSE);
         loop {
-            let call = BuildCall::Piece { digest: context.digest, offset };
+            let call = BuildCall::Piece { digest: context.digest.0, offset };
             let why = match self.call(from, Lane::Bulk, call, CHUNK_TIMEOUT).await {
                 Ok(BuildReply::Piece(chunk)) => return Ok((chunk.len() as u64 == expected).then_some(chunk)),
                 Ok(BuildReply::Failed(why)) | Err(why) => why,
-                Ok(_) => return Err(Failed::Broken("the node deleted it during the transfer".to_owned())),
+                Ok(_) => {
+                    return Err(FetchError::Broken("the node deleted it during the transfer".to_owned()));
+                }
             };
             if attempts == CHUNK_ATTEMPTS {
-                return Err(Failed::Broken(format!("{why}; gave up after {attempts} attempts")));
+                return Err(FetchError::Broken(format!("{why}; gave up after {attempts} attempts")));
             }
-            tracing::debug!(%from, offset, %why, "cannot fetch a chunk of a build context; retrying");
+            tracing::debug!(%from, offset, %why, "cannot fetch a chunk of a blob; retrying");
             Runtime::sleep(pause).await;
             (attempts, pause) = (attempts + 1, pause * 2);
         }
@@ -220,7 +221,7 @@ impl ContextFetcher<'_> {
         call: BuildCall,
         timeout: Duration,
     ) -> Result<BuildReply, String> {
-        let sent = self.transport.request(node, lane, wire::encode(&call), timeout).await;
+        let sent = self.transport.request(node, lane, (self.encode)(call), timeout).await;
         sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
     }
 }

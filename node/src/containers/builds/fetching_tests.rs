@@ -85,8 +85,12 @@ async fn setup(nodes: u64) -> Setup {
 impl Setup {
     async fn get(&self) -> Result<Option<BlobReader>, EngineError> {
         let on_progress: OnProgress = Arc::new(|_| {});
-        let fetcher =
-            ContextFetcher { contexts: &self.here, transport: &self.transport, on_progress: &on_progress };
+        let fetcher = ContextFetcher {
+            contexts: &self.here,
+            transport: &self.transport,
+            on_progress: &on_progress,
+            encode: |call| wire::encode(&call),
+        };
         let others = (3..2 + self.nodes.len() as u64).map(NodeId).collect();
         let holder = Some((NodeId(2), "holder".to_owned()));
         fetcher.get(&self.context, Sources { holder, others, unreachable: 0 }).await

@@ -74,7 +74,7 @@ impl Upload {
 
     fn take(&mut self) -> Result<BlobWriter, BlobError> {
         let source = io::Error::other("an earlier write failed");
-        self.writer.take().ok_or(BlobError::Io { context: "writing a build context".to_owned(), source })
+        self.writer.take().ok_or(BlobError::Io { context: "writing a blob".to_owned(), source })
     }
 
     /// Writes the rest and makes the context durable. Returns `None` if the digest is not the

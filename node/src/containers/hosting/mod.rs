@@ -61,8 +61,8 @@ pub(crate) use self::namespaces::Namespaces;
 pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::table::GroupRoutes;
 use crate::containers::builds::BuildRunner;
+use crate::containers::layers::Layers;
 use crate::core::Core;
-use crate::core::turns::Turns;
 use crate::docker::{Container, ContainerEngine, EngineError};
 use crate::fleet::ring::PartitionRouter;
 use crate::ports::{InUse, ProjectHost};
@@ -86,6 +86,7 @@ pub(crate) struct HostingParts {
     pub(crate) core: Arc<Core>,
     pub(crate) router: PartitionRouter,
     pub(crate) builds: Arc<BuildRunner>,
+    pub(crate) layers: Arc<Layers>,
     pub(crate) host: Arc<dyn ProjectHost>,
     pub(crate) disk: Arc<dyn Disk>,
     /// Lets the container reconciler look.
@@ -125,8 +126,6 @@ pub(crate) struct Hosting {
     has_listed: std::sync::atomic::AtomicBool,
     preparations: Mutex<preparation::Preparations>,
     preparing: Semaphore,
-    /// By image.
-    building: Turns,
     wake: Notify,
 }
 
@@ -151,10 +150,13 @@ impl Hosting {
             promised: Mutex::default(),
             has_listed: false.into(),
             preparations: Mutex::default(),
-            building: Turns::default(),
             preparing: Semaphore::new(PREPARATIONS_MAX),
             wake: Notify::new(),
         })
+    }
+
+    pub(crate) fn layers(&self) -> &Arc<Layers> {
+        &self.parts.layers
     }
 
     fn engine(&self) -> Result<&Arc<dyn ContainerEngine>, EngineError> {

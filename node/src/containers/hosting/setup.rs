@@ -15,6 +15,7 @@ use longshore_storage::BlobReader;
 use super::containers::Hosted;
 use super::options::{add, bind};
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL, RESTART_LABEL, RESTARTS, SERVICE_LABEL, VERSION_LABEL};
+use crate::containers::builds::Contexts;
 use crate::core::credentials::open_project_secret;
 use crate::docker::Container;
 use crate::docker::EngineError;
@@ -43,7 +44,11 @@ impl Hosting {
         labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    pub(super) async fn archive(&self, archive: &BuildContext) -> Result<BlobReader, EngineError> {
+    pub(crate) fn contexts(&self) -> &Arc<Contexts> {
+        &self.parts.builds.contexts
+    }
+
+    pub(crate) async fn archive(&self, archive: &BuildContext) -> Result<BlobReader, EngineError> {
         let found = self.parts.builds.context(archive, &(Arc::new(|_| {}) as _)).await?;
         found.ok_or_else(|| {
             refused("no node has the files of the service any more; deploy it again".to_owned())
@@ -92,7 +97,19 @@ impl Hosting {
     }
 
     /// Replaces a network with other settings once the project's old containers have left it.
-    async fn ensure_network(&self, project: &str, network: &NetworkSpec) -> Result<(), EngineError> {
+    pub(super) async fn ensure_network(
+        &self,
+        project: &str,
+        network: &NetworkSpec,
+    ) -> Result<(), EngineError> {
+        let lost =
+            self.parts.core.group.with_state(|state| state.targets.networks.get(&network.name).cloned());
+        if let Some(lost) = lost.filter(|_| network.is_external)
+            && let Err(EngineError::Host { .. }) = self.parts.host.ensure_network(project, network).await
+        {
+            // It belongs to no project, so none replaces it.
+            return self.parts.host.ensure_network("", &NetworkSpec { is_external: false, ..lost }).await;
+        }
         let mut may_be_left = !network.is_external;
         loop {
             match self.parts.host.ensure_network(project, network).await {

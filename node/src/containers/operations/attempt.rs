@@ -10,12 +10,12 @@ use longshore_model::operations::{
 use tokio_util::sync::CancellationToken;
 
 use super::attempt_trace::AttemptTrace;
-use super::containers::{RunAttempt, set_tag};
+use super::containers::RunAttempt;
 use super::lease::{HeldLease, LEASE, on_progress};
 use super::pinning::pin;
 use super::pools::Worker;
-use crate::containers::builds::BuildRunner;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};
+use crate::containers::layers::Pull;
 use crate::containers::leases::Leases;
 use crate::core::Core;
 use crate::core::credentials::allowed;
@@ -37,7 +37,6 @@ const FINISH_TIMEOUT: Duration = LEASE.saturating_mul(2);
 #[derive(Clone)]
 pub(crate) struct AttemptTools {
     pub(crate) expected: Arc<ExpectedContainers>,
-    pub(crate) builds: Arc<BuildRunner>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// By repository.
@@ -267,7 +266,7 @@ async fn check_image(core: &Core, engine: &dyn ContainerEngine, work: &Work) -> 
 async fn perform(
     core: Arc<Core>,
     router: PartitionRouter,
-    AttemptTools { expected, builds, leases, lifecycle, pushes }: AttemptTools,
+    AttemptTools { expected, leases, lifecycle, pushes }: AttemptTools,
     (lease, worker): (Arc<HeldLease>, Arc<Worker>),
     GrantedWork { mut work, is_pinned, trace: _ }: GrantedWork,
 ) -> Result<String, EngineError> {
@@ -278,10 +277,13 @@ async fn perform(
         // The policy can deny a digest.
         check_image(&core, engine.as_ref(), &work).await?;
     }
+    let layers = lifecycle.hosting.layers();
     let image = match work {
         Work::Pull(image) => {
-            let pulled = allowed(&core, engine, &image).pull(&image, on_progress(&lease)).await?;
-            if is_pinned { set_tag(engine.as_ref(), &image, pulled).await? } else { pulled }
+            let (image, sharing) = (&image, layers.sharing_in(lease.key.operation, false).await);
+            let pull =
+                Pull { image, platform: None, is_pinned, sharing, is_managed: false, is_replacement: false };
+            layers.pull(pull, &on_progress(&lease)).await?
         }
         Work::Push(image) => {
             // A registry can refuse a manifest while another push uploads one of its blobs again.
@@ -289,7 +291,7 @@ async fn perform(
             allowed(&core, engine, &image).push(&image, on_progress(&lease)).await?
         }
         Work::Tag { source, target } => engine.tag(&source, &target).await?,
-        Work::Build(spec) => builds.build(engine, *spec, on_progress(&lease)).await?,
+        Work::Build(spec) => layers.build(lease.key.operation, *spec, &on_progress(&lease)).await?,
         Work::Run { name, container, kept } => {
             let (core, router, lease, expected, leases) = (&core, &router, &lease, &expected, &leases);
             let attempt = RunAttempt {
@@ -303,8 +305,9 @@ async fn perform(
                 lifecycle: &lifecycle,
                 worker: &worker,
                 is_pinned,
+                kept,
             };
-            return Box::pin(attempt.run(name, *container, kept)).await;
+            return Box::pin(attempt.run(name, *container)).await;
         }
         Work::Stop { container, grace_s } => {
             let grace = grace_s.map(|s| Duration::from_secs(s.into()));

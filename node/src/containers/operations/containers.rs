@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
 use longshore_model::container::{ContainerSpec, Owner, RestartPolicy, ServiceSetup};
-use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{CopyId, OperationCommand, OperationReply, Origin, Verdict};
 
 use super::lease::{HeldLease, RETRY_PAUSE, on_progress};
@@ -23,26 +23,15 @@ use crate::containers::confinement;
 use crate::containers::confinement::CHECKED_LABEL;
 use crate::containers::engines::{ExpectedContainers, Lifecycle, hooks_label};
 use crate::containers::hosting::Hosting;
+use crate::containers::layers::{Pull, Sharing};
 use crate::containers::leases::Leases;
 use crate::core::Core;
-use crate::core::credentials::allowed;
 use crate::docker::gateway::Refusal;
-use crate::docker::{Container, ContainerEngine, EngineError, LocalImage, NewContainer};
+use crate::docker::{Container, ContainerEngine, EngineError, NewContainer};
 use crate::fleet::ring::PartitionRouter;
 
 /// A reply that took longer may be outdated: the work may have been withdrawn since.
 const REPLY_AGE_MAX: Duration = Duration::from_secs(1);
-
-/// Gives a pinned image its tag after it was pulled by its digest, as a pull of the tag would.
-pub(super) async fn set_tag(
-    engine: &dyn ContainerEngine,
-    image: &ImageReference,
-    pulled: LocalImage,
-) -> Result<LocalImage, EngineError> {
-    let Some(tag) = image.without_digest() else { return Ok(pulled) };
-    engine.tag(image, &tag).await?;
-    Ok(pulled)
-}
 
 /// See the module's docs.
 pub(super) struct RunAttempt<'a> {
@@ -57,17 +46,14 @@ pub(super) struct RunAttempt<'a> {
     pub(super) worker: &'a Worker,
     /// Whether the image was pinned, so that its tag must follow.
     pub(super) is_pinned: bool,
+    /// The copy of a kept run that the container is.
+    pub(super) kept: Option<CopyId>,
 }
 
 impl RunAttempt<'_> {
     /// Runs the container, and returns its id.
-    pub(super) async fn run(
-        &self,
-        name: String,
-        mut spec: ContainerSpec,
-        kept: Option<CopyId>,
-    ) -> Result<String, EngineError> {
-        let (is_confined, owner) = (spec.is_confined(), Owner::of(&spec));
+    pub(super) async fn run(&self, name: String, mut spec: ContainerSpec) -> Result<String, EngineError> {
+        let (is_confined, owner, kept) = (spec.is_confined(), Owner::of(&spec), self.kept);
         if spec.service.is_some()
             && let Some(id) = self.adopt().await?
         {
@@ -193,10 +179,12 @@ impl RunAttempt<'_> {
     async fn get_image(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
         let pulls = spec.more.option("pull").unwrap_or("missing");
         if spec.service.is_some() {
+            let (layers, mut sharing) = (self.hosting.layers(), Sharing::Alone);
             if self.needs_pull(spec, "missing").await? {
                 self.worker.become_transfer().await;
+                sharing = layers.sharing_for(spec).await;
             }
-            return self.hosting.get_image(spec, &on_progress(self.lease)).await;
+            return layers.provide_service(spec, sharing, &on_progress(self.lease)).await;
         }
         // While it waits for its turn, another copy may pull the image.
         if self.needs_pull(spec, pulls).await?
@@ -204,7 +192,15 @@ impl RunAttempt<'_> {
         {
             self.pull(spec).await?;
         }
+        if self.kept.is_some() && !self.is_replacement() {
+            self.hosting.layers().keep_for_a_run(spec);
+        }
         Ok(())
+    }
+
+    /// Whether it is a later container of a kept run.
+    fn is_replacement(&self) -> bool {
+        self.kept.is_some_and(|copy| copy.run != self.lease.key.operation)
     }
 
     async fn create(&self, new: &NewContainer) -> Result<String, EngineError> {
@@ -268,19 +264,21 @@ impl RunAttempt<'_> {
 
     /// `pulls`: the value of `--pull`.
     async fn needs_pull(&self, spec: &ContainerSpec, pulls: &str) -> Result<bool, EngineError> {
-        Ok(pulls == "always" || pulls != "never" && self.engine.inspect_image(&spec.image).await?.is_none())
+        let is_pushed = matches!(self.hosting.layers().origin_of(&spec.image), Some(ImageOrigin::Pushed(_)));
+        let may_get = pulls != "never" || is_pushed;
+        Ok(pulls == "always" || may_get && self.engine.inspect_image(&spec.image).await?.is_none())
     }
 
     async fn pull(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
-        let mut engine = allowed(self.core, self.engine, &spec.image);
-        if let Some(platform) = spec.more.option("platform") {
-            engine = engine.for_platform(platform.to_owned());
-        }
-        let pulled = engine.pull(&spec.image, on_progress(self.lease)).await?;
-        if self.is_pinned {
-            set_tag(engine.as_ref(), &spec.image, pulled).await?;
-        }
-        Ok(())
+        let (layers, is_managed, is_replacement) =
+            (self.hosting.layers(), self.kept.is_some(), self.is_replacement());
+        let sharing = match is_replacement {
+            true => Sharing::Alone,
+            false => layers.sharing_in(self.lease.key.operation, is_managed).await,
+        };
+        let is_pinned = self.is_pinned || spec.is_pinned();
+        let pull = Pull { is_pinned, is_managed, is_replacement, ..Pull::of(&spec.image, spec, sharing) };
+        layers.pull(pull, &on_progress(self.lease)).await.map(drop)
     }
 
     /// Checks the container of a client without the permission `host` against the folders and

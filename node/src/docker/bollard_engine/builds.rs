@@ -52,7 +52,7 @@ impl BollardEngine {
         // The end of the stream does not prove success, so check that the image exists. Look it up
         // by id: an image with the same name may come from another build.
         let missing = || self.interrupted("the build ended, but its image is missing".to_owned());
-        let built = self.query(connection.docker.inspect_image(&id)).await?.ok_or_else(missing)?;
+        let built = self.query(connection.inspect_image(&id)).await?.ok_or_else(missing)?;
         let built = pulled_image(first, built);
         for tag in &order.tags {
             if self.inspect(&connection, tag).await?.is_none_or(|found| found.id != built.id) {

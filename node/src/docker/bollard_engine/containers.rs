@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bollard::models::ContainerInspectResponse;
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, MountType};
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
     ListContainersOptionsBuilder, ListVolumesOptions, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
@@ -33,6 +33,14 @@ pub(super) fn checked(key: &str) -> Result<&str, EngineError> {
     }
 }
 
+/// The image that a container runs, and those that it mounts.
+fn image_names(request: &mut ContainerCreateBody) -> Vec<&mut String> {
+    let mounts = request.host_config.iter_mut().filter_map(|host| host.mounts.as_mut()).flatten();
+    let mounted =
+        mounts.filter(|mount| mount.typ == Some(MountType::IMAGE)).filter_map(|mount| mount.source.as_mut());
+    request.image.iter_mut().chain(mounted).collect()
+}
+
 impl BollardEngine {
     pub(super) async fn create_container(&self, container: &NewContainer) -> Result<String, EngineError> {
         let connection = self.connect().await?;
@@ -42,7 +50,14 @@ impl BollardEngine {
         if let Some(platform) = container.spec.more.option("platform") {
             options = options.platform(platform);
         }
-        let request = convert::create_request(container).map_err(|detail| EngineError::Refused { detail })?;
+        let mut request =
+            convert::create_request(container).map_err(|detail| EngineError::Refused { detail })?;
+        for name in image_names(&mut request) {
+            let Ok(image) = name.parse() else { continue };
+            if let Some(loaded) = self.loaded_as(&connection, &image).await? {
+                *name = loaded.familiar();
+            }
+        }
         let create = connection.docker.create_container(Some(options.build()), request);
         Ok(self.request(subject, self.limits.silence, create).await?.id)
     }
@@ -58,8 +73,7 @@ impl BollardEngine {
     /// starts such containers without an error, and with an emulator they work.
     async fn check_platform(&self, connection: &Connection, key: &str) -> Result<(), EngineError> {
         let Some(found) = self.find(connection, key).await? else { return Ok(()) };
-        let image =
-            self.query(connection.docker.inspect_image(found.image.as_deref().unwrap_or(key))).await?;
+        let image = self.query(connection.inspect_image(found.image.as_deref().unwrap_or(key))).await?;
         let Some(arch) = image.and_then(|image| image.architecture).filter(|arch| !arch.is_empty()) else {
             return Ok(());
         };

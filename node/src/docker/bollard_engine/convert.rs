@@ -10,6 +10,7 @@ use bollard::models::{
 use longshore_api::run_options;
 use longshore_model::container::{MountSource, PortMapping, Protocol, RestartPolicy};
 
+use super::super::loaded::shown_name;
 use super::super::{Container, ContainerState, NewContainer};
 use super::time::unix_time;
 
@@ -144,7 +145,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
     Container {
         id: found.id.unwrap_or_default(),
         name: without_slash(&found.name.unwrap_or_default()),
-        image: config.image.unwrap_or_default(),
+        image: shown_name(config.image.unwrap_or_default()),
         state,
         labels: config.labels.unwrap_or_default().into_iter().collect(),
         created_unix_s: found.created.as_deref().and_then(unix_time).map_or(0, |at| at.as_secs()),
@@ -202,7 +203,7 @@ pub(super) fn listed_container(summary: ContainerSummary) -> Option<Container> {
     Some(Container {
         id: summary.id?,
         name: without_slash(own),
-        image,
+        image: shown_name(image),
         state,
         labels: BTreeMap::from_iter(summary.labels.unwrap_or_default()),
         created_unix_s: summary.created.and_then(|at| u64::try_from(at).ok()).unwrap_or(0),

@@ -8,9 +8,11 @@ use longshore_model::image::ImageReference;
 
 use super::super::classify::{self, Context};
 use super::super::connection::Connection;
+use super::super::loaded::shown_names;
 use super::super::progress::{LayerMessage, PullTracker, PushTracker};
 use super::super::{EngineError, ListedImage, LocalImage, OnProgress};
 use super::BollardEngine;
+use super::archives::layers_of;
 
 /// The engine lists this for an image that lost its name.
 const NO_NAME: &str = "<none>";
@@ -21,8 +23,33 @@ impl BollardEngine {
         connection: &Connection,
         image: &ImageReference,
     ) -> Result<Option<LocalImage>, EngineError> {
-        let found = self.query(connection.docker.inspect_image(&pinned_name(image))).await?;
-        Ok(found.map(|found| pulled_image(image, found)))
+        Ok(self.resolve(connection, image).await?.map(|(_, found)| pulled_image(image, found)))
+    }
+
+    /// Finds an image, pulled or loaded. Also returns the name under which the engine has it.
+    pub(super) async fn resolve(
+        &self,
+        connection: &Connection,
+        image: &ImageReference,
+    ) -> Result<Option<(String, ImageInspect)>, EngineError> {
+        let name = pinned_name(image);
+        if let Some(found) = self.query(connection.inspect_image(&name)).await? {
+            return Ok(Some((name, found)));
+        }
+        let Some(name) = image.loaded_name().as_ref().map(pinned_name) else { return Ok(None) };
+        let found = self.query(connection.inspect_image(&name)).await?;
+        Ok(found.filter(has_all_blobs).map(|found| (name, found)))
+    }
+
+    /// The tag that stands for the image's digest, if the engine has the image only under that.
+    pub(super) async fn loaded_as(
+        &self,
+        connection: &Connection,
+        image: &ImageReference,
+    ) -> Result<Option<ImageReference>, EngineError> {
+        let Some(loaded) = image.loaded_name() else { return Ok(None) };
+        let found = self.resolve(connection, image).await?;
+        Ok(found.is_some_and(|(name, _)| name == pinned_name(&loaded)).then_some(loaded))
     }
 
     pub(super) async fn pull_image(
@@ -119,7 +146,8 @@ impl BollardEngine {
     ) -> Result<LocalImage, EngineError> {
         let connection = self.connect().await?;
         let options = TagImageOptions { repo: Some(target.name()), tag: target.tag().map(str::to_owned) };
-        let tagged = self.query(connection.docker.tag_image(&pinned_name(source), Some(options))).await?;
+        let name = pinned_name(self.loaded_as(&connection, source).await?.as_ref().unwrap_or(source));
+        let tagged = self.query(connection.docker.tag_image(&name, Some(options))).await?;
         let missing = || EngineError::NoSuchImage { image: source.familiar() };
         tagged.ok_or_else(missing)?;
         self.inspect(&connection, target).await?.ok_or_else(missing)
@@ -140,7 +168,13 @@ impl BollardEngine {
         if !key.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric()) || !key.bytes().all(is_valid) {
             return Ok(None);
         }
-        let Some(found) = self.query(connection.docker.inspect_image(key)).await? else { return Ok(None) };
+        let found = match key.parse::<ImageReference>() {
+            Ok(image) if image.digest().is_some() => {
+                self.resolve(&connection, &image).await?.map(|(_, found)| found)
+            }
+            _ => self.query(connection.inspect_image(key)).await?,
+        };
+        let Some(found) = found else { return Ok(None) };
         // With images in containerd, an inspection reports the compressed size of one platform.
         // Take the size from the list.
         let listed = self.images().await?;
@@ -183,6 +217,13 @@ impl BollardEngine {
     }
 }
 
+/// The containerd store reports nothing of the configuration of an image that lacks blobs. That
+/// happens after a cancelled load, and after a pull that skipped a layer which the store has in
+/// other bytes (moby/moby#49473). The latter image runs all the same.
+pub(super) fn has_all_blobs(image: &ImageInspect) -> bool {
+    image.os.as_ref().is_some_and(|os| !os.is_empty())
+}
+
 /// Parses the last message of a push: `TAG: digest: sha256:... size: N`.
 fn pushed_digest(status: &str) -> Option<String> {
     let (_, digest) = status.split_once(": digest: ")?;
@@ -190,7 +231,7 @@ fn pushed_digest(status: &str) -> Option<String> {
 }
 
 /// The name under which the engine stores a pulled `image`.
-fn pinned_name(image: &ImageReference) -> String {
+pub(super) fn pinned_name(image: &ImageReference) -> String {
     match (image.digest(), image.tag()) {
         _ if image.is_id() => image.familiar(),
         (Some(digest), _) => format!("{}@{digest}", image.name()),
@@ -200,18 +241,20 @@ fn pinned_name(image: &ImageReference) -> String {
 }
 
 pub(super) fn pulled_image(image: &ImageReference, found: ImageInspect) -> LocalImage {
-    let content = content_of(&found);
-    let digests = found.repo_digests.unwrap_or_default();
+    let (content, diff_ids) = (content_of(&found), layers_of(&found));
+    let id = found.id.unwrap_or_default();
+    let names = shown_names(&id, found.repo_tags.unwrap_or_default(), found.repo_digests.unwrap_or_default());
     // An image has one digest for each repository it was pulled from, with names in short form.
-    let digest = digests.iter().filter_map(|text| text.parse::<ImageReference>().ok()).find_map(|known| {
+    let digest = names.iter().filter_map(|text| text.parse::<ImageReference>().ok()).find_map(|known| {
         let is_same = known.registry() == image.registry() && known.repository() == image.repository();
         if is_same { known.digest().map(str::to_owned) } else { None }
     });
     LocalImage {
-        id: found.id.unwrap_or_default(),
-        digest,
+        id,
+        digest: image.digest().map(str::to_owned).or(digest),
         size_bytes: u64::try_from(found.size.unwrap_or(0)).unwrap_or(0),
         content,
+        diff_ids,
     }
 }
 
@@ -226,8 +269,8 @@ fn content_of(image: &ImageInspect) -> Option<[u8; 32]> {
 
 /// Merges the names with tags and those with digests. Engine 29 puts names with digests into both
 /// lists, and lists a bare digest for an image without data for this host.
-fn merge_names(tags: Vec<String>, digests: Vec<String>) -> Vec<String> {
-    let all = tags.into_iter().chain(digests);
+fn merge_names(id: &str, tags: Vec<String>, digests: Vec<String>) -> Vec<String> {
+    let all = shown_names(id, tags, digests).into_iter();
     let is_name = |name: &String| !name.contains(NO_NAME) && !name.starts_with("sha256:");
     let mut names: Vec<String> = all.filter(is_name).collect();
     names.sort_unstable();
@@ -238,8 +281,8 @@ fn merge_names(tags: Vec<String>, digests: Vec<String>) -> Vec<String> {
 /// Converts an entry of the image list.
 fn listed_image(found: ImageSummary) -> ListedImage {
     ListedImage {
+        tags: merge_names(&found.id, found.repo_tags, found.repo_digests),
         id: found.id,
-        tags: merge_names(found.repo_tags, found.repo_digests),
         size_bytes: u64::try_from(found.size).unwrap_or(0),
         created_unix_s: u64::try_from(found.created).unwrap_or(0),
     }
@@ -268,6 +311,7 @@ mod tests {
     fn names_without_tag_or_digest_are_dropped() {
         let names = |tags: &[&str], digests: &[&str]| {
             merge_names(
+                "sha256:0a",
                 tags.iter().map(ToString::to_string).collect(),
                 digests.iter().map(ToString::to_string).collect(),
             )

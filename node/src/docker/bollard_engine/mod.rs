@@ -1,8 +1,10 @@
 //! The real engine: Docker behind a unix socket, used through bollard.
 //!
-//! Each call opens its own [`Connection`]; nothing but cached versions is kept between calls. Must
-//! never retry.
+//! Each call opens its own [`Connection`]; only caches are kept between calls. Must never retry.
 
+mod archives;
+#[cfg(test)]
+mod archives_tests;
 mod buildkit;
 mod builds;
 mod containers;
@@ -37,6 +39,7 @@ use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
 use longshore_core::{Instant, Runtime};
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 use parking_lot::Mutex;
 
 pub(super) use self::convert::create_request;
@@ -61,6 +64,7 @@ pub struct BollardEngine {
     /// Cached version replies.
     versions: VersionCache,
     networks: routing::KnownNetworks,
+    layers: archives::LayerCache,
 }
 
 /// When any pull or push on this engine last made progress.
@@ -94,6 +98,7 @@ impl BollardEngine {
             containerd_root: None,
             versions: VersionCache::default(),
             networks: Default::default(),
+            layers: Default::default(),
         }
     }
 
@@ -285,6 +290,39 @@ impl ContainerEngine for BollardEngine {
             let connection = self.connect().await?;
             self.inspect(&connection, &image).await
         })
+    }
+
+    fn save(
+        &self,
+        image: &ImageReference,
+        platform: &Platform,
+    ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+        let (image, platform) = (image.clone(), platform.clone());
+        Box::pin(async move { self.save_image(&image, &platform).await })
+    }
+
+    fn load(
+        &self,
+        image: &ImageReference,
+        diff_ids: &[Sha256],
+        archive: ContextBytes,
+    ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
+        let (image, diff_ids) = (image.clone(), diff_ids.to_vec());
+        Box::pin(async move { self.load_image(&image, &diff_ids, archive).await })
+    }
+
+    fn shared_layers(&self, diff_ids: &[Sha256]) -> BoxFuture<'_, Result<usize, EngineError>> {
+        let diff_ids = diff_ids.to_vec();
+        Box::pin(async move { self.count_shared_layers(&diff_ids).await })
+    }
+
+    fn remove_image(&self, image: &ImageReference) -> BoxFuture<'_, Result<(), EngineError>> {
+        let image = image.clone();
+        Box::pin(async move { self.remove_reference(&image).await })
+    }
+
+    fn prune_build_cache(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(self.prune_builds())
     }
 
     fn create(&self, container: &NewContainer) -> BoxFuture<'_, Result<String, EngineError>> {

@@ -1,13 +1,16 @@
 //! What the containers of the real engine have mounted, and what a take-over changes of them.
 
-use bollard::models::{ContainerSummary, ContainerUpdateBody, MountPoint, RestartPolicy};
-use bollard::query_parameters::ListContainersOptionsBuilder;
+use bollard::models::{
+    ContainerCreateBody, ContainerSummary, ContainerUpdateBody, MountPoint, RestartPolicy,
+};
+use bollard::query_parameters::{CreateContainerOptions, ListContainersOptionsBuilder};
 use longshore_model::image::ImageReference;
 
 use super::super::classify::Subject;
 use super::super::{EngineError, MountUser, Mounted};
 use super::BollardEngine;
 use super::containers::checked;
+use super::images::has_all_blobs;
 
 /// `None`: it is in memory, or an image.
 pub(super) fn mounted(mount: MountPoint) -> Option<Mounted> {
@@ -51,8 +54,21 @@ impl BollardEngine {
     }
 
     pub(crate) async fn image_volumes(&self, image: &ImageReference) -> Result<Vec<String>, EngineError> {
-        let found = self.query(self.connect().await?.docker.inspect_image(&image.familiar())).await?;
-        Ok(found.and_then(|found| found.config?.volumes).into_iter().flatten().collect())
+        let connection = self.connect().await?;
+        let Some((name, found)) = self.resolve(&connection, image).await? else { return Ok(Vec::new()) };
+        if has_all_blobs(&found) {
+            return Ok(found.config.and_then(|config| config.volumes).unwrap_or_default());
+        }
+        // Only a container shows the volumes of such an image. It is never started.
+        let cmd = Some(vec!["longshore-probe".to_owned()]);
+        let probe = ContainerCreateBody { image: Some(name.clone()), cmd, ..Default::default() };
+        let create = connection.docker.create_container(None::<CreateContainerOptions>, probe);
+        let subject = Subject { container: "probe", image: &name };
+        let id = self.request(subject, self.limits.silence, create).await?.id;
+        let found = self.find(&connection, &id).await;
+        self.remove_container(&id, false).await?;
+        let found = found?.ok_or_else(|| self.interrupted(format!("the new container {id} is gone")))?;
+        Ok(found.config.and_then(|config| config.volumes).unwrap_or_default())
     }
 
     /// The mounts of a container, and its option `userns`.

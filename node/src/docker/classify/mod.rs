@@ -124,6 +124,26 @@ pub(super) fn push_error(context: Context<'_>, message: &str) -> EngineError {
     }
 }
 
+/// Classifies an error of the engine's image store, in a call that involves no registry.
+pub(super) fn store_error(endpoint: &str, message: &str) -> EngineError {
+    let detail = shorten(message);
+    match cause(message) {
+        Some(Cause::DiskFull) => EngineError::DiskFull { detail },
+        Some(Cause::Interrupted) => EngineError::Interrupted { endpoint: endpoint.to_owned(), detail },
+        _ => EngineError::Refused { detail },
+    }
+}
+
+/// Classifies the error of a load.
+pub(super) fn load_error(context: Context<'_>, message: &str) -> EngineError {
+    // The containerd store first names the image twice, which would leave no room for the cause.
+    let cause = message.split_once("apply layer error for ").and_then(|(_, rest)| rest.split_once(": "));
+    match store_error(context.endpoint, cause.map_or(message, |(_, cause)| cause)) {
+        EngineError::Refused { detail } => EngineError::BadImage { image: context.image.to_owned(), detail },
+        other => other,
+    }
+}
+
 /// Classifies a failure to connect to the engine.
 pub(super) fn connect_error(endpoint: &str, error: &std::io::Error) -> EngineError {
     use std::io::ErrorKind;

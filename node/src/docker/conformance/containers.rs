@@ -240,6 +240,7 @@ impl Suite<'_> {
         let images = self.engine.list_images().await.expect("a list");
         let name = self.fixture.image.familiar();
         let image = images.iter().find(|image| image.tags.contains(&name)).expect("the image was pulled");
+        assert!(image.tags.iter().any(|it| it.contains("@sha256:")), "{image:?}");
         let found =
             self.engine.inspect_image(&self.fixture.image).await.expect("inspect").expect("the image exists");
         assert_eq!(image.id, found.id);

@@ -3,6 +3,7 @@
 //!
 //! A failure panics with an explanation. The tests wait for conditions and do not depend on timing.
 
+mod archives;
 mod builds;
 mod changes;
 mod containers;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use longshore_model::image::ImageReference;
 
+pub use archives::archives_conform;
 pub use builds::{BuildFixture, buildkit_conforms, builds_conform, context_of};
 pub(crate) use containers::Suite;
 pub use containers::{ContainerFixture, containers_conform};

@@ -42,6 +42,13 @@ async fn fake_with_containerd_conforms() {
 }
 
 #[tokio::test]
+async fn archives_of_both_fake_stores_conform() {
+    for (engine, fixture) in [fixture(), fixture_of(Fake::with_containerd("fake"))] {
+        archives_conform(&engine, &fixture.image).await;
+    }
+}
+
+#[tokio::test]
 async fn fake_builds_conform() {
     let (engine, fixture) = fixture();
     builds_conform(&engine, &BuildFixture { base: fixture.image, missing: fixture.missing, builder: None })

@@ -3,25 +3,18 @@
 //! Of shell commands it supports `echo WORDS`, `exit CODE`, `sleep SECONDS`, and chains of these
 //! with `&&`.
 
-use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use longshore_core::Runtime;
-use longshore_model::image::ImageReference;
 
 use super::super::builds::{BuildOrder, BuildTracker, ContextSource};
 use super::super::{Changed, EngineError, LocalImage, OnProgress, classify};
+use super::content::{Content, FakeLayer, Files, sha256, unpack};
 use super::pulls::{FakeImage, PullScript, local_image};
-use super::{ARCH, FakeEngine, interrupted};
+use super::{ARCH, FakeEngine};
 
 const ENDPOINT: &str = "fake";
-/// Largest context. It is held in memory.
-const CONTEXT_BYTES_MAX: usize = 64 << 20;
-
-/// The files of a context by path. Folders and links have no bytes.
-type Files = BTreeMap<String, Vec<u8>>;
 
 /// The engine's message for a failed command: that of BuildKit or of the classic builder.
 fn exit_message(has_buildkit: bool, command: &str, code: &str) -> String {
@@ -33,20 +26,6 @@ fn exit_message(has_buildkit: bool, command: &str, code: &str) -> String {
 
 fn build_error(tracker: &BuildTracker, message: &str) -> EngineError {
     classify::build_error(ENDPOINT, tracker.step.as_ref(), &tracker.tail(), message)
-}
-
-fn read(context: &[u8]) -> Result<Files, String> {
-    let tar_error = |error: std::io::Error| format!("Error processing tar file: {error}");
-    let mut archive = tar::Archive::new(context);
-    let mut files = Files::new();
-    for entry in archive.entries().map_err(tar_error)? {
-        let mut entry = entry.map_err(tar_error)?;
-        let path = String::from_utf8_lossy(&entry.path_bytes()).trim_end_matches('/').to_owned();
-        let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes).map_err(tar_error)?;
-        files.insert(path, bytes);
-    }
-    Ok(files)
 }
 
 /// The instructions of a Dockerfile, without comments and with continued lines joined.
@@ -67,16 +46,9 @@ impl FakeEngine {
             let mut state = self.up()?;
             (state.scripts.pop_front().unwrap_or_else(|| state.default_script.clone()), state.epoch)
         };
-        let (mut context, mut bytes) = (context(), Vec::new());
-        while let Some(chunk) = self.unless_down(epoch, context.next()).await? {
-            // An error of the body breaks the connection.
-            bytes.extend_from_slice(&chunk.map_err(|_| interrupted())?);
-            if bytes.len() > CONTEXT_BYTES_MAX {
-                return Err(EngineError::DiskFull { detail: "no space left on device".to_owned() });
-            }
-        }
+        let bytes = self.receive(epoch, context()).await?;
         let mut tracker = BuildTracker::default();
-        let files = read(&bytes).map_err(|message| build_error(&tracker, &message))?;
+        let files = unpack(&bytes).map_err(|message| build_error(&tracker, &message))?;
         let dockerfile = files.get(&order.dockerfile).ok_or_else(|| {
             build_error(&tracker, &format!("Cannot locate specified Dockerfile: {}", order.dockerfile))
         })?;
@@ -86,17 +58,21 @@ impl FakeEngine {
             let message = format!("dockerfile parse error line 1: unknown instruction: {word}");
             return Err(build_error(&tracker, &message));
         }
+        let mut base = None;
         for (number, instruction) in instructions.iter().enumerate() {
             self.step(&script, u32::try_from(number).unwrap_or(u32::MAX), epoch).await?;
             let line = format!("Step {}/{} : {instruction}\n", number + 1, instructions.len());
             tracker.observe(&line).into_iter().for_each(|progress| on_progress(progress));
             self.run_instruction(instruction, &files, &mut tracker, epoch).await?;
+            if let Some(name) = tracker.step.as_ref().and_then(|step| step.base()) {
+                base = self.base_image(name);
+            }
         }
         tracker.observe("Successfully built 0\n").into_iter().for_each(|progress| on_progress(progress));
         if let PullScript::Works { step } = script {
             self.unless_down(epoch, Runtime::sleep(step)).await?;
         }
-        let mut built = built(&order, &bytes);
+        let mut built = built(&order, base, &bytes, instructions.last().map_or("", String::as_str));
         if self.state.lock().has_containerd {
             built.digest = built.id.clone();
         }
@@ -107,6 +83,11 @@ impl FakeEngine {
             state.local.extend(order.tags.into_iter().map(|tag| (tag, built.clone())));
             Ok(image)
         })
+    }
+
+    fn base_image(&self, name: &str) -> Option<FakeImage> {
+        let (name, state) = (name.parse().ok()?, self.state.lock());
+        state.image(&name).cloned().or_else(|| Some(state.as_pulled(state.registry.get(&name)?.clone())))
     }
 
     async fn run_instruction(
@@ -120,11 +101,7 @@ impl FakeEngine {
         match word.to_uppercase().as_str() {
             "FROM" => {
                 let base = tracker.step.as_ref().and_then(|step| step.base()).unwrap_or_default().to_owned();
-                let exists = base == "scratch" || {
-                    let image: Option<ImageReference> = base.parse().ok();
-                    let state = self.up()?;
-                    image.is_some_and(|i| state.local.contains_key(&i) || state.registry.contains_key(&i))
-                };
+                let exists = base == "scratch" || self.base_image(&base).is_some();
                 let message = match self.state.lock().has_containerd {
                     true => format!(
                         "failed to solve: {base}: failed to resolve source metadata for {base}: not found"
@@ -184,15 +161,20 @@ fn is_known(instruction: &str) -> bool {
     KNOWN.contains(&word.as_str())
 }
 
-/// The id depends only on the build's input.
-fn built(order: &BuildOrder, context: &[u8]) -> FakeImage {
+/// One layer on those of the base. The id depends only on the build's input.
+fn built(order: &BuildOrder, base: Option<FakeImage>, context: &[u8], last_step: &str) -> FakeImage {
     let mut hasher = blake3::Hasher::new();
     hasher.update(context).update(format!("{:?} {:?}", order.args, order.target).as_bytes());
+    let (mut sizes, mut layers) = base.map(|it| (it.layers, it.content.layers.clone())).unwrap_or_default();
+    sizes.push(context.len() as u64);
+    layers.push(FakeLayer::named(&hasher.finalize().to_hex()));
+    let content = Arc::new(Content::new(last_step, ARCH, &sizes, layers));
     FakeImage {
-        id: format!("sha256:{}", hasher.finalize().to_hex()),
+        id: sha256(&content.config).to_string(),
         // The image is in no registry yet.
         digest: String::new(),
-        layers: vec![context.len() as u64],
+        layers: sizes,
         arch: ARCH.to_owned(),
+        content,
     }
 }

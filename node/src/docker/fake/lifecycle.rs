@@ -8,7 +8,6 @@ use longshore_model::container::Protocol;
 
 use super::super::{ContainerState, EngineError, NewContainer};
 use super::containers::KILLED;
-use super::pulls::stored_name;
 use super::{FakeEngine, JournalEntry, JournalEvent, OnJournal, State, interrupted};
 
 /// Docker's default stop timeout.
@@ -125,7 +124,7 @@ impl FakeEngine {
     pub(super) async fn create_container(&self, request: NewContainer) -> Result<String, EngineError> {
         let create = |state: &mut State, now_ms| {
             state.check_disk()?;
-            let image = state.local.get(&stored_name(&request.spec.image)).cloned();
+            let image = state.image(&request.spec.image).cloned();
             let missing = || EngineError::NoSuchImage { image: request.spec.image.familiar() };
             let image = image.ok_or_else(missing)?;
             state.containers.create(request, image, now_ms)

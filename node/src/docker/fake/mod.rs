@@ -8,6 +8,7 @@
 mod builds;
 mod container;
 mod containers;
+mod content;
 mod files;
 mod lifecycle;
 mod output;
@@ -15,6 +16,7 @@ mod ports;
 mod pulls;
 mod queries;
 mod services;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use longshore_core::Runtime;
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -34,7 +37,7 @@ use lifecycle::Scripts;
 pub use lifecycle::{ContainerCall, ContainerScript};
 pub use output::{Commands, ExecResult, Program, Programs, WRITTEN_BYTES_MAX};
 pub use pulls::{FakeImage, PullCounts, PullScript};
-use pulls::{find_local, list_local, local_image, stored_name};
+use pulls::{find_local, list_local, local_image};
 pub use queries::QueryCounts;
 
 use super::*;
@@ -195,7 +198,7 @@ impl FakeEngine {
         self.state.lock().down.is_some()
     }
 
-    /// Sets whether the disk is full. If so, pulls, new containers and starts fail.
+    /// Sets whether the disk is full. If so, pulls, loads, new containers and starts fail.
     pub fn set_disk_full(&self, full: bool) {
         self.state.lock().full = full;
     }
@@ -366,8 +369,37 @@ impl ContainerEngine for FakeEngine {
         &self,
         image: &ImageReference,
     ) -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>> {
-        let image = stored_name(image);
-        Box::pin(async move { Ok(self.up()?.local.get(&image).map(local_image)) })
+        let image = image.clone();
+        Box::pin(async move { Ok(self.up()?.image(&image).map(local_image)) })
+    }
+
+    fn save(&self, image: &ImageReference, _: &Platform) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+        let image = image.clone();
+        Box::pin(async move { self.save_image(&image) })
+    }
+
+    fn load(
+        &self,
+        image: &ImageReference,
+        diff_ids: &[Sha256],
+        archive: ContextBytes,
+    ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
+        Box::pin(self.load_image(image.clone(), diff_ids.to_vec(), archive))
+    }
+
+    fn shared_layers(&self, diff_ids: &[Sha256]) -> BoxFuture<'_, Result<usize, EngineError>> {
+        let diff_ids = diff_ids.to_vec();
+        Box::pin(self.query(move |state| state.shared_layers(&diff_ids).len()))
+    }
+
+    fn remove_image(&self, image: &ImageReference) -> BoxFuture<'_, Result<(), EngineError>> {
+        let image = image.clone();
+        Box::pin(async move { self.change_if_up(|state, _| state.remove_image(&image)) })
+    }
+
+    fn prune_build_cache(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        // Its builds leave no cache.
+        Box::pin(self.query(|_| ()))
     }
 
     fn create(&self, container: &NewContainer) -> BoxFuture<'_, Result<String, EngineError>> {
@@ -401,12 +433,12 @@ impl ContainerEngine for FakeEngine {
     }
 
     fn list_images(&self) -> BoxFuture<'_, Result<Vec<ListedImage>, EngineError>> {
-        Box::pin(self.query_list(|state| list_local(&state.local)))
+        Box::pin(self.query_list(list_local))
     }
 
     fn find_image(&self, image: &str) -> BoxFuture<'_, Result<Option<ListedImage>, EngineError>> {
         let image = image.to_owned();
-        Box::pin(self.query_one(move |state| find_local(&state.local, &image)))
+        Box::pin(self.query_one(move |state| find_local(state, &image)))
     }
 
     fn list_volumes(&self) -> BoxFuture<'_, Result<Vec<ListedVolume>, EngineError>> {

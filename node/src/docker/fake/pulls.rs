@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::super::classify::{self, Context};
 use super::super::progress::{LayerMessage, PullTracker};
 use super::super::{Changed, EngineError, ListedImage, LocalImage, OnProgress, PullProgress};
+use super::content::{Content, FakeLayer, sha256};
 use super::{ARCH, FakeEngine, State, interrupted};
 
 /// Number of `Downloading` messages for each layer: enough for a progress bar to move.
@@ -26,6 +27,19 @@ pub struct FakeImage {
     pub layers: Vec<u64>,
     /// CPU architecture of its programs, such as `amd64`.
     pub arch: String,
+    pub(super) content: Arc<Content>,
+}
+
+impl FakeImage {
+    /// As a classic store has it. It depends only on the arguments.
+    pub fn new(name: &ImageReference, layers: Vec<u64>, arch: &str) -> Self {
+        let tars =
+            layers.iter().enumerate().map(|(at, size)| FakeLayer::named(&format!("layer-{at}-{size}")));
+        let content = Arc::new(Content::new(&name.to_string(), arch, &layers, tars.collect()));
+        let digest =
+            format!("sha256:{}", blake3::hash(format!("digest {name} {layers:?} {arch}").as_bytes()));
+        Self { id: sha256(&content.config).to_string(), digest, layers, arch: arch.to_owned(), content }
+    }
 }
 
 /// The course of a pull. A step is one message of the engine: `STEPS_PER_LAYER` and one more for
@@ -76,14 +90,16 @@ impl FakeEngine {
     /// Like [`Self::publish`], for a CPU architecture that may differ from the host's. As with
     /// Docker, a pull succeeds anyway.
     pub fn publish_for_arch(&self, image: &ImageReference, layers: Vec<u64>, arch: &str) -> FakeImage {
-        let hash = |kind: &str| {
-            let hex = blake3::hash(format!("{kind} {image} {layers:?} {arch}").as_bytes()).to_hex();
-            format!("sha256:{hex}")
-        };
+        self.publish_image(image, FakeImage::new(image, layers, arch))
+    }
+
+    /// Like [`Self::publish`]. Engines that get clones of one image share its bytes.
+    pub fn publish_image(&self, image: &ImageReference, mut published: FakeImage) -> FakeImage {
         let mut state = self.state.lock();
         // containerd uses the registry digest as the image's id.
-        let id = hash(if state.has_containerd { "digest" } else { "id" });
-        let published = FakeImage { id, digest: hash("digest"), layers, arch: arch.to_owned() };
+        if state.has_containerd {
+            published.id = published.digest.clone();
+        }
         state.registry.insert(by_digest(image, &published.digest), published.clone());
         state.registry.insert(image.clone(), published.clone());
         published
@@ -185,7 +201,8 @@ impl FakeEngine {
         self.change_if_up(|state, _| {
             state.check_disk()?;
             state.containers.changed(Changed::Image(image.familiar()));
-            state.local.insert(stored_name(&image), published);
+            let stored = state.as_pulled(published);
+            state.local.insert(stored_name(&image), stored);
             Ok(())
         })?;
         running.completed = true;
@@ -230,7 +247,7 @@ impl FakeEngine {
         target: ImageReference,
     ) -> Result<LocalImage, EngineError> {
         self.change_if_up(|state, _| {
-            let found = state.local.get(&stored_name(source)).cloned();
+            let found = state.image(source).cloned();
             let found = found.ok_or_else(|| EngineError::NoSuchImage { image: source.familiar() })?;
             let tagged = local_image(&found);
             state.containers.changed(Changed::Image(found.id.clone()));
@@ -331,29 +348,34 @@ fn messages(image: &FakeImage, present: &[FakeImage], has_containerd: bool) -> V
 }
 
 /// Lists local images by id.
-pub(super) fn list_local(local: &BTreeMap<ImageReference, FakeImage>) -> Vec<ListedImage> {
+pub(super) fn list_local(state: &State) -> Vec<ListedImage> {
     let mut images: BTreeMap<&str, ListedImage> = BTreeMap::new();
-    for (name, image) in local {
+    for (name, image) in &state.local {
         let listed = images.entry(&image.id).or_insert_with(|| ListedImage {
             id: image.id.clone(),
             tags: Vec::new(),
             size_bytes: local_image(image).size_bytes,
             created_unix_s: 0,
         });
-        if name.digest().is_none() {
-            listed.tags.push(name.familiar());
-        }
+        listed.tags.push(name.loaded_digest().as_ref().unwrap_or(name).familiar());
+        // An engine also lists the digest of an image that it has pulled by its tag.
+        let is_tag = name.digest().is_none() && name.loaded_digest().is_none();
+        let exact = (is_tag && !image.digest.is_empty()).then(|| by_digest(name, &image.digest));
+        listed.tags.extend(exact.filter(|it| state.registry.contains_key(it)).map(|it| it.familiar()));
     }
     let mut images: Vec<ListedImage> = images.into_values().collect();
-    images.iter_mut().for_each(|image| image.tags.sort_unstable());
+    for image in &mut images {
+        image.tags.sort_unstable();
+        image.tags.dedup();
+    }
     images
 }
 
 /// Finds a local image by id or name.
-pub(super) fn find_local(local: &BTreeMap<ImageReference, FakeImage>, key: &str) -> Option<ListedImage> {
-    let by_name = key.parse::<ImageReference>().ok().and_then(|name| local.get(&name));
+pub(super) fn find_local(state: &State, key: &str) -> Option<ListedImage> {
+    let by_name = key.parse::<ImageReference>().ok().and_then(|name| state.image(&name));
     let id = by_name.map_or(key, |image| &image.id);
-    list_local(local).into_iter().find(|image| image.id == id)
+    list_local(state).into_iter().find(|image| image.id == id)
 }
 
 pub(super) fn local_image(image: &FakeImage) -> LocalImage {
@@ -361,7 +383,8 @@ pub(super) fn local_image(image: &FakeImage) -> LocalImage {
         id: image.id.clone(),
         digest: Some(image.digest.clone()).filter(|digest| !digest.is_empty()),
         size_bytes: image.layers.iter().fold(0, |sum: u64, layer| sum.saturating_add(*layer)),
-        content: Some(blake3::hash(image.id.as_bytes()).into()),
+        content: Some(blake3::hash(&image.content.config).into()),
+        diff_ids: image.content.diff_ids(),
     }
 }
 

@@ -40,6 +40,10 @@ pub enum Refusal {
     Value { key: String, reason: String },
     #[error("the label {0} is not allowed: labels that begin with dev.longshore. are the fleet's own")]
     ReservedLabel(String),
+    #[error(
+        "the tag {0} is not allowed: tags of the form longshore-DIGEST are the fleet's own; choose another"
+    )]
+    ReservedTag(String),
     /// The caller lacks the permission for a request that the gateway understands.
     #[error("{0}")]
     Denied(Denial),

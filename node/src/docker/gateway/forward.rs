@@ -14,8 +14,8 @@ use hyper::header::{
 use hyper::{HeaderMap, Method, Request as HttpRequest, Response, StatusCode};
 use serde_json::Value;
 
+use super::archive;
 use super::error::Refusal;
-
 use super::link::{BoxError, Pieces, ask_for_upgrade, nothing};
 use super::request::{ApiVersion, Request};
 use super::routes::{Payload, Reply};
@@ -47,6 +47,8 @@ pub(crate) enum Outgoing {
     Json(Vec<u8>),
     /// Passed on piece by piece.
     Stream(Incoming),
+    /// A stream for `docker load` that must not contain a tag that stands for a digest.
+    Archive(Incoming),
 }
 
 /// The request for the engine. `headers` are those of the client.
@@ -57,7 +59,7 @@ pub(crate) fn engine_request(
     body: Outgoing,
 ) -> Result<HttpRequest<Pieces>, Refusal> {
     let body = match body {
-        Outgoing::Stream(body) if body.is_end_stream() => Outgoing::Nothing,
+        Outgoing::Stream(body) | Outgoing::Archive(body) if body.is_end_stream() => Outgoing::Nothing,
         body => body,
     };
     let is_json = matches!(body, Outgoing::Json(_));
@@ -66,6 +68,7 @@ pub(crate) fn engine_request(
         Outgoing::Nothing => nothing(),
         Outgoing::Json(bytes) => Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed_unsync(),
         Outgoing::Stream(body) => data_only(body),
+        Outgoing::Archive(body) => archive::checked(data_only(body)),
     });
     *built.method_mut() = method.clone();
     *built.uri_mut() =

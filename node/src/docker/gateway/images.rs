@@ -4,7 +4,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::policy::ImageAction;
 
 use super::body::{Body, Content};
-use super::error::Refusal;
+use super::error::{Refusal, quoted};
 use super::lookup::image_reference;
 use super::request::Request;
 use super::routes::ObjectKind;
@@ -60,6 +60,17 @@ impl ImageUse {
             _ => Ok(Vec::new()),
         }
     }
+}
+
+/// Refuses to give an image a tag that stands for a digest: it would run in place of the pinned
+/// one. It reads only parameters, so it also covers unchecked routes, such as `docker import`.
+pub(crate) fn check_new_tags(request: &Request) -> Result<(), Refusal> {
+    let names = ["t", "repo", "fromImage"].into_iter().flat_map(|key| request.parameters(key));
+    let names: Vec<ImageReference> =
+        names.filter_map(|name| name.trim_end_matches(':').parse().ok()).collect();
+    let retagged = names.iter().filter_map(|name| with_tag(&name.name(), request.parameter("tag")).ok());
+    let reserved = names.iter().cloned().chain(retagged).find(|name| name.loaded_digest().is_some());
+    reserved.map_or(Ok(()), |name| Err(Refusal::ReservedTag(quoted(name.tag().unwrap_or_default()))))
 }
 
 fn tagged(action: ImageAction, name: &str, tag: Option<&str>) -> Result<ImageUse, Refusal> {

@@ -117,7 +117,11 @@ impl EngineLink {
     pub(crate) async fn send(&mut self, mut request: Request<Pieces>) -> Result<Response<Incoming>, Refusal> {
         request.headers_mut().insert(HOST, HeaderValue::from_static("docker"));
         self.sender.ready().await.map_err(unavailable)?;
-        self.sender.send_request(request).await.map_err(unavailable)
+        self.sender.send_request(request).await.map_err(|error| {
+            // The check of a streamed body can fail while it is sent.
+            let refusal = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<Refusal>());
+            refusal.cloned().unwrap_or_else(|| unavailable(&error))
+        })
     }
 
     async fn get(&mut self, path: &str) -> Result<Response<Incoming>, Refusal> {

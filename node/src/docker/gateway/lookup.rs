@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use bollard::models::{ContainerInspectResponse, ExecInspectResponse, ImageInspect, Ipam, Volume};
+use bollard::models::{ContainerInspectResponse, ExecInspectResponse, Ipam, Volume};
 use longshore_model::container::SESSION_LABEL;
 use longshore_model::container::{Owner, Resource};
 use longshore_model::image::ImageReference;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::super::connection::InspectedImage;
+use super::super::loaded::{shown_name, shown_names};
 use super::body::Body;
 use super::confine::{HostPaths, References};
 use super::error::Refusal;
@@ -126,8 +128,10 @@ impl EngineLink {
         container: &ContainerInspectResponse,
     ) -> Result<bool, Refusal> {
         let Some(image) = &container.image else { return Ok(true) };
-        let image: Option<ImageInspect> = self.look_up(&format!("/images/{image}/json")).await?;
-        let labels = image.map(|image| image.config.and_then(|config| config.labels).unwrap_or_default());
+        let image: Option<InspectedImage> = self.look_up(&format!("/images/{image}/json")).await?;
+        // An image that lacks blobs hides its labels too.
+        let image = image.filter(|image| image.0.os.as_deref() != Some(""));
+        let labels = image.map(|image| image.0.config.and_then(|config| config.labels).unwrap_or_default());
         Ok(labels.is_none_or(|labels| labels.get(OWNER_LABEL).is_some_and(|label| label == owner)))
     }
 
@@ -184,23 +188,24 @@ impl EngineLink {
     }
 
     /// The names of the local image that a client calls `text`. That can be an id, and the image
-    /// can then have any number of names.
+    /// can then have any number of names. A tag that stands for a digest counts as that digest.
     pub(crate) async fn image_names(&mut self, text: &str) -> Result<Vec<ImageReference>, Refusal> {
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
         if hex.is_empty() || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Ok(vec![image_reference(text)?]);
+            return Ok(vec![image_reference(&shown_name(text.to_owned()))?]);
         }
         // `cafe` can be both. The engine prefers the name.
         if let Ok(name) = text.parse::<ImageReference>()
-            && self.look_up::<ImageInspect>(&format!("/images/{name}/json")).await?.is_some()
+            && self.look_up::<InspectedImage>(&format!("/images/{name}/json")).await?.is_some()
         {
             return Ok(vec![name]);
         }
-        let Some(image) = self.look_up::<ImageInspect>(&format!("/images/{text}/json")).await? else {
+        let Some(InspectedImage(image)) = self.look_up(&format!("/images/{text}/json")).await? else {
             return Ok(vec![image_reference(text)?]);
         };
-        let names = [image.repo_tags, image.repo_digests].into_iter().flatten().flatten();
-        Ok(names.filter_map(|name| name.parse().ok()).collect())
+        let [tags, digests] = [image.repo_tags, image.repo_digests].map(Option::unwrap_or_default);
+        let names = shown_names(&image.id.unwrap_or_default(), tags, digests);
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 }
 

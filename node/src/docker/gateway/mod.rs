@@ -12,6 +12,7 @@
 //!
 //! Must never: pass on bytes that the client sent, except streams.
 
+mod archive;
 mod body;
 mod confine;
 mod error;
@@ -24,6 +25,7 @@ mod link;
 mod lookup;
 mod mounts;
 mod networks;
+mod piped;
 mod query;
 #[cfg(test)]
 mod recorded;
@@ -38,7 +40,7 @@ pub use error::Refusal;
 pub use existing::{check_container, check_volume};
 pub(crate) use forward::{Outgoing, client_reply, engine_request, raw_reply};
 pub(crate) use hidden::hide_label;
-pub(crate) use images::ImageUse;
+pub(crate) use images::{ImageUse, check_new_tags};
 pub(crate) use link::{EngineLink, Pieces, RawLink};
 pub(crate) use lookup::{FoundContainer, OWNER_LABEL};
 pub(crate) use redact::Redactor;

@@ -14,6 +14,7 @@
 //! Must never: change a group's members in another way than the record says.
 
 pub(crate) mod claims;
+mod images;
 mod keys;
 mod leaders;
 mod levels;

@@ -23,6 +23,18 @@ impl PartitionRouter {
         }
     }
 
+    /// Replaces an application by what a point has. Since release 0.21.0.
+    pub(crate) async fn rebuild(
+        &self,
+        entry: CatalogEntry,
+    ) -> Result<Result<SessionReply, SessionError>, PartitionRouterError> {
+        match self.request(entry.session.name.partition(), PartitionCommand::Rebuild(Box::new(entry))).await?
+        {
+            (_, Reply::Session(replied)) => Ok(replied),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
     /// Offers a group what it may have lost. Since release 0.16.0.
     pub(crate) async fn revive(&self, entry: CatalogEntry) -> Result<(), PartitionRouterError> {
         self.request(entry.session.name.partition(), PartitionCommand::Revive(Box::new(entry)))

@@ -4,6 +4,7 @@ mod compose;
 mod fake_engine;
 mod requests;
 mod streams;
+mod tags;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -10,6 +10,7 @@ use std::time::Duration;
 use longshore_core::Instant;
 use longshore_model::container::MountSource;
 use longshore_model::image::ImageReference;
+use longshore_model::layers::{Platform, Sha256};
 
 use super::Inventory;
 use super::engine_health::{CHANGE_SUSPECT_AFTER, FIND_SUSPECT_AFTER, LIST_SUSPECT_AFTER};
@@ -75,7 +76,7 @@ impl TrackedEngine {
     /// Like [`Self::observed`], for a call that changes something.
     fn tracked<'a, T: Send + 'a>(
         &'a self,
-        kind: EngineCall,
+        kind: impl Into<Option<EngineCall>>,
         mark: MarkOnDrop,
         within: impl Into<Option<Duration>>,
         call: BoxFuture<'a, Result<T, EngineError>>,
@@ -156,6 +157,38 @@ impl ContainerEngine for TrackedEngine {
         image: &ImageReference,
     ) -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>> {
         self.observed(EngineCall::Inspect, FIND_SUSPECT_AFTER, self.engine.inspect_image(image))
+    }
+
+    fn save(
+        &self,
+        image: &ImageReference,
+        platform: &Platform,
+    ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+        self.observed(None, None, self.engine.save(image, platform))
+    }
+
+    fn load(
+        &self,
+        image: &ImageReference,
+        diff_ids: &[Sha256],
+        archive: ContextBytes,
+    ) -> BoxFuture<'_, Result<LocalImage, EngineError>> {
+        let mark = self.mark_on_drop(vec![Changed::Image(image.familiar())]);
+        self.tracked(None, mark, None, self.engine.load(image, diff_ids, archive))
+    }
+
+    fn shared_layers(&self, diff_ids: &[Sha256]) -> BoxFuture<'_, Result<usize, EngineError>> {
+        self.observed(None, None, self.engine.shared_layers(diff_ids))
+    }
+
+    fn remove_image(&self, image: &ImageReference) -> BoxFuture<'_, Result<(), EngineError>> {
+        // The name no longer leads to the image, which may have lost others with it.
+        let mark = self.mark_on_drop(vec![Changed::Everything]);
+        self.tracked(None, mark, None, self.engine.remove_image(image))
+    }
+
+    fn prune_build_cache(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        self.observed(None, None, self.engine.prune_build_cache())
     }
 
     /// Marks the container and its named volumes. The engine sends events for anonymous volumes.

@@ -93,6 +93,7 @@ impl Base<'_> {
         let notifier = Notifier::new(service.clone());
         intake.responders.open(&notifier);
         run_until_stopped("notifications", tasks, notifier.run());
+        run_until_stopped("snapshots for targets", tasks, service.clone().store_snapshots());
         run_until_stopped("troubles", tasks, service.clone().publish_troubles());
         Runtime::run_loop("events", service.clone().note_events(tasks.clone()));
         service

@@ -90,7 +90,7 @@ pub(super) async fn assemble(
     let keeper =
         TrustKeeper { core, identity: node.identity.clone(), store: store.clone(), transport, tell_proxy };
     run_until_stopped("certificates", &base.tasks, keeper.run());
-    let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence);
+    let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence, ports.targets);
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
     let outside = crate::service::Outside {

@@ -11,14 +11,17 @@ use super::{Base, disk_floor, run_until_stopped};
 use crate::containers::builds::BuildRunner;
 use crate::containers::engines::{ContainerReconciler, Lifecycle};
 use crate::containers::hosting::{Hosting, HostingParts};
+use crate::containers::layers::{Layers, LayersParts};
 use crate::containers::leases::{LeaseWatch, Leases};
 use crate::containers::operations::{AttemptTools, Dispatcher, Executor, Pools, Rescheduler};
 use crate::docker::{EngineListener, listen};
 use crate::host::inventory::Inventory;
 use crate::host::load::ImageWatch;
 use crate::host::usage::{Tally, UsageSampler};
+use crate::offsite::Offsite;
 use crate::points::CatalogPublisher;
 use crate::points::{Points, PointsOptions, Scheduler};
+use crate::ports::ConnectTarget;
 use crate::ports::{Fence, ProjectHost, VolumeHost};
 use crate::projects::{ProjectParts, Projects};
 use crate::scaling::{Scaler, ScalerParts};
@@ -39,6 +42,7 @@ impl Base<'_> {
             core: self.core.clone(),
             router: self.router(),
             builds: self.build_runner(),
+            layers: self.start_layers(),
             host,
             disk: self.disk.clone(),
             reconcile: Box::new(move || expected.look()),
@@ -51,6 +55,23 @@ impl Base<'_> {
         run_until_stopped("vanished volumes", &self.tasks, hosting.clone().watch_volumes());
         run_until_stopped("data of projects", &self.tasks, hosting.clone().watch_data());
         hosting
+    }
+
+    fn start_layers(&self) -> Arc<Layers> {
+        let parts = LayersParts {
+            core: self.core.clone(),
+            router: self.router(),
+            transport: self.transport.clone(),
+            builds: self.build_runner(),
+            disk: self.disk.clone(),
+            bytes_max: self.options.image_bytes,
+            floor: disk_floor(self.options),
+            timings: self.options.point_timings,
+            stop: self.tasks.clone(),
+        };
+        let layers = Layers::start(parts, self.options.prunes_images);
+        self.intake.responders.open(&layers);
+        layers
     }
 
     fn build_runner(&self) -> Arc<BuildRunner> {
@@ -74,6 +95,7 @@ impl Base<'_> {
         hosting: Arc<Hosting>,
         volumes: Option<Arc<dyn VolumeHost>>,
         fence: Option<Arc<dyn Fence>>,
+        targets: ConnectTarget,
     ) -> Work {
         let Self { core, intake, tasks, .. } = self;
         let usage = self
@@ -111,7 +133,7 @@ impl Base<'_> {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
         let (points, scaler) = (
-            self.start_points(volumes, leases.clone(), lifecycle.clone()),
+            self.start_points(volumes, leases.clone(), lifecycle.clone(), targets),
             self.start_scaler(hosting.clone()),
         );
         self.keep_contexts(&points);
@@ -156,11 +178,13 @@ impl Base<'_> {
         Runtime::run_loop("image watch", images.run());
         let (tracked, expected, loads) =
             (inventory.clone(), self.intake.expected.clone(), core.loads.clone());
+        let layers = hosting.layers().clone();
         let listeners: Vec<EngineListener> = vec![
             Arc::new(move |heard| tracked.hear(heard)),
             Arc::new(move |heard| expected.hear(heard)),
             Arc::new(move |heard| loads.hear(heard)),
             Arc::new(move |heard| hosting.hear(heard)),
+            Arc::new(move |heard| layers.hear(heard)),
         ];
         run_until_stopped("engine events", tasks, listen(inventory.engine(), listeners));
         usage
@@ -171,6 +195,7 @@ impl Base<'_> {
         volumes: Option<Arc<dyn VolumeHost>>,
         leases: Arc<Leases>,
         lifecycle: Arc<Lifecycle>,
+        targets: ConnectTarget,
     ) -> Arc<Points> {
         let points = Points::new(PointsOptions {
             core: self.core.clone(),
@@ -180,6 +205,7 @@ impl Base<'_> {
             volumes,
             leases,
             lifecycle,
+            offsite: Offsite::new(self.core.clone(), targets),
             disk: self.disk.clone(),
             floor: disk_floor(self.options),
             timings: self.options.point_timings,
@@ -192,6 +218,7 @@ impl Base<'_> {
             &self.tasks,
             CatalogPublisher::new(points.clone(), self.replicas.clone()).run(),
         );
+        run_until_stopped("images of points", &self.tasks, points.clone().report_images());
         run_until_stopped("pack collector", &self.tasks, points.clone().collect());
         run_until_stopped(
             "point scheduler",
@@ -223,13 +250,8 @@ impl Base<'_> {
         if let Some(engine) = core.engine.clone() {
             run_until_stopped("worker pools", tasks, pools.clone().follow(engine));
         }
-        let tools = AttemptTools {
-            expected: intake.expected.clone(),
-            builds: self.build_runner(),
-            leases,
-            lifecycle,
-            pushes: Arc::default(),
-        };
+        let tools =
+            AttemptTools { expected: intake.expected.clone(), leases, lifecycle, pushes: Arc::default() };
         let executor = Executor::new(
             core.clone(),
             self.router(),

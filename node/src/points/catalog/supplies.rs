@@ -1,17 +1,24 @@
 //! Lets a holder fetch the images and the files of its newest point in advance. A failover then
 //! needs no registry, and no other node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use longshore_core::Runtime;
+use longshore_model::layers::ImageKey;
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::Point;
 
 use super::Copy;
+use crate::containers::layers::{Duty, DutyKind, PointImages, Sharing};
 use crate::points::Points;
 use crate::points::calls::Digest;
 use crate::points::failure::Failure;
 use crate::points::payload::Payload;
+
+/// Only a new point is read from the disk.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 impl Points {
     /// After a failure, the next change of the session lets it try again.
@@ -24,7 +31,7 @@ impl Points {
         };
         let (runs, mut archives) = (Payload::of(&self.source(point).await?.root)?.runs, BTreeSet::new());
         for run in &runs {
-            self.provide(run, true).await?;
+            self.provide(run, Some(Sharing::Once)).await?;
             let setups = run.plan.spec.container.service.iter();
             archives.extend(setups.flat_map(|setup| setup.archives()).map(|archive| archive.digest));
         }
@@ -32,6 +39,48 @@ impl Points {
         let Some(mut copy) = self.catalog.get(name).map(|it| Copy::clone(&it)) else { return Ok(()) };
         copy.archives.insert(point.id, archives);
         self.catalog.set(name, Some(copy)).await
+    }
+
+    /// Says which images the points of this holder need. Runs until the node stops.
+    pub(crate) async fn report_images(self: Arc<Self>) {
+        let mut by_root: BTreeMap<Digest, Vec<Duty>> = BTreeMap::new();
+        loop {
+            Runtime::sleep(REPORT_EVERY).await;
+            drop(self.catalog.turn().await);
+            let mut known = std::mem::take(&mut by_root);
+            let mut images = PointImages { is_complete: true, ..PointImages::default() };
+            for copy in self.catalog.all() {
+                let session = &copy.entry.session;
+                for point in session.points.iter().filter(|it| it.holder(self.core.me).is_some()) {
+                    let duties = match known.remove(&point.root.0) {
+                        Some(duties) => Some(duties),
+                        None => Box::pin(self.images_of(point)).await,
+                    };
+                    let Some(duties) = duties else {
+                        images.is_complete &= point.is_damaged;
+                        continue;
+                    };
+                    images.needed.extend(duties.iter().map(|duty| ImageKey::of(&duty.image)));
+                    // A session that was removed does not fail over.
+                    if session.newest().is_some_and(|it| it.id == point.id) && !copy.entry.runs.is_empty() {
+                        images.duties.extend(duties.iter().cloned());
+                    }
+                    by_root.insert(point.root.0, duties);
+                }
+            }
+            self.lifecycle.hosting.layers().keep_for_points(images);
+        }
+    }
+
+    /// `None`: this node has no complete copy of the point, or cannot read it.
+    async fn images_of(self: &Arc<Self>, point: &Point) -> Option<Vec<Duty>> {
+        point.complete().find(|node| *node == self.core.me)?;
+        let runs = Payload::of(&self.source(point).await.ok()?.root).ok()?.runs;
+        let duties = runs.iter().map(|run| {
+            let (image, origin) = run.stored_image();
+            Duty { kind: DutyKind::Load, image, origin, platform: run.plan.spec.container.platform() }
+        });
+        Some(duties.filter(|duty| duty.origin.is_some()).collect())
     }
 
     /// The archives that the points of this holder need.

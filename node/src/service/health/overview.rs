@@ -46,6 +46,7 @@ struct SlowAnswers {
     events: Vec<FleetEventView>,
     projects: Vec<ProjectView>,
     sessions: Vec<SessionView>,
+    offsite: OffsiteStatus,
 }
 
 /// The page with the projects, and with their recovery points.
@@ -55,6 +56,7 @@ struct Document<'a> {
     page: Page,
     projects: &'a [ProjectView],
     sessions: &'a [SessionView],
+    offsite: &'a OffsiteStatus,
 }
 
 /// The last document, shared by all viewers of this node.
@@ -102,9 +104,9 @@ impl Service {
         let (health, plots) = (Some(self.health_with(problems)), self.work.last_hour.plots());
         let page = Page::of(PageAnswers { answers, containers, runs, health, plots, events });
         let known = self.overviews.slow.lock();
-        let json =
-            serde_json::to_vec(&Document { page, projects: &known.projects, sessions: &known.sessions })
-                .expect("the page encodes as JSON");
+        let SlowAnswers { projects, sessions, offsite, .. } = &*known;
+        let json = serde_json::to_vec(&Document { page, projects, sessions, offsite })
+            .expect("the page encodes as JSON");
         let tag = format!("\"{}\"", &blake3::hash(&json).to_hex()[..16]);
         Ok(OverviewDocument { tag, json: Bytes::from(json) })
     }
@@ -129,8 +131,9 @@ impl Service {
             }
         });
         let volumes = self.refresh(|this, known| async move {
-            let problems = this.volume_problems().await;
-            known.lock().volumes = problems;
+            let (problems, offsite) = tokio::join!(this.volume_problems(), this.offsite_status());
+            let mut known = known.lock();
+            (known.volumes, known.offsite) = (problems, offsite);
         });
         let events = self.refresh(|this, known| async move {
             let since_ms = Some(Runtime::unix_time_ms().saturating_sub(EVENTS_MS));

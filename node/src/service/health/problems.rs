@@ -50,6 +50,7 @@ codes! {
     VolumeGone "volume-gone" Work Error "A volume has vanished from its host, so its containers wait.";
     ContainersDown "containers-down" Work Warning "Containers of projects are down or unhealthy.";
     NotProtected "not-protected" Work Warning "A session lacks the recovery points that were asked for.";
+    ImageAtRisk "image-at-risk" Work Warning "An image that is needed has fewer than two copies.";
     ServicesShort "services-short" Work Warning "Services of projects have fewer containers than they should.";
     ServiceRestarts "service-restarts" Work Warning "A container has failed 3 times within 10 minutes.";
     DeployFailed "deploy-failed" Work Warning "The last deploy of a project has failed, or is stuck.";
@@ -81,6 +82,7 @@ impl Code {
                 | Self::GroupsFew
                 | Self::AllPeersAway
                 | Self::NotProtected
+                | Self::ImageAtRisk
                 | Self::ServicesShort
                 | Self::ProjectsApart
                 | Self::NotifyFails

@@ -39,10 +39,12 @@ impl StatusService for Service {
 
     async fn status(&self) -> Result<StatusView, ApiError> {
         let (problems, mut gaps) = (self.problems_without_far_gaps().await, self.work.points.gaps_here());
-        gaps.extend(self.work.points.gaps_afar().await);
+        let (afar, offsite) = join(self.work.points.gaps_afar(), self.offsite_status()).await;
+        gaps.extend(afar);
         gaps.sort_by(|a, b| (!a.is_failure, &a.session).cmp(&(!b.is_failure, &b.session)));
         Ok(StatusView {
             unprotected: gaps.into_iter().map(unprotected).collect(),
+            offsite,
             ..self.status_with(&problems)
         })
     }
@@ -125,6 +127,7 @@ impl Service {
                 clock_skew_max_ms,
                 warnings,
                 unprotected: Vec::new(),
+                offsite: OffsiteStatus::default(),
             }
         })
     }
@@ -186,6 +189,7 @@ impl Service {
         });
         problems.extend(self.project_problems());
         problems.extend(self.broken_links());
+        problems.extend(self.image_problem());
         problems.extend(self.receiver_problems());
         problems.extend(self.certificate_problems());
         let afar = self.troubles_afar(&problems);

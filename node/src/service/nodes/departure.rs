@@ -116,10 +116,12 @@ impl DepartureService for Service {
         let availability = Some(self.order(Availability::Draining, None));
         let change = Box::new(NodeChange { availability, ..NodeChange::default() });
         self.propose(Command::UpdateNode { node: me, change }).await?;
+        let give_up = Instant::now() + Duration::from_millis(deadline_ms);
         let work = self.until_idle(me, Duration::from_millis(deadline_ms)).await;
+        let images = if query.force { Ok(()) } else { self.until_images_are_copied(give_up).await };
         // Other nodes may have failed in the meantime.
         let points = if query.force { Ok(()) } else { self.check_points(me).await };
-        may_go().and(points).map_err(|error| ApiError {
+        may_go().and(points).and(images).map_err(|error| ApiError {
             message: format!("{}; {name} stays drained", error.message),
             ..error
         })?;
@@ -308,6 +310,20 @@ impl Service {
             }
             Runtime::sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Fails if this node still has the only copy of a needed image at `give_up`.
+    async fn until_images_are_copied(&self, give_up: Instant) -> Result<(), ApiError> {
+        while let Some(image) = self.work.projects.layers().only_here().pop() {
+            if Instant::now() >= give_up {
+                let message = format!("no other node has a copy of the image {image}");
+                let hint =
+                    "leave again when `longshore image ls` shows another holder, or give it up with --force";
+                return Err(ApiError::new(ErrorCode::Conflict, message).hint(hint));
+            }
+            Runtime::sleep(CHECK_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Resolves when this node has left, according to its own state or to a peer.

@@ -30,6 +30,17 @@ impl SnapshotService for Service {
     async fn save_snapshot(&self, query: SnapshotQuery) -> Result<ApiStream<Bytes>, ApiError> {
         let busy = || ApiError::new(ErrorCode::Busy, "this node is already saving another snapshot");
         let turn = Arc::clone(&self.snapshots).try_acquire_owned().map_err(|_| busy())?;
+        self.snapshot(query, Some(turn)).await
+    }
+}
+
+impl Service {
+    /// `turn`: that of a client. Without one, a snapshot that cannot be finished ends with an error.
+    pub(in crate::service) async fn snapshot(
+        &self,
+        query: SnapshotQuery,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Result<ApiStream<Bytes>, ApiError> {
         if !query.stale {
             self.linearize().await.map_err(or_stale)?;
         }
@@ -49,7 +60,7 @@ impl SnapshotService for Service {
             replicas: Arc::clone(&self.replicas),
             transport: Arc::clone(&self.work.transport),
         };
-        let saver = Saver { fetcher, stale: query.stale, pieces, _turn: turn };
+        let saver = Saver { fetcher, stale: query.stale, pieces, turn };
         Runtime::run_task("snapshot", async move {
             // An error means that the client has disconnected.
             let _sent = saver.run(manifest, (index, control), groups).await;
@@ -103,7 +114,7 @@ struct Saver {
     fetcher: GroupImageFetcher,
     stale: bool,
     pieces: Pieces,
-    _turn: OwnedSemaphorePermit,
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 /// The client has disconnected.
@@ -126,6 +137,9 @@ impl Saver {
                 Err(error) => {
                     let error = unavailable(group, error);
                     tracing::warn!(%group, %error, "cannot finish a snapshot");
+                    if self.turn.is_none() {
+                        return self.pieces.send(Err(error)).await.map_err(|_| Disconnected);
+                    }
                     return self.send(packer.fail(Runtime::unix_time_ms(), &error)).await;
                 }
             };

@@ -174,7 +174,7 @@ impl Service {
         };
         let spec = BuildSpec {
             context: unsent(&context, self.core.me)?,
-            tags: tags.map_err(|error| invalid(error.to_string()))?,
+            tags: super::requested_work::unreserved(tags.map_err(|error| invalid(error.to_string()))?)?,
             dockerfile,
             args: args.into_iter().map(arg).collect::<Result<_, _>>()?,
             target,

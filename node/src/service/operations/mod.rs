@@ -86,6 +86,7 @@ impl OperationService for Service {
         }
         let policy = self.authorize(&requested.kind(), &session).await?;
         self.permit_tags(&requested.kind(), &session).await?;
+        let wanted = self.pin_pushed_run(&mut requested, wanted);
         // Other options than those of a confined container can reach the host.
         let need = match &requested {
             RequestedWork::Run(run) if !run.container.is_confined() => Permission::Host,

@@ -156,6 +156,12 @@ impl PlacementRequest {
         self
     }
 
+    /// The same request for an image that needs this architecture, unless it names one.
+    pub(super) fn or_arch(mut self, arch: Option<String>) -> Self {
+        self.requirements.arch = self.requirements.arch.or(arch);
+        self
+    }
+
     /// Where the work may move later.
     pub(in crate::service) fn places(
         &self,

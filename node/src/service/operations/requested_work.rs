@@ -10,6 +10,7 @@ use longshore_model::container::{
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{ContainerTarget, OperationKind, Part, RunSpec, SessionId, Upkeep};
 
+use super::placing::PlacementRequest;
 use crate::service::Service;
 use crate::service::access::request_rights::needed_for;
 use crate::service::containers::engines::{LocatedContainer, copy_of, target};
@@ -26,6 +27,15 @@ pub(in crate::service) enum RequestedWork {
 
 fn invalid(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
+}
+
+/// Refuses a tag by which an image would pass for another one's digest.
+pub(super) fn unreserved(tags: Vec<ImageReference>) -> Result<Vec<ImageReference>, ApiError> {
+    match tags.iter().find(|tag| tag.loaded_digest().is_some()) {
+        Some(tag) => Err(invalid(format!("{} is reserved for images that the fleet loads", tag.familiar()))
+            .hint("choose another tag")),
+        None => Ok(tags),
+    }
 }
 
 impl RequestedWork {
@@ -73,7 +83,7 @@ impl Service {
             }
             Action::Tag { source, targets } => RequestedWork::Images(OperationKind::Tag {
                 source: parse_image(&source)?,
-                targets: parse_tags(&targets)?,
+                targets: unreserved(parse_tags(&targets)?)?,
             }),
             Action::Build(build) => {
                 RequestedWork::Images(OperationKind::Build(Box::new(self.build_spec(*build).await?)))
@@ -97,6 +107,20 @@ impl Service {
                 RequestedWork::Containers(OperationKind::Remove { containers, force }, nodes)
             }
         })
+    }
+
+    /// Gives a run the digest of its pushed tag, so that a later push does not change it, and keeps
+    /// it off hosts that cannot run that image.
+    pub(super) fn pin_pushed_run(
+        &self,
+        work: &mut RequestedWork,
+        wanted: PlacementRequest,
+    ) -> PlacementRequest {
+        let (RequestedWork::Run(run), layers) = (work, self.work.projects.layers()) else { return wanted };
+        if let Some(pushed) = layers.pushed(&run.container.image) {
+            run.container.pin(pushed);
+        }
+        wanted.or_arch(layers.only_arch(&run.container))
     }
 
     /// Gives a container the labels that say whose it is.

@@ -1,15 +1,15 @@
 //! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
 
 use longshore_api::types::*;
-use longshore_core::{NodeId, Runtime};
+use longshore_core::NodeId;
 use longshore_model::access::{Permission, Target};
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SESSION_BYTES_MAX, SessionId};
+use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SessionId};
 use longshore_model::sessions::*;
 
 use super::sessions::session_error;
 use super::views::{consistency_of, job_name, kind_of};
-use crate::points::{Duty, Failure, Restoration};
+use crate::points::{Duty, Failure, Restoration, test_session};
 use crate::service::Service;
 use crate::service::keys::router_error;
 
@@ -41,15 +41,6 @@ fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
     SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now: like.now }
 }
 
-fn test_session(of: &SessionId) -> Result<SessionId, ApiError> {
-    let suffix = format!(".test-{:04x}", Runtime::random_u64() as u16);
-    let name = of.as_str().trim_start_matches('~');
-    super::sessions::parse_session(&format!(
-        "{}{suffix}",
-        &name[..name.len().min(SESSION_BYTES_MAX - suffix.len())]
-    ))
-}
-
 impl Draft {
     fn new(info: SessionInfo, task: Task) -> Self {
         let runs = info.runs.iter().map(RunPlan::of).collect();
@@ -79,6 +70,9 @@ impl Service {
         let is_harmless = asked.kind == JobKind::Point && asked.consistency != Some(PointConsistency::Stop);
         let need = if is_harmless { Permission::Run } else { Permission::Restore };
         self.permit_in(need, &name).await?;
+        if asked.consistency == Some(PointConsistency::Clone) {
+            self.until_targets_are_known().await?;
+        }
         self.linearize().await?;
         if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {
             self.tend_project(&name).await;
@@ -240,7 +234,7 @@ impl Service {
         if let Some(home) = named.filter(|_| named == avoid) {
             return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
         }
-        let able = self.work.points.targets(&draft.runs, point, avoid);
+        let able = self.work.points.targets_of(&draft.info.session, &draft.runs, point, avoid);
         let able = able.map_err(|why| conflict(format!("no node can take {}: {why}", draft.name())))?;
         match named {
             None => Ok(able),
@@ -318,7 +312,14 @@ impl Service {
             }
         };
         self.permit_in(Permission::Restore, &info.session.name).await?;
-        Ok((info, point))
+        match point.reason.has_data() {
+            true => Ok((info, point)),
+            false => Err(conflict(format!("{} has no data; only a rebuild has a use for it", point.id))
+                .hint(format!(
+                    "`longshore history -p {}` lists the deploys to which you can return",
+                    info.session.name
+                ))),
+        }
     }
 
     async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
@@ -331,7 +332,7 @@ impl Service {
     async fn draft_restore(&self, name: SessionId, asked: &JobSubmission) -> Result<Draft, ApiError> {
         let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
         let draft = match (asked.kind, self.session(&name, true).await?) {
-            (JobKind::Test, _) => Draft::new(without_record(test_session(&name)?, &owner), Task::Test),
+            (JobKind::Test, _) => Draft::new(without_record(test_session(&name), &owner), Task::Test),
             (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
             (_, None) => Draft::new(without_record(name, &owner), Task::Copy),
             (_, Some(_)) => {

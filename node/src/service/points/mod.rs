@@ -1,8 +1,9 @@
 //! Recovery points that exist: listings, changes, exports and imports.
 
 mod failover;
-mod jobs;
+pub(super) mod jobs;
 pub(super) mod sessions;
+mod settings;
 pub(super) mod views;
 
 use bytes::Bytes;
@@ -71,6 +72,32 @@ impl PointService for Service {
         Ok(pieces.inspect_err(warn).map_err(failed).boxed())
     }
 
+    async fn list_point_files(
+        &self,
+        id: String,
+        PointPath { path }: PointPath,
+    ) -> Result<Vec<PointFile>, ApiError> {
+        let (info, point) = self.known_point(&id).await?;
+        self.permit_in(Permission::Restore, &info.session.name).await?;
+        self.work
+            .points
+            .list_files(&point, &path, info.session.name.as_str())
+            .await
+            .map_err(unreadable(&point))
+    }
+
+    async fn read_point_file(&self, id: String, path: String) -> Result<ApiStream<Bytes>, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.read_point_file(id, path).await;
+        }
+        let (info, point) = self.known_point(&id).await?;
+        self.permit_in(Permission::Restore, &info.session.name).await?;
+        let pieces = self.work.points.read_file(&point, &path, info.session.name.as_str()).await;
+        let pieces = pieces.map_err(unreadable(&point))?;
+        self.record_in(&info.session.name, &format!("export {}", point.id)).await;
+        Ok(pieces.map_err(failed).boxed())
+    }
+
     async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.import_point(pieces).await;
@@ -99,6 +126,11 @@ impl PointService for Service {
             ..JobPlan::default()
         })
     }
+}
+
+fn unreadable(point: &Point) -> impl FnOnce(Failure) -> ApiError + use<> {
+    let hint = format!("see `longshore point files {}`", point.id);
+    |failure| failed(failure).hint(hint)
 }
 
 /// The gaps that are failures.

@@ -46,7 +46,11 @@ impl SessionService for Service {
         });
         let stops = edit.points.is_some_and(|schedule| schedule.consistency == PointConsistency::Stop);
         let failover = failover_change(&edit, before.as_ref().map(|info| &info.session))?;
-        let loses = (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some();
+        let settings = self.backup_settings(&edit, before.as_ref()).await?;
+        let loses = !settings.is_empty()
+            || (edit.points.is_some() && may_delete)
+            || edit.no_points
+            || edit.quota_bytes.is_some();
         if stops || loses || failover.is_some() {
             self.permit_in(Permission::Restore, &name).await?;
         }
@@ -57,6 +61,7 @@ impl SessionService for Service {
         let concerns_guard = failover.is_some() || (had_failover && edit.no_points);
         let update = update_of(edit)?;
         let changes = match failover {
+            _ if !settings.is_empty() => vec![SessionChange::Configure { update, failover, settings }],
             None => vec![SessionChange::Update(update)],
             Some(max_loss_ms) if self.core.formats.agreed() >= FormatLevel::V0_16 => {
                 vec![SessionChange::UpdateWithFailover { update, max_loss_ms }]
@@ -139,7 +144,7 @@ fn update_of(edit: SessionEdit) -> Result<SessionUpdate, ApiError> {
     })
 }
 
-pub(super) fn session_error(name: &SessionId, error: SessionError) -> ApiError {
+pub(in crate::service) fn session_error(name: &SessionId, error: SessionError) -> ApiError {
     let inspect = format!("see `longshore project inspect {name}`");
     let (code, hint) = match &error {
         SessionError::Unknown => {
@@ -188,7 +193,7 @@ impl Service {
     }
 
     /// `verb`: what the audit log calls it.
-    pub(super) async fn change_session(
+    pub(in crate::service) async fn change_session(
         &self,
         name: &SessionId,
         verb: &str,

@@ -5,7 +5,7 @@ use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::{Kept, RunPlan};
 use longshore_model::sessions::*;
 
-use crate::points::Gap;
+use crate::points::{Gap, Points};
 use crate::service::Service;
 use crate::service::views::name_of;
 
@@ -19,7 +19,7 @@ pub(super) fn job_name(job: JobId) -> String {
 pub(super) fn kind_of(task: &Task) -> JobKind {
     match task {
         Task::Point { .. } => JobKind::Point,
-        Task::Import => JobKind::Import,
+        Task::Import | Task::Fetch(_) => JobKind::Import,
         Task::Restore | Task::Copy => JobKind::Restore,
         Task::Test => JobKind::Test,
         Task::Move => JobKind::Move,
@@ -32,6 +32,7 @@ pub(super) fn consistency_of(consistency: PointConsistency) -> Consistency {
     match consistency {
         PointConsistency::Pause => Consistency::Pause,
         PointConsistency::Stop => Consistency::Stop,
+        PointConsistency::Clone => Consistency::Clone,
     }
 }
 
@@ -39,6 +40,7 @@ fn schedule_of(PointPolicy { every_ms, keep_ms, consistency }: PointPolicy) -> P
     let consistency = match consistency {
         Consistency::Pause => PointConsistency::Pause,
         Consistency::Stop => PointConsistency::Stop,
+        Consistency::Clone => PointConsistency::Clone,
     };
     PointSchedule { every_ms, keep_ms, consistency }
 }
@@ -91,6 +93,7 @@ impl Service {
             PointReason::Policy => ("policy", logged_ms),
             PointReason::Manual => ("manual", logged_ms),
             PointReason::Move => ("move", logged_ms),
+            PointReason::Deploy(_) => ("deploy", logged_ms),
             // The log only knows when it was imported.
             PointReason::Import => {
                 ("import", longshore_core::Runtime::unix_time_ms().saturating_sub(point.unix_ms))
@@ -159,6 +162,12 @@ impl Service {
             max_loss_ms: auto.max_loss_ms,
             guarded: home.is_some_and(|home| session.epoch_at(home).is_some()),
         };
+        let (points, settings, warm) =
+            (&self.work.points, &session.backup.settings, session.backup.warm.as_ref());
+        let gaps = [
+            points.gap(&session.name, Some(session), &runs, info.now),
+            points.offsite_gap(session, info.is_project(), info.now),
+        ];
         SessionView {
             name: session.name.to_string(),
             version: session.version,
@@ -174,7 +183,18 @@ impl Service {
             newest: session.newest().map(|point| self.point_view(info, point)),
             retained: retained.collect(),
             jobs: self.job_views(info),
-            unprotected: self.work.points.gap(&session.name, Some(session), &runs, info.now).map(unprotected),
+            unprotected: gaps.into_iter().flatten().min_by_key(|gap| !gap.is_failure).map(unprotected),
+            backup: BackupView {
+                pause_ms: settings.pause_ms,
+                retention: Points::retention_view(settings.retention),
+                offsite: points.offsite_view(session, info.is_project(), info.now),
+                warm: settings.is_warm.then(|| WarmView {
+                    node: warm.map(|it| self.node_name(it.node)),
+                    point: warm
+                        .filter(|it| it.applying.is_none())
+                        .and_then(|it| Some(it.at.as_ref()?.id.to_string())),
+                }),
+            },
         }
     }
 }

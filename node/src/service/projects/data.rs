@@ -6,7 +6,9 @@ use std::path::Path;
 use longshore_api::service::EngineService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
-use longshore_model::container::{ContainerSpec, FolderSource, Spot, folder_volume, written_path};
+use longshore_model::container::{
+    ContainerSpec, FolderSource, Spot, absolute_path, are_nested, folder_volume, volume_folder, written_path,
+};
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, *};
 use longshore_model::sessions::{Session, rename_volume};
@@ -35,6 +37,11 @@ fn sources(services: &mut [model::Service]) -> impl Iterator<Item = &mut FolderS
     setups.flat_map(|setup| &mut setup.data.sources)
 }
 
+/// Whether it is an absolute path of the project's host, and no folder of the client.
+pub(super) fn is_absolute(folder: &DeployFolder) -> bool {
+    absolute_path(&folder.path).as_ref() == Some(&folder.local)
+}
+
 fn names(all: &[String]) -> String {
     list_names(&all.iter().map(String::as_str).collect::<Vec<_>>())
 }
@@ -56,7 +63,12 @@ impl DataPlan<'_> {
 
     /// Whether a first deploy could use the user's folders in place, on this node's host.
     pub(super) fn prefers_this_host(&self) -> bool {
-        self.is_local && !self.is_running() && self.request.folders.iter().any(|folder| !folder.is_file)
+        self.is_local && !self.is_running() && self.own_folders().any(|folder| !folder.is_file)
+    }
+
+    /// Those that the client has.
+    fn own_folders(&self) -> impl Iterator<Item = &DeployFolder> {
+        self.request.folders.iter().filter(|folder| !is_absolute(folder))
     }
 
     fn has_begun_in_place(&self, path: &str) -> bool {
@@ -164,7 +176,7 @@ impl Service {
         if let Some(home) = info.project.home.filter(|home| self.core.is_alive(*home) && !info.has_job)
             && self.core.formats.agreed() >= FormatLevel::V0_15
         {
-            self.work.projects.tend(home, name, false).await;
+            Box::pin(self.work.projects.tend(home, name, false)).await;
         }
     }
 
@@ -241,14 +253,25 @@ impl Service {
             );
             return Err(conflict(message, format!("keep the mount of {inner} too")));
         }
+        let restored = plan.session.iter().flat_map(|it| it.volumes.keys());
+        let mut restored = restored.filter_map(|volume| absolute_path(volume_folder(volume)?.1));
+        if let Some(other) = restored.find(|other| is_absolute(folder) && are_nested(other, &folder.local)) {
+            let message =
+                format!("a restore has replaced {other}, so {} would have older data", folder.local);
+            return Err(conflict(message, format!("keep `backup: true` at {other}")));
+        }
         let archive = match &folder.archive {
             Some(digest) if plan.request.dry_run => Some(unsent(digest, self.core.me)?),
             Some(digest) => Some(self.context_named(digest).await?),
             None => None,
         };
         let is_data = folder.is_data || plan.has_begun_in_place(&folder.path);
-        let in_place =
-            (plan.is_local && folder.local.starts_with('/')).then(|| (self.core.me, folder.local.clone()));
+        let in_place = match is_absolute(folder) {
+            true => Some((NodeId(0), folder.local.clone())),
+            false => {
+                (plan.is_local && folder.local.starts_with('/')).then(|| (self.core.me, folder.local.clone()))
+            }
+        };
         let is_versioned = !folder.is_empty && !is_data;
         Ok(FolderSource {
             path: folder.path.clone(),
@@ -292,7 +315,7 @@ impl Service {
                 _ => return Ok(Some(node)),
             }
         }
-        Ok((plan.is_local && plan.request.folders.iter().any(|folder| folder.is_data)).then_some(me))
+        Ok((plan.is_local && plan.own_folders().any(|folder| folder.is_data)).then_some(me))
     }
 
     async fn survey_host(
@@ -323,7 +346,7 @@ impl Service {
         let home = pinned.or(deployment.home).or(known.and_then(|it| it.home));
         let home = home.or(hosts.states.keys().next().copied().filter(|_| hosts.states.len() == 1));
         let home = home.filter(|home| !matches!(hosts.state(*home), HostState::Lost | HostState::Silent));
-        for source in sources(services) {
+        for source in sources(services).filter(|it| !it.is_absolute()) {
             let before = plan.previous_source(&source.path).and_then(|it| it.in_place.clone());
             // Several nodes can share a machine.
             let again =
@@ -349,7 +372,7 @@ impl Service {
             deployment.take_over.is_some().then(|| (folder.path.clone(), path.clone()))
         });
         let of_compose: std::collections::BTreeMap<String, String> = of_compose.collect();
-        for source in sources(services) {
+        for source in sources(services).filter(|it| !it.is_absolute()) {
             let volume = folder_volume(plan.name.as_str(), &source.path);
             let is_placed = known.is_some_and(|it| it.data.contains_key(&Pin::of_volume(&volume)));
             let unknown = Located {

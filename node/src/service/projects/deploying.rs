@@ -81,7 +81,13 @@ impl Service {
         self.permit_in(Permission::Run, &name).await?;
         let deployer = self.deployer(&name)?;
         self.commit.iter().try_for_each(|commit| commit.complete(&name, &mut request))?;
+        let absolute =
+            request.folders.iter().find(|it| super::data::is_absolute(it)).map(|it| it.local.clone());
         if deployer.limits.is_some() {
+            if let Some(path) = absolute {
+                let message = format!("`backup: true` for {path:?} needs the permission host");
+                return Err(ApiError::new(ErrorCode::Denied, message).hint("use a named volume"));
+            }
             // It could name any folder of the host.
             request.checkout = None;
         } else if request.services.iter().any(|service| builds_of(service).next().is_some()) {
@@ -101,6 +107,9 @@ impl Service {
         }
         if request.services.iter().any(|it| it.web != ServiceWeb::default()) {
             self.until_ingress_is_known().await?;
+        }
+        if absolute.is_some() || request.services.iter().any(|it| it.point.is_some()) {
+            self.until_targets_are_known().await?;
         }
         self.tend_project(&name).await;
         let mut tries = TRIES;
@@ -192,6 +201,7 @@ impl Service {
         let left = compose::keep_others(&mut services, request, known);
         let (new, kept) = services.split_at_mut(asked);
         share_sources(new, kept);
+        self.release_platforms(kept);
         deployment.services = changes::in_order(services).map_err(invalid)?;
         let notes = notes.into_iter().chain(networks::keep_together(&mut deployment.services, &others));
         let notes = notes.chain(networks::check_settings(&deployment.services, info, &others)?);
@@ -200,6 +210,7 @@ impl Service {
             networks::check_names(&deployment.services)?;
         }
         changes::choose_name_servers(&mut deployment.services);
+        self.require_platforms(&mut deployment.services);
         set_versions(&mut deployment.services);
         deployment.check(name).map_err(|error| project_error(name, error))?;
         check_unique(name, &deployment.services, &all)?;

@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use longshore_api::types::DeployRequest;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageOrigin;
 use longshore_model::projects::{self as model, Project};
 
 use crate::projects::Resolved;
@@ -14,6 +15,8 @@ use crate::service::Service;
 
 /// Requests to registries at a time.
 pub(super) const LOOKUPS_AT_ONCE: usize = 16;
+/// How long a deploy waits for a registry that it does not need.
+const NOTE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// How the image of a service is found.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +82,7 @@ impl Service {
         known: Option<&Project>,
         node: NodeId,
     ) -> BTreeSet<String> {
-        let now_ms = Runtime::unix_time_ms();
+        let (hidden, now_ms) = (self.pin_pushed(services, known, node).await, Runtime::unix_time_ms());
         let wanted: BTreeSet<_> =
             services.iter().filter_map(|it| lookup(it, with_same_tag(known, it), now_ms)).collect();
         let resolve = |key: (ImageReference, Lookup)| async move {
@@ -98,7 +101,54 @@ impl Service {
             };
             pin(service, found, before, &self.node_name(node))
         });
-        notes.collect()
+        notes.chain(hidden).collect()
+    }
+
+    /// Gives pushed tags their digests, whatever their `pull_policy`. Returns a note for each new one
+    /// that hides a registry's image.
+    async fn pin_pushed(
+        &self,
+        services: &mut [model::Service],
+        known: Option<&Project>,
+        node: NodeId,
+    ) -> Vec<String> {
+        let (projects, mut tags) = (&self.work.projects, BTreeSet::new());
+        for service in services.iter_mut().filter(|it| it.setup().build.is_none()) {
+            if let Some(pushed) = projects.layers().pushed(&service.container.image) {
+                let is_new = with_same_tag(known, service).is_none_or(|it| it.container.image != pushed);
+                let asks = service.container.more.option("pull") == Some("always");
+                tags.extend((is_new || asks).then(|| service.container.image.clone()));
+                service.container.pin(pushed);
+            }
+        }
+        let notes = stream::iter(tags).map(|tag| async move {
+            let name = tag.familiar();
+            Runtime::timeout(NOTE_TIMEOUT, projects.resolve_on(node, tag, true)).await.ok()?.digest.ok()?;
+            Some(format!(
+                "the pushed image {name} hides the one in its registry; `longshore image rm {name}` ends that"
+            ))
+        });
+        notes.buffered(LOOKUPS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten().collect()
+    }
+
+    /// Keeps pushed images off hosts of other platforms. Unlike a user's constraint, that does not
+    /// separate a service from its project.
+    pub(super) fn require_platforms(&self, services: &mut [model::Service]) {
+        let are_spread = Vec::from_iter(services.iter().map(|it| it.is_spread(services)));
+        for (service, is_spread) in services.iter_mut().zip(are_spread) {
+            let arch = self.work.projects.layers().only_arch(&service.container);
+            if arch.is_some() && service.places.requirements.arch.is_none() {
+                (service.places.requirements.arch, *service.stays_home) = (arch, Some(!is_spread));
+            }
+        }
+    }
+
+    /// Undoes that for services from an earlier deploy, before it is decided again which stay together.
+    pub(super) fn release_platforms(&self, services: &mut [model::Service]) {
+        for service in services.iter_mut().filter(|it| *it.stays_home == Some(true)) {
+            let origin = self.work.projects.layers().origin_of(&service.container.image);
+            service.places.requirements.arch.take_if(|_| matches!(origin, Some(ImageOrigin::Pushed(_))));
+        }
     }
 
     /// An empty reason for a missing digest means that the host's own image is wanted.
@@ -154,9 +204,7 @@ fn pin(
     let id = found.local_id.clone().or_else(|| before?.setup().image_id.clone());
     container.service.iter_mut().for_each(|setup| setup.image_id.clone_from(&id));
     match id {
-        Some(_) => Some(format!(
-            "{name} is used as {node} has it, without a registry; other hosts need it too for a failover"
-        )),
+        Some(_) => Some(format!("{name} is used as {node} has it, without a registry")),
         None if why.is_empty() => Some(format!("{node} does not have {name}, which is never pulled")),
         None => Some(why),
     }

@@ -101,7 +101,7 @@ impl Service {
         (new.after, new.origin, *new.is_of_0_15) = (project.revision, project.origin.clone(), true);
         new.secrets_revision = new.secrets_revision.max(project.secrets_revision);
         *new.provenance = Some(Provenance { cause, by: Some(self.principal()), ..Provenance::default() });
-        Box::pin(self.tend_project(name)).await;
+        self.tend_project(name).await;
         let revision = Box::pin(self.change_project(name, ProjectChange::Deploy(Box::new(new)), policy))
             .await?
             .map_err(|error| project_error(name, error))?;

@@ -102,6 +102,14 @@ fn hooks(given: &[ServiceHook]) -> Result<Vec<Hook>, ApiError> {
     given.iter().cloned().map(hook).collect()
 }
 
+fn tar_hook(ServicePoint { tar, path, user }: ServicePoint) -> Result<model::TarHook, ApiError> {
+    let is_plain = path.starts_with('/') && !path.split('/').any(|part| part == "..");
+    match is_plain && tar.first().is_some_and(|program| !program.is_empty()) {
+        true => Ok(model::TarHook { command: tar, user, path }),
+        false => Err(invalid("`point` needs a command in `tar`, and an absolute `path`")),
+    }
+}
+
 /// Lets a container use the namespaces or volumes of other services' containers.
 fn share(
     container: &mut RunRequest,
@@ -252,6 +260,7 @@ impl Service {
             walls: Default::default(),
             web: Default::default(),
             elasticity: Default::default(),
+            tar_hook: request.point.clone().map(tar_hook).transpose()?.into(),
             routine: super::routines::read(request)?.into(),
             ties: ties(request)?.into(),
             copies: if request.global {

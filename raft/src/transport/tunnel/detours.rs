@@ -96,6 +96,17 @@ impl Tunnel {
         }
     }
 
+    /// A peer's process may have ended while its way was broken, so that its last packet was lost.
+    /// New streams then get another connection; open ones keep theirs.
+    pub(super) fn abandon_silent_links(&self) {
+        let directory = self.directory.lock();
+        let diverted = directory.peers.values().filter(|peer| self.socket.diversions.has(peer.address));
+        diverted
+            .filter_map(|peer| peer.usable_link())
+            .filter(|link| link.is_silent())
+            .for_each(|link| link.abandoned.cancel());
+    }
+
     /// Never returns. A way that works costs no packets besides those that keep it alive.
     pub(super) async fn watch(&self, peer: &Peer) {
         let (mut acknowledged, mut quiet_looks) = (None, 0);

@@ -37,16 +37,20 @@ pub(super) struct Link {
     pub(super) connection: quinn::Connection,
     /// Cancelled when the peer asks for a new connection.
     pub(super) moved: CancellationToken,
+    /// The same if no answer is expected on this one any more.
+    pub(super) abandoned: CancellationToken,
     /// The number of received packets, and when it last grew.
     heard: Mutex<(u64, Instant)>,
 }
 
 impl Link {
     pub(super) fn new(node: NodeId, connection: quinn::Connection) -> Arc<Self> {
+        let abandoned = CancellationToken::new();
         Arc::new(Self {
             node,
             connection,
-            moved: CancellationToken::new(),
+            moved: abandoned.child_token(),
+            abandoned,
             heard: Mutex::new((0, Runtime::now())),
         })
     }

@@ -351,6 +351,7 @@ fn with_host(fault: &Fault, host: HostId) -> Fault {
         | Fault::FailSync { host: of }
         | Fault::FailRead { host: of }
         | Fault::Rot { host: of }
+        | Fault::DamageLayers { host: of, .. }
         | Fault::Weigh { host: of, .. }
         | Fault::Drain { host: of }
         | Fault::Undrain { host: of }
@@ -369,6 +370,8 @@ fn with_host(fault: &Fault, host: HostId) -> Fault {
         | Fault::PauseRing
         | Fault::ResumeRing
         | Fault::RebalanceRing
+        | Fault::RegistryDown
+        | Fault::RegistryUp
         | Fault::Order { .. }
         | Fault::Mishap { .. }
         | Fault::Recover { .. } => {}

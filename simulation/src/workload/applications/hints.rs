@@ -17,7 +17,8 @@ const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore ls"
 const READING: [&str; 10] =
     ["logs", "history", "jobs", "status", "health", "ls", "inspect", "plan", "runs", "show"];
 /// Hints about protection. They bring nothing back.
-const PRECAUTIONS: [&str; 3] = ["longshore project set ", "longshore point pin ", "longshore token create"];
+const PRECAUTIONS: [&str; 4] =
+    ["longshore target add ", "longshore project set ", "longshore point pin ", "longshore token create"];
 /// Options that an error may ask for, as a question on a terminal would.
 const CONFIRMATIONS: [&str; 3] = ["--yes", "--confirmed-off", "--force"];
 /// Commands that may be needed for one project.

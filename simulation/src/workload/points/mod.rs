@@ -1,6 +1,8 @@
 //! Three applications with volumes: their start, and the look at their points after the faults.
 
+mod offsite;
 mod operator;
+mod rebuild;
 
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use longshore_api::types::*;
 use rand::seq::IndexedRandom;
 
 pub(super) use operator::Operator;
+pub use rebuild::rebuild_fleet;
 
 use crate::observation::Seen;
 use crate::observation::points::{APPLICATIONS, LEASED, PointEvent, state_of};
@@ -45,6 +48,9 @@ pub async fn start_applications(world: &World) -> Result<(), String> {
         let edit = SessionEdit { points: Some(SCHEDULE), failover, ..SessionEdit::default() };
         client.edit_session(name, &edit).await.map_err(|error| error.to_string())?;
         client.submit_operation(&request, None).await.map_err(|error| error.to_string())?;
+    }
+    if world.plan.load.points.is_some_and(|load| load.has_target) {
+        offsite::add_target(&client).await.map_err(|error| error.to_string())?;
     }
     for name in APPLICATIONS {
         until_protected(world, &client, name).await?;
@@ -100,7 +106,9 @@ pub(super) async fn read_everything(world: &World) {
     let (Some(load), mut hosts) = (world.plan.load.points, world.healthy()) else { return };
     hosts.retain(|host| Some(*host) != world.departing());
     let random = &mut random::stream(world.plan.seed, "last look at points");
-    let Some(client) = hosts.choose(random).and_then(|host| world.client(*host)) else { return };
+    let Some((host, client)) = hosts.choose(random).and_then(|it| Some((*it, world.client(*it)?))) else {
+        return;
+    };
     let (see, mut all) = (|event| world.recorder.see(Seen::Points(event)), Vec::new());
     for name in APPLICATIONS {
         for point in client.list_points(name).await.unwrap_or_default().iter().filter(|_| load.rots) {
@@ -110,6 +118,11 @@ pub(super) async fn read_everything(world: &World) {
         let points = until_protected(world, &client, name).await;
         see(PointEvent::Ended { session: name.to_owned(), trouble: points.as_ref().err().cloned() });
         all.extend(points.unwrap_or_default());
+    }
+    if load.has_target {
+        // A session whose node has left may have no point.
+        let names = APPLICATIONS.into_iter().filter(|name| all.iter().any(|point| point.session == *name));
+        return Box::pin(offsite::read_target(world, (host, &client), names.collect(), random)).await;
     }
     world.rot_packs(*hosts.choose(random).expect("one has answered"), true, random);
     // While other hosts were away, the one that rots or departs may have been the only holder.

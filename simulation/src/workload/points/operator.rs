@@ -77,6 +77,9 @@ impl Operator {
             engine.set_guard_pace(pace);
         }
         while !stop.is_cancelled() && runtime::global_ns() < healed_ns {
+            if load.has_target {
+                super::offsite::trouble(&this.world, &mut this.random, false);
+            }
             let host = this.random.random_range(1..=this.world.host_count());
             if let Some(client) = this.world.client(host) {
                 // The checker judges by the applications, whatever the replies are.
@@ -84,6 +87,7 @@ impl Operator {
             }
             runtime::sleep_global(random::draw(&mut this.random, &load.think)).await;
         }
+        this.world.bucket.objects.set_faults(Default::default());
         this.world.engines().iter().for_each(|engine| engine.set_guard_pace(GuardPace::Prompt));
     }
 

@@ -70,6 +70,10 @@ endpoints! {
         /// meanwhile.
         POST "/v1/points/{id}/verify", RESTORE;
         fn verify_point(id: Path) -> Json<PointView>;
+
+        /// Lists a folder of a point, or describes one file.
+        POST "/v1/points/{id}/files", RESTORE;
+        fn list_point_files(id: Path, path: Json<PointPath>) -> Vec<PointFile>;
     }
     handlers {
         /// Pins or unpins a recovery point.
@@ -86,6 +90,12 @@ endpoints! {
             responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"))
         }
 
+        /// Returns a file of a point, or a folder as a tar.
+        POST "/v1/points/{id}/file", RESTORE => read_point_file {
+            params(PointPath),
+            responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"))
+        }
+
         /// Takes an export of this fleet, and begins the job that lists it with its session,
         /// pinned.
         POST "/v1/points", RESTORE, body = BodyKind::Stream => import_point {
@@ -96,6 +106,7 @@ endpoints! {
     methods {
         async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError>;
         async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError>;
+        async fn read_point_file(&self, id: String, path: String) -> Result<ApiStream<Bytes>, ApiError>;
         async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError>;
     }
 }
@@ -125,6 +136,15 @@ async fn export_point(
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
 }
 
+async fn read_point_file(
+    api: FleetAccess,
+    PathSegment(id): PathSegment,
+    QueryString(query): QueryString<PointPath>,
+) -> Result<Response, ApiError> {
+    let pieces = api.service.read_point_file(id, query.path).await?;
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
+}
+
 async fn import_point(api: FleetAccess, body: Body) -> Result<Json<JobPlan>, ApiError> {
     let incomplete = |error| ApiError::new(ErrorCode::Invalid, format!("the file is incomplete: {error}"));
     let pieces = body.into_data_stream().map(move |piece| piece.map_err(incomplete));
@@ -149,6 +169,11 @@ impl Client {
     /// An export that cannot be finished ends with an error.
     pub async fn export_point(&self, id: &str, as_tar: bool) -> Result<Download, ClientError> {
         self.download(&format!("/v1/points/{}/export?tar={as_tar}", encode(id)), "the export").await
+    }
+
+    /// `path`: as [`PointPath::path`].
+    pub async fn read_point_file(&self, id: &str, path: &str) -> Result<Download, ClientError> {
+        self.download(&format!("/v1/points/{}/file?path={}", encode(id), encode(path)), "the file").await
     }
 
     pub async fn import_point(

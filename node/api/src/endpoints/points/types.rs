@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::types::{BackupEdit, BackupView};
+
 /// How containers are kept from writing while a point is finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -14,6 +16,8 @@ pub enum PointConsistency {
     Pause,
     /// Stop them and start them again: the application has shut down cleanly
     Stop,
+    /// As pause, but large files are only cloned meanwhile; needs XFS or btrfs
+    Clone,
 }
 
 /// When recovery points are taken, and how long they stay.
@@ -68,6 +72,8 @@ pub struct SessionEdit {
     pub quota_bytes: Option<u64>,
     /// The record goes once it has been without runs, points and changes for this long; 0: never.
     pub ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "BackupEdit::is_empty")]
+    pub backup: BackupEdit,
 }
 
 /// Whether a session may be removed although it has points.
@@ -105,6 +111,8 @@ pub struct SessionView {
     /// The last few, oldest first. Only the last one can be running.
     pub jobs: Vec<JobView>,
     pub unprotected: Option<Unprotected>,
+    #[serde(default)]
+    pub backup: BackupView,
 }
 
 /// The state of a session.
@@ -142,7 +150,7 @@ pub struct PointView {
     pub session: String,
     pub taken_at_ms: u64,
     pub age_ms: u64,
-    /// `policy`, `manual`, `move` or `import`.
+    /// `policy`, `manual`, `move`, `import`, or `deploy` for that of a project without data.
     pub reason: String,
     pub label: Option<String>,
     /// Bytes of its volumes, and bytes that each holder had to store for it.
@@ -194,6 +202,31 @@ pub struct PointEdit {
 pub struct PointExport {
     /// An unencrypted tar with a folder for each volume, which cannot be imported.
     pub tar: bool,
+}
+
+/// A file or folder in a point.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema, utoipa::IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct PointPath {
+    /// `VOLUME:/PATH`. Empty: the list of volumes.
+    pub path: String,
+}
+
+/// An entry of a folder in a point.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PointFile {
+    /// As `VOLUME:/PATH`.
+    pub path: String,
+    /// `file`, `folder`, `link` or `special`.
+    pub kind: String,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    pub bytes: u64,
+    pub modified_at_ms: u64,
+    /// Of a symbolic link.
+    pub target: Option<String>,
 }
 
 /// What a job does.

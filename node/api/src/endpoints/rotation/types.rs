@@ -47,6 +47,9 @@ pub struct RotationView {
     /// The same for the URLs of receivers.
     #[serde(default)]
     pub old_receivers: Vec<String>,
+    /// The same for the credentials and recovery keys of targets.
+    #[serde(default)]
+    pub old_targets: Vec<String>,
     /// The same for secrets of compose files, as `PROJECT/NAME`. Absent: it has not ended, or some
     /// projects cannot be read at the moment.
     pub old_project_secrets: Option<Vec<String>>,

@@ -55,6 +55,7 @@ pub(crate) const READ: Need = One(Permission::Read);
 pub(crate) const LOGS: Need = One(Permission::Logs);
 pub(crate) const EXEC: Need = One(Permission::Exec);
 pub(crate) const RUN: Need = One(Permission::Run);
+pub(crate) const BUILD: Need = One(Permission::Build);
 pub(crate) const STOP: Need = One(Permission::Stop);
 pub(crate) const RESTORE: Need = One(Permission::Restore);
 pub(crate) const KEYS: Need = One(Permission::Keys);

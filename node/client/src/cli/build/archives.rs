@@ -6,7 +6,7 @@ use std::sync::Arc;
 use longshore_compose::Dockerfile;
 
 use super::folder::{Entry, Folder, What};
-use super::pack::{HashingWriter, pack};
+use super::pack::{HashingWriter, PackError, pack};
 use super::stages::{self, Replacements};
 use super::{check_size, dockerfile, failed, off_thread, send};
 use crate::cli::error::CliError;
@@ -102,6 +102,14 @@ fn add_mount_point(folder: &mut Folder, inside: &Path, is_file: bool) {
 fn measure(folder: &Folder) -> Result<HashingWriter, CliError> {
     let mut measured = HashingWriter::default();
     pack(folder, &mut measured).map(|()| measured).map_err(failed)
+}
+
+/// Writes the tar to a program. If that stops reading, its own exit tells why.
+pub(in crate::cli) fn write_archive(packed: Packed, input: std::process::ChildStdin) -> Result<(), CliError> {
+    match pack(&scan(packed)?, std::io::BufWriter::new(input)) {
+        Ok(()) | Err(PackError::Out(_)) => Ok(()),
+        Err(error) => Err(failed(error)),
+    }
 }
 
 /// `sends`: otherwise it is only read. `limit`: the most bytes that the node takes.

@@ -13,7 +13,7 @@ use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// How the loader begins the option for a mount with `type: image`.
-const IMAGE_MOUNT: &str = "type=image,source=";
+pub(super) const IMAGE_MOUNT: &str = "type=image,source=";
 
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> Vec<String> {
     map.iter().map(|(name, value)| format!("{name}={value}")).collect()

@@ -172,6 +172,7 @@ pub(super) async fn add(
     request: &mut DeployRequest,
 ) -> Result<Vec<String>, CliError> {
     let all = writable(project, known);
+    request.folders = super::absolute::folders(project).collect();
     if all.is_empty() {
         return Ok(Vec::new());
     }
@@ -183,8 +184,8 @@ pub(super) async fn add(
         archive: None,
         is_empty: is_missing_or_empty(&it.local),
     };
-    (request.folders, request.checkout) =
-        (all.iter().map(described).collect(), Checkout::of(&project.folder));
+    request.folders.splice(..0, all.iter().map(described));
+    request.checkout = Checkout::of(&project.folder);
     let tried =
         session.client.deploy(&project.name, &DeployRequest { dry_run: true, ..request.clone() }).await?;
     let (limit, mut notes) = (session.client.list_contexts().await?.context_max_bytes, Vec::new());

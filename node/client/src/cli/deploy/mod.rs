@@ -1,5 +1,6 @@
 //! `longshore up` and `deploy`: runs a compose file on the fleet.
 
+mod absolute;
 mod automation;
 mod builds;
 mod config;
@@ -7,6 +8,7 @@ mod daily;
 mod folders;
 mod follow;
 mod history;
+mod local_builds;
 mod logs;
 mod mounts;
 mod one_off;
@@ -25,6 +27,7 @@ use longshore_compose::{Input, Project};
 pub(super) use self::config::{ConfigArgs, config};
 pub(super) use self::daily::ProjectVerb;
 use self::daily::{Change, ChangeArgs};
+use self::local_builds::LocalBuilds;
 pub(super) use self::logs::{LogsArgs, logs};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
@@ -37,6 +40,9 @@ use super::error::{CliError, Exit};
 use super::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
+
+/// The value of `--build` for this machine.
+const LOCAL: &str = "local";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -63,9 +69,11 @@ pub(super) struct UpArgs {
     /// Serve the names that the labels for Traefik have; an unknown label is an error
     #[arg(long)]
     routes_from_labels: bool,
-    /// Build images instead of pulling them, and look for newer base images
-    #[arg(long)]
-    build: bool,
+    /// Build images instead of pulling them, and look for newer base images. `--build local` builds
+    /// with this machine's Docker, and sends the layers that the fleet lacks
+    #[arg(long, num_args = 0..=1, require_equals = true, value_name = LOCAL, value_parser = [LOCAL])]
+    #[arg(hide_possible_values = true)]
+    build: Option<Option<String>>,
     /// Replace the containers of the named services, or of all, even if nothing has changed
     #[arg(long)]
     force_recreate: bool,
@@ -208,7 +216,26 @@ pub(super) async fn deploy(session: &mut Session<'_>, args: DeployArgs) -> Resul
     }
 }
 
-fn load(session: &mut Session<'_>, args: &UpArgs) -> Result<Project, CliError> {
+/// `local` after `--build` names a service if the project has such a one, and else this machine.
+fn load_with_builder(mut input: Input, args: &mut UpArgs) -> Result<Project, String> {
+    let loaded = longshore_compose::load(&input).map_err(|error| error.to_string());
+    if args.build != Some(None) || args.services.iter().all(|name| name != LOCAL) {
+        return loaded;
+    }
+    if let Ok(mut project) = loaded {
+        project.notes.push("`local` is a service here; `--build=local` builds on this machine".to_owned());
+        return Ok(project);
+    }
+    input.services.retain(|name| name != LOCAL);
+    let project = longshore_compose::load(&input).map_err(|error| error.to_string())?;
+    if project.services.keys().chain(&project.others).any(|name| name == LOCAL) {
+        return loaded;
+    }
+    (args.services, args.build) = (input.services, Some(Some(LOCAL.to_owned())));
+    Ok(project)
+}
+
+fn load(session: &mut Session<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
     let input = Input {
         services: args.services.clone(),
         skips_dependencies: args.no_deps,
@@ -219,8 +246,7 @@ fn load(session: &mut Session<'_>, args: &UpArgs) -> Result<Project, CliError> {
         root: args.within.clone(),
         ..args.source.input(session.terminal)?
     };
-    let project =
-        longshore_compose::load(&input).map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
+    let project = load_with_builder(input, args).map_err(|why| CliError::new(Exit::Usage, why))?;
     config::check_schedules(&project).map(|()| project)
 }
 
@@ -232,23 +258,39 @@ async fn find(session: &Session<'_>, name: &str) -> Result<Option<ProjectView>, 
     }
 }
 
-pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), CliError> {
-    let project = load(session, &args)?;
+pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<(), CliError> {
+    let project = load(session, &mut args)?;
+    let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
+    let mut local = LocalBuilds::new(&project, dry_run);
+    let begun = Box::pin(begin(session, project, args, &mut local)).await;
+    local.release(session).await;
+    conclude(session, &begun?, format, (dry_run, detach)).await
+}
+
+/// Sends all that the deploy needs, and puts it on record.
+async fn begin(
+    session: &mut Session<'_>,
+    mut project: Project,
+    args: UpArgs,
+    local: &mut LocalBuilds,
+) -> Result<DeployView, CliError> {
     let known = find(session, &project.name).await?;
+    if matches!(args.build, Some(Some(_))) {
+        local.replace_builds(session, &mut project, known.as_ref(), args.on.as_ref()).await?;
+    }
     let (mut services, notes) =
-        request::services(session, &project, known.as_ref(), !args.dry_run, args.build).await?;
+        request::services(session, &project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
     for service in &mut services {
         service.recreate =
             args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
         request::drop_absent_needs(service, &project, known.as_ref());
     }
-    let detach = args.detach && !args.wait;
     let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
     // Nodes before release 0.18.0 know neither this endpoint nor that field.
     if git.is_some() && session.client.fleet_identity().await.is_err() {
         git = None;
     }
-    let UpArgs { take_over, prune, dry_run, on, move_without_data, format: FormatArgs { format }, .. } = args;
+    let UpArgs { take_over, prune, dry_run, on, move_without_data, .. } = args;
     let mut request = DeployRequest {
         origin: source::origin(&project.folder),
         take_over,
@@ -276,7 +318,7 @@ pub(super) async fn up(session: &mut Session<'_>, args: UpArgs) -> Result<(), Cl
         .await
         .map_err(|error| request::located(error, &project))?;
     begun.notes.splice(..0, project.notes.into_iter().chain(notes).chain(of_folders));
-    conclude(session, &begun, format, (dry_run, detach)).await
+    Ok(begun)
 }
 
 /// Shows what a deploy changes, and waits for its end.
@@ -301,6 +343,9 @@ async fn conclude(
         session.terminal.report(&show::changes(begun, session.terminal.stderr_colour));
     }
     let ended = follow::until_ended(session, begun).await?;
+    if ended.state == ProjectState::Deployed {
+        Box::pin(super::images::copies::wait_for_project(session, &ended.name)).await;
+    }
     session.show(format, &ended, show::services)?;
     follow::verdict(&ended, &mut |text| session.terminal.report(text))
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use longshore_compose::{self as compose, Content, Mount, Project, Source};
 
+use super::absolute;
 use super::folders::{Writable, is_special, path_of, writable};
 use crate::cli::build::{Archive, Packed, archive};
 use crate::cli::error::CliError;
@@ -74,6 +75,11 @@ impl<'a> Packer<'a> {
         Ok(sent)
     }
 
+    /// What the archive with this digest was packed from.
+    pub(super) fn source_of(&self, digest: &str) -> Option<&Packed> {
+        self.packed.iter().find(|(_, archive)| archive.digest == digest).map(|(packed, _)| packed)
+    }
+
     /// Adds the mounts of a service, and its configs that are files.
     pub(super) async fn mount(
         &mut self,
@@ -82,9 +88,15 @@ impl<'a> Packer<'a> {
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
         (request.scratch, request.unsaved) = (service.scratch.clone(), service.unsaved.clone());
+        request.point =
+            service.point.clone().map(|it| ServicePoint { tar: it.tar, path: it.path, user: it.user });
         for mount in &service.mounts {
             match &mount.source {
                 Source::Anonymous => request.container.volumes.push(volume_text(None, mount)),
+                Source::Host(path) if let Some(path) = absolute::path_of(self.project, path) => {
+                    let (target, read_only) = (mount.target.clone(), mount.read_only);
+                    request.folders.push(ServiceFolder { path, target, read_only, archive: None });
+                }
                 Source::Host(path) => {
                     if path.ends_with("/docker.sock") {
                         self.note("a mounted docker.sock shows the containers of one host only".to_owned());

@@ -6,6 +6,7 @@ use longshore_core::Runtime;
 use crate::cli::args::ListArgs;
 use crate::cli::error::CliError;
 use crate::cli::error::Exit;
+use crate::cli::images::shortened;
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::session::Session;
 use longshore_api::types::*;
@@ -13,6 +14,14 @@ use longshore_api::types::*;
 /// Text of containers and files must not control the terminal.
 pub(in crate::cli) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+/// Shortens the digests of local builds. One that the user has written stays as it is.
+fn brief(text: &str) -> String {
+    let mark = format!(":{LOCAL_BUILD_TAG}@");
+    let words =
+        text.split(' ').map(|word| if word.contains(&mark) { shortened(word) } else { word.to_owned() });
+    Vec::from_iter(words).join(" ")
 }
 
 pub(super) fn or_none(text: String) -> Text {
@@ -29,7 +38,11 @@ pub(super) fn changes(view: &DeployView, colour: bool) -> String {
             ServiceChange::Removed => ("remove", Some(Color::Red)),
             ServiceChange::Kept => ("keep", None),
         };
-        vec![it.service.as_str().into(), Text(word.to_owned(), color), it.details.join(", ").into()]
+        vec![
+            it.service.as_str().into(),
+            Text(word.to_owned(), color),
+            Vec::from_iter(it.details.iter().map(|text| brief(text))).join(", ").into(),
+        ]
     };
     output::table(&["SERVICE", "CHANGE", ""], view.changes.iter().map(row).collect(), colour)
 }
@@ -86,6 +99,7 @@ pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
                  `x-longshore: {{scratch: [{mount}]}}`",
                 store.writers.join(", ")
             ),
+            (_, true, true) if mount.starts_with('/') => format!("recovery points have {mount} of {node}"),
             (_, true, true) => {
                 format!("{mount} has data, in place at {place}; if only you change it, mount it with :ro")
             }
@@ -116,7 +130,7 @@ pub(super) fn readiness(view: &ProjectView, colour: bool) -> String {
             if it.stopped { "stopped".into() } else { ready },
             or_none(hosts),
             or_none(it.ports.join(", ")),
-            it.image.as_str().into(),
+            brief(&it.image).into(),
         ]
     };
     output::table(
@@ -214,7 +228,7 @@ fn containers(view: &ProjectView, colour: bool) -> String {
 pub(super) fn container_table(view: &ProjectView, colour: bool) -> String {
     let rows = view.services.iter().flat_map(|service| {
         service.containers.iter().map(|it| {
-            let image = if it.current { &service.image } else { "another version" };
+            let image = if it.current { &brief(&service.image) } else { "another version" };
             let age = it
                 .created_at_ms
                 .map(|ms| output::ago(Runtime::unix_time_ms().saturating_sub(ms)))

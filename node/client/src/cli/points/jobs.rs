@@ -79,7 +79,7 @@ pub(super) async fn run(
 }
 
 /// Follows a job of the session `name` to its end. `about`: the session that tells why it failed.
-async fn until_done(
+pub(in crate::cli) async fn until_done(
     session: &mut Session<'_>,
     name: &str,
     id: &str,

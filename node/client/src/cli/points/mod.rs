@@ -12,12 +12,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 pub(super) use failover::{FenceArgs, fence, take_over};
+pub(super) use jobs::until_done;
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};
 
 use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
+use super::offsite;
 use super::session::Session;
 use jobs::JobArgs;
 use longshore_api::types::*;
@@ -38,12 +40,16 @@ Examples:
         after_help = "\
 Examples:
   longshore point ls shop
+  longshore point ls shop --target vault
   longshore point ls"
     )]
     Ls {
         /// Name of the project [default: all]
         #[arg(value_name = "PROJECT")]
         session: Option<String>,
+        /// List those in this target
+        #[arg(long)]
+        target: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -55,8 +61,21 @@ New volumes are filled and checked beside the present ones, which stay for 24 ho
 Examples:
   longshore point restore shop
   longshore point restore pt-171-4211 --dry-run
-  longshore point restore pt-171-4211 --as shop-test")]
+  longshore point restore pt-171-4211 --as shop-test
+  longshore point restore shop --target vault")]
     Restore(RestoreArgs),
+    /// List the files in a recovery point
+    #[command(after_help = "\
+Examples:
+  longshore point files shop
+  longshore point files shop pgdata:/conf")]
+    Files(files::ListArgs),
+    /// Read one file from a recovery point, or a folder as a tar
+    #[command(after_help = "\
+Examples:
+  longshore point get shop pgdata:/conf/a.conf -o a.conf
+  longshore point get pt-171-4211 ./uploads:/2026 | tar -x")]
+    Get(files::GetArgs),
     /// Restore a copy without a network, wait until it is healthy, and remove it
     #[command(after_help = "\
 Examples:
@@ -158,6 +177,9 @@ pub(super) struct RestoreArgs {
     /// Also discard changes of the project's state and services since the recovery point
     #[arg(long)]
     force: bool,
+    /// Download the recovery point from this target first
+    #[arg(long, conflicts_with = "dry_run")]
+    target: Option<String>,
 }
 
 pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
@@ -166,8 +188,16 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
             let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
             jobs::run(session, &name, &submission, job).await
         }
-        PointCommand::Ls { session: name, list } => ls(session, name, list).await,
-        PointCommand::Restore(RestoreArgs { source, copy, dry_run, force }) => {
+        PointCommand::Ls { session: name, target: Some(target), list } => {
+            offsite::list_points(session, &target, name, list).await
+        }
+        PointCommand::Ls { session: name, list, .. } => ls(session, name, list).await,
+        PointCommand::Files(args) => files::list(session, args).await,
+        PointCommand::Get(args) => files::get(session, args).await,
+        PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, target }) => {
+            if let Some(target) = target {
+                source.point = offsite::fetch_named(session, &target, &source.point).await?;
+            }
             let asked = JobSubmission { kind: JobKind::Restore, force, dry_run, ..JobSubmission::default() };
             restore(session, source, copy, asked).await
         }

@@ -2,6 +2,7 @@
 
 use comfy_table::Color;
 
+use crate::cli::offsite;
 use crate::cli::output::{self, Text, bytes, one_line, span};
 use longshore_api::types::*;
 
@@ -58,7 +59,7 @@ pub(super) fn points(points: &[PointView], colour: bool) -> String {
 
 pub(super) fn new_point(point: &PointView) -> String {
     let paused = match point.reason.as_str() {
-        "import" => format!("of {}, pinned", point.session),
+        "import" | "deploy" => format!("of {}, pinned", point.session),
         _ => format!("paused {:.2} s", f64::from(point.paused_ms) / 1e3),
     };
     let (id, size, new) = (&point.id, bytes(point.bytes), bytes(point.new_bytes));
@@ -148,8 +149,12 @@ pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String 
 
 fn schedule(schedule: Option<PointSchedule>) -> String {
     schedule.map_or("none".to_owned(), |PointSchedule { every_ms, keep_ms, consistency }| {
-        let stop = if consistency == PointConsistency::Stop { ", with a stop" } else { "" };
-        format!("every {}, kept {}{stop}", span(every_ms), span(keep_ms))
+        let how = match consistency {
+            PointConsistency::Pause => "",
+            PointConsistency::Stop => ", with a stop",
+            PointConsistency::Clone => ", with clones",
+        };
+        format!("every {}, kept {}{how}", span(every_ms), span(keep_ms))
     })
 }
 
@@ -162,6 +167,14 @@ fn failover(view: &SessionView) -> String {
         };
         format!("automatic, losing at most {}{wait}", span(max_loss_ms))
     })
+}
+
+fn warm(WarmView { node, point }: &WarmView) -> String {
+    match (node, point) {
+        (Some(node), Some(point)) => format!("warm on {node}, at {point}"),
+        (Some(node), None) => format!("warm; {node} is writing its volumes"),
+        (None, _) => "warm, once another host has a recovery point".to_owned(),
+    }
 }
 
 pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
@@ -211,7 +224,14 @@ pub(super) fn session(noun: &str, view: &SessionView) -> String {
         ("runs", listed(&view.runs)),
         ("volumes", lines(view.volumes.iter().map(volume).collect())),
         ("schedule", schedule(view.schedule)),
+        ("also kept", offsite::retention(view.backup.retention)),
+        (
+            "longest pause",
+            Some(view.backup.pause_ms).filter(|ms| ![0, 5_000].contains(ms)).map(span).unwrap_or_default(),
+        ),
+        ("off-site", view.backup.offsite.as_ref().map(offsite::details).unwrap_or_default()),
         ("failover", failover(view)),
+        ("standby", view.backup.warm.as_ref().map(warm).unwrap_or_default()),
         ("points", format!("{}{}", view.points, view.newest.as_ref().map(newest).unwrap_or_default())),
         ("retained", lines(view.retained.iter().map(retained).collect())),
         ("labels", lines(view.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),

@@ -1,12 +1,13 @@
 //! `--points every=15m,keep=24h` and `--failover auto --max-loss 20m`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use crate::cli::error::{CliError, Exit};
 use longshore_api::config::units::parse_duration;
-use longshore_api::types::{FailoverMode, PointConsistency, PointSchedule};
+use longshore_api::types::*;
 
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
 /// Without `keep`, at least and at most so many points stay.
@@ -15,8 +16,11 @@ const KEPT_BY_DEFAULT: (u64, u64) = (7, 900);
 #[derive(Debug, Clone, Copy, Args)]
 pub(in crate::cli) struct ScheduleArgs {
     /// Back up the volumes to two other nodes regularly, such as every=15m,keep=24h
+    ///
+    /// hourly=N, daily=N and monthly=N also keep the newest backup of so many hours, days and
+    /// months. pause=TIME is the longest pause of the containers, up to 60s [default: 5s].
     #[arg(long, value_name = "every=TIME[,keep=TIME]", value_parser = parse)]
-    points: Option<PointSchedule>,
+    points: Option<Points>,
     /// How the containers are kept from writing while a backup ends [default: pause]
     #[arg(long, value_enum, requires = "points")]
     consistency: Option<PointConsistency>,
@@ -26,6 +30,51 @@ pub(in crate::cli) struct ScheduleArgs {
     /// Longest period of writes that an automatic failover may lose, such as 20m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_loss: Option<Duration>,
+}
+
+/// The value of `--points`.
+#[derive(Debug, Clone, Copy)]
+struct Points {
+    schedule: PointSchedule,
+    pause_ms: Option<u64>,
+    retention: Option<PointRetention>,
+}
+
+/// The settings of `project set` that need no new schedule.
+#[derive(Debug, Clone, Args)]
+pub(super) struct BackupArgs {
+    /// Copy the backups to this target, such as vault,every=1h,hourly=24,daily=30,monthly=12; or none
+    ///
+    /// What you leave out stays as it is.
+    #[arg(long, value_name = "TARGET[,every=TIME]", value_parser = parse_offsite)]
+    offsite: Option<OffsiteSchedule>,
+    /// Time between two test restores from the target; 0s: never [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    drill: Option<Duration>,
+    /// How another host prepares for a failover [default: cold]
+    #[arg(long, value_enum, ignore_case = true)]
+    standby: Option<StandbyArg>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum StandbyArg {
+    /// It writes the volumes when it takes over
+    Cold,
+    /// It keeps a copy of the volumes, and applies each backup to it
+    Warm,
+}
+
+impl BackupArgs {
+    pub(super) fn edit(&self, schedule: ScheduleArgs) -> BackupEdit {
+        let no_offsite = self.offsite.as_ref().is_some_and(|it| it.target.as_deref() == Some("none"));
+        BackupEdit {
+            offsite: self.offsite.clone().filter(|_| !no_offsite),
+            no_offsite,
+            drill_ms: self.drill.map(millis),
+            warm: self.standby.map(|it| it == StandbyArg::Warm),
+            ..schedule.backup()
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -42,9 +91,9 @@ impl ScheduleArgs {
         match (self.failover, self.max_loss) {
             (None, None) => Ok(None),
             (Some(FailoverArg::Manual), None) => Ok(Some(FailoverMode::Manual)),
-            (Some(FailoverArg::Auto), Some(loss)) => Ok(Some(FailoverMode::Auto {
-                max_loss_ms: u64::try_from(loss.as_millis()).unwrap_or(u64::MAX),
-            })),
+            (Some(FailoverArg::Auto), Some(loss)) => {
+                Ok(Some(FailoverMode::Auto { max_loss_ms: millis(loss) }))
+            }
             (Some(FailoverArg::Auto), None) => {
                 Err(usage("a failover loses the writes since the newest point")
                     .hint("say how much you accept, such as --max-loss 20m"))
@@ -54,29 +103,84 @@ impl ScheduleArgs {
     }
 
     pub(in crate::cli) fn schedule(self) -> Option<PointSchedule> {
-        self.points
-            .map(|points| PointSchedule { consistency: self.consistency.unwrap_or_default(), ..points })
+        self.points.map(|points| PointSchedule {
+            consistency: self.consistency.unwrap_or_default(),
+            ..points.schedule
+        })
+    }
+
+    /// The rest of `--points`.
+    pub(in crate::cli) fn backup(self) -> BackupEdit {
+        let (pause_ms, retention) = self.points.map(|it| (it.pause_ms, it.retention)).unwrap_or_default();
+        BackupEdit { pause_ms, retention, ..BackupEdit::default() }
     }
 }
 
-fn parse(text: &str) -> Result<PointSchedule, String> {
-    let (mut every_ms, mut keep_ms) = (None, None);
-    for part in text.split(',') {
-        let (name, value) = part.split_once('=').unwrap_or(("every", part));
-        let field = match name.trim().to_ascii_lowercase().as_str() {
-            "every" => &mut every_ms,
-            "keep" => &mut keep_ms,
-            _ => return Err(format!("{name:?} is neither `every` nor `keep`")),
-        };
-        let ms = u64::try_from(parse_duration(value.trim())?.as_millis()).unwrap_or(u64::MAX);
-        if field.replace(ms).is_some() {
-            return Err(format!("`{name}` is given twice"));
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// `NAME=VALUE`, separated by commas.
+struct Fields<'a>(BTreeMap<String, &'a str>);
+
+impl<'a> Fields<'a> {
+    /// A value without a name is that of the first of `names`. Those of the retention are known too.
+    fn of(text: &'a str, names: &[&str]) -> Result<Self, String> {
+        let (known, mut all) = ([names, &["hourly", "daily", "monthly"]].concat(), BTreeMap::new());
+        for part in text.split(',').filter(|part| !part.trim().is_empty()) {
+            let (name, value) = part.split_once('=').unwrap_or((names[0], part));
+            let name = name.trim().to_ascii_lowercase();
+            if !known.contains(&name.as_str()) {
+                return Err(format!("{name:?} is none of {}", known.join(", ")));
+            }
+            if all.insert(name.clone(), value.trim()).is_some() {
+                return Err(format!("`{name}` is given twice"));
+            }
         }
+        Ok(Self(all))
     }
-    let every_ms: u64 = every_ms.ok_or("say how often, such as every=15m")?;
+
+    fn ms(&self, name: &str) -> Result<Option<u64>, String> {
+        self.0.get(name).map(|text| parse_duration(text).map(millis)).transpose()
+    }
+
+    /// Of hours, days and months.
+    fn counts(&self) -> Result<[Option<u16>; 3], String> {
+        let count = |name: &str| {
+            let wrong = |_| format!("`{name}` is a number of recovery points, such as {name}=12");
+            self.0.get(name).map(|text| text.parse::<u16>().map_err(wrong)).transpose()
+        };
+        Ok([count("hourly")?, count("daily")?, count("monthly")?])
+    }
+}
+
+fn parse(text: &str) -> Result<Points, String> {
+    let fields = Fields::of(text, &["every", "keep", "pause"])?;
+    let every_ms = fields.ms("every")?.ok_or("say how often, such as every=15m")?;
+    let counts = fields.counts()?;
+    let [hourly, daily, monthly] = counts.map(Option::unwrap_or_default);
+    let retention = counts.iter().any(Option::is_some).then_some(PointRetention { hourly, daily, monthly });
     let (least, most) = KEPT_BY_DEFAULT;
+    let thinned =
+        retention.map_or(0, |it| u64::from(it.hourly) + u64::from(it.daily) + u64::from(it.monthly));
+    let most = most.saturating_sub(thinned).max(least);
     let usual = KEEP_DEFAULT_MS.clamp(every_ms.saturating_mul(least), every_ms.saturating_mul(most));
-    Ok(PointSchedule { every_ms, keep_ms: keep_ms.unwrap_or(usual), consistency: PointConsistency::Pause })
+    let (keep_ms, consistency) = (fields.ms("keep")?.unwrap_or(usual), PointConsistency::Pause);
+    Ok(Points {
+        schedule: PointSchedule { every_ms, keep_ms, consistency },
+        pause_ms: fields.ms("pause")?,
+        retention,
+    })
+}
+
+fn parse_offsite(text: &str) -> Result<OffsiteSchedule, String> {
+    let fields = Fields::of(text, &["target", "every"])?;
+    let target = fields.0.get("target").map(|name| name.to_ascii_lowercase());
+    if target.as_deref() == Some("none") && fields.0.len() > 1 {
+        return Err("with `none`, nothing is copied; remove the rest".to_owned());
+    }
+    let [hourly, daily, monthly] = fields.counts()?;
+    Ok(OffsiteSchedule { target, every_ms: fields.ms("every")?, hourly, daily, monthly })
 }
 
 #[cfg(test)]
@@ -87,7 +191,9 @@ mod tests {
 
     #[test]
     fn schedules_are_read_as_people_type_them() {
-        let minutes = |text| parse(text).map(|read| (read.every_ms / 60_000, read.keep_ms / 60_000));
+        let minutes = |text| {
+            parse(text).map(|it| it.schedule).map(|read| (read.every_ms / 60_000, read.keep_ms / 60_000))
+        };
         assert_eq!(minutes("Keep=2h, every = 15m"), Ok((15, 120)));
         assert_eq!(minutes("15m"), Ok((15, 1_440)));
         assert_eq!(minutes("every=1m"), Ok((1, 900)));
@@ -97,10 +203,30 @@ mod tests {
         }
     }
 
+    #[test]
+    fn targets_and_retention_are_read_as_people_type_them() {
+        let retention = Some(PointRetention { hourly: 24, daily: 0, monthly: 3 });
+        let points = parse("every=1m,keep=1h,Hourly=24, monthly=3,pause=30s").unwrap();
+        assert_eq!((points.pause_ms, points.retention), (Some(30_000), retention));
+        let vault = OffsiteSchedule {
+            target: Some("vault".into()),
+            every_ms: Some(60_000),
+            hourly: Some(24),
+            daily: None,
+            monthly: Some(3),
+        };
+        assert_eq!(parse_offsite(" Vault, every=1m,hourly=24,monthly=3,"), Ok(vault));
+        for (text, words) in
+            [("vault,keep=1h", "keep"), ("a,b", "twice"), ("daily=30d", "number"), ("none,daily=1", "none")]
+        {
+            assert!(parse_offsite(text).unwrap_err().contains(words), "{text}");
+        }
+    }
+
     proptest! {
         #[test]
-        fn any_text_is_a_schedule_or_refused(text in "((every|keep|=|,|[0-9]{1,20}|[smhd]|\\PC)){0,8}") {
-            let _ = parse(&text);
+        fn any_text_is_a_schedule_or_refused(text in "((every|keep|daily|=|,|[0-9]{1,20}|[smhd]|\\PC)){0,8}") {
+            let _ = (parse(&text), parse_offsite(&text));
         }
     }
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::failover::{FailoverArgs, failover};
 use super::jobs::{self, JobArgs};
 use super::render;
-use super::schedule::ScheduleArgs;
+use super::schedule::{BackupArgs, ScheduleArgs};
 use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
@@ -22,7 +22,7 @@ pub(in crate::cli) enum SessionCommand {
     #[command(after_help = "\
 Examples:
   longshore session create shop --points every=15m,keep=24h --label team=web")]
-    Create(EditArgs),
+    Create(Box<EditArgs>),
     /// List the sessions with volumes or a record, and whether they are protected
     #[command(
         alias = "list",
@@ -75,9 +75,10 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore project set shop --points every=15m,keep=24h
-  longshore project set shop --failover auto --max-loss 20m
+  longshore project set shop --failover auto --max-loss 20m --standby warm
+  longshore project set shop --offsite vault,every=1h,daily=30 --drill 7d
   longshore project set shop schema=42 --unset draft --if-version 7")]
-    Set(EditArgs),
+    Set(Box<EditArgs>),
     /// Move a project and its volumes to another node; nothing is lost
     #[command(after_help = "\
 The volumes are copied while the containers run. These stop only for the last changes.
@@ -166,6 +167,8 @@ pub(in crate::cli) struct EditArgs {
     label_rm: Vec<String>,
     #[command(flatten)]
     schedule: ScheduleArgs,
+    #[command(flatten)]
+    backup: BackupArgs,
     /// Take no more recovery points; those that exist stay
     #[arg(long, conflicts_with = "points")]
     no_points: bool,
@@ -202,6 +205,7 @@ impl EditArgs {
             no_points: self.no_points,
             quota_bytes: self.quota.map(|bytes| bytes as u64),
             ttl_ms: self.ttl.map(|ttl| ttl.as_millis() as u64),
+            backup: self.backup.edit(self.schedule),
         })
     }
 }
@@ -239,7 +243,10 @@ pub(in crate::cli) async fn project(
         ProjectCommand::Failover(args) => return failover(session, args).await,
         ProjectCommand::Set(args) => {
             // A mistyped name must not look as if the session were protected now.
-            session.client.inspect_session(&args.name.session).await?;
+            if let Err(unknown) = session.client.inspect_session(&args.name.session).await {
+                // A project without data has no session at first.
+                session.client.inspect_project(&args.name.session).await.map_err(|_| unknown)?;
+            }
             (session.client.edit_session(&args.name.session, &args.edit()?).await?, args.name.format)
         }
         ProjectCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),

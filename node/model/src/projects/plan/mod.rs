@@ -97,7 +97,8 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
     planner.plan.is_idle = !project.phase.is_rolling() && !is_waiting;
     planner.choose_home();
     planner.plan_one_offs();
-    let may_change = planner.prepare_changes() && planner.is_handed_over();
+    let is_prepared = planner.prepare_changes();
+    let may_change = is_prepared && planner.is_handed_over();
     for service in &project.services {
         let mut lineup = planner.lineup(service);
         if planner.rests(&lineup) {
@@ -108,7 +109,8 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
         }
         planner.keep_up(&mut lineup);
     }
-    let is_standby_ready = planner.prepare_standby();
+    // The first host to ask becomes the source of an image. The home has the build cache.
+    let is_standby_ready = is_prepared && planner.prepare_standby();
     if planner.settled.len() == project.services.len() && !planner.has_failed() {
         planner.finish(is_standby_ready);
     }

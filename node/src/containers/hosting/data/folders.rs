@@ -1,9 +1,10 @@
 //! Provides the relative paths that a service can write to: the user's own folder, or a copy.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use longshore_core::Runtime;
+use longshore_core::{NodeId, Runtime};
 use longshore_model::container::{
     ContainerSpec, FolderMount, FolderSource, PROJECT_LABEL, ServiceSetup, Spot, are_nested, folder_volume,
     volume_folder, written_path,
@@ -128,7 +129,8 @@ impl Hosting {
         let (host, volume) = (self.data_host(), volume_of(setup, &source.path));
         let is_stored = setup.data.volume_at(&Spot::Folder(source.path.clone())).is_some();
         let is_restored = is_stored && volume != folder_volume(&setup.project, &source.path);
-        let own = source.in_place.as_ref().filter(|(node, _)| *node == self.parts.core.me && !is_restored);
+        let is_here = |node: &NodeId| *node == self.parts.core.me || source.is_absolute();
+        let own = source.in_place.as_ref().filter(|(node, _)| is_here(node) && !is_restored);
         let (own, found) = (own.map(|(_, path)| path.as_str()), host.locate(&volume).await?);
         match found.state {
             // A restore or a move has made it, from the files that this service had then.
@@ -140,6 +142,15 @@ impl Hosting {
             FolderState::Own => return self.bring(&volume, source, true).await,
             FolderState::InPlace if is_stored => return Ok(()),
             FolderState::InPlace | FolderState::Missing => {}
+        }
+        if let Some(path) = own.filter(|_| source.is_absolute()) {
+            // A point would read its own packs.
+            let mut inner = self.engine()?.info().await?.root_dirs.into_iter().chain([found.path.clone()]);
+            if inner.any(|it| Path::new(&it).starts_with(path)) {
+                let reason =
+                    format!("{path} contains the data of the node or of the engine; back up a folder in it");
+                return Err(EngineError::Host { reason });
+            }
         }
         if found.state == FolderState::Missing || own != Some(&found.path) {
             host.link(&volume, own).await?;

@@ -226,7 +226,7 @@ impl Hosting {
         let attachments = specs.iter().flat_map(|it| &it.service).flat_map(|setup| &setup.networks);
         let external = attachments.map(|it| &it.network).filter(|it| it.is_external);
         for (name, network) in external.map(|it| (&it.name, it)).collect::<BTreeMap<_, _>>() {
-            match self.parts.host.ensure_network(project, network).await {
+            match self.ensure_network(project, network).await {
                 Err(EngineError::Host { .. }) => survey.missing_networks.push(name.clone()),
                 found => found?,
             }

@@ -97,6 +97,7 @@ impl Service {
         due.extend(
             tags.into_iter().filter(|(ms, _)| Some(*ms) <= now_ms).map(|(_, name)| (Chore::CheckTags, name)),
         );
+        self.core.group.with_state(|state| due.retain(|(_, name)| !state.targets.holds(name)));
         due
     }
 

@@ -50,6 +50,8 @@ pub struct StatusView {
     /// Sessions whose volumes could be lost, the most urgent first.
     #[serde(default)]
     pub unprotected: Vec<Unprotected>,
+    #[serde(default)]
+    pub offsite: crate::types::OffsiteStatus,
 }
 
 /// Health of the answering node.

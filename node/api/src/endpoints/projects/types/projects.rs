@@ -131,6 +131,9 @@ pub struct ServiceRequest {
     /// Writable absolute paths that need no recovery point.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsaved: Vec<String>,
+    /// A command that prints a folder for recovery points.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub point: Option<ServicePoint>,
     pub secrets: Vec<ServiceSecret>,
     /// TCP ports that every host serves.
     pub published: Vec<ServicePort>,
@@ -519,4 +522,15 @@ impl fmt::Debug for NewSecret {
 pub struct ProjectRemoval {
     /// Also forgets on which node its data is. The data stays.
     pub forget_data: bool,
+}
+
+/// A command in a service's container whose output, a tar, replaces a folder in recovery points.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ServicePoint {
+    pub tar: Vec<String>,
+    /// In the container.
+    pub path: String,
+    /// Default: that of the container.
+    pub user: Option<String>,
 }

@@ -1,5 +1,10 @@
 //! Points of real folders: what is restored, what is stored again, and what is refused.
 
+mod blobs;
+mod clones;
+mod ranges;
+mod tars;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
@@ -14,7 +19,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use tempfile::TempDir;
 
-use crate::archive::{END, TarPart, parts};
+use crate::archive::{END, TarPart, contents, parts};
 use crate::*;
 
 fn keys() -> PointKeys {
@@ -81,6 +86,15 @@ impl Store {
         filler.finish()?;
         filler.batches().iter().try_for_each(|batch| filler.verify(batch))?;
         Ok(filler.batches().concat().len())
+    }
+
+    /// The bytes of a file of a point, without a restore.
+    fn content(&self, root: &Root, entry: &Entry) -> Vec<u8> {
+        let bytes = contents(entry).map(|part| match part {
+            TarPart::Bytes(bytes) => bytes,
+            TarPart::Chunk(chunk) => self.read(root, &chunk).unwrap(),
+        });
+        bytes.collect::<Vec<_>>().concat()
     }
 
     fn tar(&self, root: [u8; 32]) -> Vec<u8> {
@@ -330,16 +344,8 @@ fn special_files_survive_a_restore_and_a_tar() {
 /// Each new tmpfs counts its inodes from 1.
 #[test]
 fn hard_links_of_nested_file_systems_stay_apart() {
-    const INSIDE: &str = "TEST_IN_MOUNT_NAMESPACE";
-    if std::env::var_os(INSIDE).is_none() {
-        let mut unshare = Command::new("unshare");
-        unshare.arg("--mount").args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
-        unshare.arg(std::env::current_exe().unwrap()).arg("hard_links_of_nested").env(INSIDE, "1");
-        let ended = unshare.output().unwrap();
-        if ended.stderr.starts_with(b"unshare:") {
-            return eprintln!("skipped: {}", ended.stderr.escape_ascii());
-        }
-        return assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stdout));
+    if !is_in_mount_namespace("hard_links_of_nested") {
+        return;
     }
     let ((source, volume), (copy, filled), mut store) = (folder(), folder(), Store::default());
     let shell = |script| {
@@ -416,4 +422,30 @@ fn cuts_stay_where_earlier_releases_made_them() {
         cuts.push(cuts[cuts.len() - 1] + crate::pack::cut(rest));
     }
     assert_eq!(cuts, [0, 18_505, 23_633, 41_266, 74_140, 90_604, 100_000]);
+}
+
+fn run_shell(folder: &Path, script: &str) -> Vec<u8> {
+    let ended = Command::new("sh").args(["-ec", script]).current_dir(folder).output().unwrap();
+    assert!(ended.status.success(), "{script}: {}", ended.stderr.escape_ascii());
+    ended.stdout
+}
+
+/// Runs a test again where its mounts end with it, also if it fails. True in that second run.
+fn is_in_mount_namespace(test: &str) -> bool {
+    const INSIDE: &str = "TEST_IN_MOUNT_NAMESPACE";
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    let mut unshare = Command::new("unshare");
+    unshare.arg("--mount").args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+    unshare.arg(std::env::current_exe().unwrap()).args([test, "--nocapture"]).env(INSIDE, "1");
+    let ended = unshare.output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    if said.starts_with("unshare:") {
+        eprintln!("skipped: {said}");
+    } else {
+        assert!(ended.status.success(), "{said}");
+        eprint!("{said}");
+    }
+    false
 }

@@ -1,5 +1,7 @@
 //! Jobs and their effect on runs, through the commands of a group.
 
+mod backups;
+
 use longshore_core::machine::{ApplyContext, LogTime, Queries, StateMachine};
 use longshore_core::{FormatLevel, NodeId};
 use proptest::prelude::*;

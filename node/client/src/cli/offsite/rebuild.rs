@@ -1,0 +1,361 @@
+//! `longshore rebuild`: restores the snapshot in a target, starts the node, waits for the other
+//! hosts, and brings back one application after the other.
+//!
+//! The fleet has the state of the rebuild, so the command can be repeated at any step.
+
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use longshore_api::client::{Client, ClientError};
+use longshore_api::config::SystemHost;
+use longshore_api::types::*;
+use longshore_core::Instant;
+use zeroize::Zeroizing;
+
+use super::place::{PlaceArgs, read_text};
+use super::{fetch, patient, pause, render};
+use crate::cli::args::GlobalArgs;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output;
+use crate::cli::points::until_done;
+use crate::cli::server::{ServerCommands, SettingArgs};
+use crate::cli::service::{self, UNIT};
+use crate::cli::session::Session;
+use crate::cli::terminal::Terminal;
+
+const NODE_LOG: &str = "rebuild.log";
+const START_MAX: Duration = Duration::from_secs(120);
+/// How long the services without data may take after the last failover.
+const SERVICES_WITHIN: Duration = Duration::from_secs(180);
+/// The join token lasts for a night's work.
+const TOKEN_TTL_MS: u64 = 12 * 3_600_000;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RebuildArgs {
+    #[command(flatten)]
+    place: PlaceArgs,
+    /// File with the recovery key; - for standard input [default: ask on the terminal]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Number of hosts to wait for before the projects start, with this one
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    hosts: u32,
+    /// Use nothing that is newer than this time in UTC, such as "2026-12-31 03:00"
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Take the backups of this writer, if a rebuilt fleet has run beside the original
+    #[arg(long, value_name = "ID")]
+    writer: Option<String>,
+    /// Show what the target has, without a change
+    #[arg(long)]
+    dry_run: bool,
+    /// The hosts of the old fleet are off, although it has written in the last two hours
+    #[arg(long)]
+    confirmed_off: bool,
+    #[command(flatten)]
+    settings: SettingArgs,
+}
+
+/// A target to rebuild a fleet from.
+pub struct RebuildSource {
+    pub target: NewTarget,
+    /// As the user has typed it.
+    pub key: Zeroizing<String>,
+    pub writer: Option<String>,
+    pub until_ms: Option<u64>,
+    pub is_dry_run: bool,
+    pub is_confirmed_off: bool,
+}
+
+impl std::fmt::Debug for RebuildSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RebuildSource").field("target", &self.target).finish_non_exhaustive()
+    }
+}
+
+/// What a target has of a fleet.
+#[derive(Debug, Clone)]
+pub struct TargetSurvey {
+    pub fleet: String,
+    pub snapshot_at_ms: u64,
+    /// The newest one of each session. Only a dry run lists them.
+    pub points: Vec<TargetPointView>,
+    /// The data folder has this fleet already, from an earlier attempt.
+    pub is_resumed: bool,
+}
+
+fn parse_time(text: &str) -> Result<u64, String> {
+    let text = text.trim().trim_end_matches("UTC").trim_end().trim_end_matches('Z');
+    // A day or a minute stands for its end.
+    let whole = [text.to_owned(), format!("{text}:59"), format!("{text} 23:59:59")];
+    let time = whole.iter().find_map(|text| humantime::parse_rfc3339_weak(text).ok());
+    let since = time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    since
+        .map(|since| since.as_millis() as u64 + 999)
+        .ok_or("write a time in UTC, such as \"2026-12-31 03:00\"".to_owned())
+}
+
+fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<String, CliError> {
+    match file {
+        Some(path) => read_text(path, terminal),
+        None if terminal.stdin_is_terminal => terminal.ask_secret("Recovery key: "),
+        None => Err(CliError::new(
+            Exit::Usage,
+            "there is no recovery key, and standard input is not a terminal",
+        )
+        .hint("use --key-file FILE; `longshore target add` has printed the key, which begins with LSRK-")),
+    }
+}
+
+pub(in crate::cli) fn rebuild(
+    global: &GlobalArgs,
+    args: RebuildArgs,
+    terminal: &mut Terminal,
+    server: &dyn ServerCommands,
+) -> Result<(), CliError> {
+    let config = crate::cli::settings(global, args.settings.0, terminal)?.node_config(&SystemHost)?;
+    let (target, data_dir) = (args.place.read(terminal)?, config.host.data_dir.clone());
+    let key = Zeroizing::new(read_key(args.key_file.as_deref(), terminal)?);
+    let (is_dry_run, is_confirmed_off) = (args.dry_run, args.confirmed_off);
+    let source =
+        RebuildSource { target, key, writer: args.writer, until_ms: args.at, is_dry_run, is_confirmed_off };
+    let survey = server
+        .rebuild(config, source, &mut |line| terminal.report(&format!("{}\n", output::one_line(line))))?;
+    let fleet = format!("fleet {}, as of {}", survey.fleet, output::time(survey.snapshot_at_ms));
+    if is_dry_run {
+        let points = render::points(&survey.points, terminal.stdout_colour);
+        return terminal.print(&format!("{fleet}\n{points}Nothing was changed.\n"));
+    }
+    terminal.print(&if survey.is_resumed {
+        format!("going on with fleet {}\n", survey.fleet)
+    } else {
+        format!("{fleet}, is restored\n")
+    })?;
+    let query = &RebuildQuery { until_ms: args.at, session: None };
+    Session::of_this_host(&data_dir, terminal, async |session| {
+        start_node(session, &data_dir).await?;
+        let view = match patient(session).inspect_rebuild(query).await {
+            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
+                return session.print("The fleet runs here, and no rebuild is under way.\n");
+            }
+            view => view?,
+        };
+        wait_for_hosts(session, args.hosts, service::check(&data_dir).is_ok()).await?;
+        bring_back(session, view, query).await
+    })
+}
+
+/// Under systemd if that can run it, and otherwise as a process that outlives this one.
+async fn start_node(session: &mut Session<'_>, data_dir: &Path) -> Result<(), CliError> {
+    let failed = |why: String| CliError::new(Exit::Failed, format!("cannot start the node: {why}"));
+    let (log, mut child) = (data_dir.join(NODE_LOG), None::<Child>);
+    let mut hint = format!("see {}", log.display());
+    if session.client.fleet_identity().await.is_ok() {
+        hint = "see `longshore status`".to_owned();
+    } else if service::check(data_dir).is_ok() {
+        hint = format!("journalctl -u {UNIT}");
+        service::systemctl(&["enable", "--now", UNIT]).map_err(|why| failed(why).hint(&hint))?;
+        session.print(&format!("{UNIT} runs the node\n"))?;
+    } else {
+        let spawn = || {
+            let log = std::fs::File::options().create(true).append(true).open(&log)?;
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["serve", "--data-dir"]).arg(data_dir).stdin(Stdio::null()).process_group(0);
+            command.stdout(log.try_clone()?).stderr(log).spawn()
+        };
+        let process = child.insert(spawn().map_err(|error| failed(error.to_string()))?).id();
+        session.print(&format!(
+            "The node runs as process {process}, with its log in {}. After the next boot, start it with:\n    \
+             longshore serve --data-dir {}\n",
+            log.display(),
+            data_dir.display()
+        ))?;
+    }
+    let began = Instant::now();
+    while session.client.list_sessions().await.is_err() {
+        let has_ended = child.as_mut().is_some_and(|it| !matches!(it.try_wait(), Ok(None)));
+        if has_ended || began.elapsed() > START_MAX {
+            return Err(failed(if has_ended { "it has ended" } else { "it does not get ready" }.to_owned())
+                .hint(hint));
+        }
+        pause(session).await?;
+    }
+    Ok(())
+}
+
+async fn hosts_here(client: &Client) -> Result<u32, ClientError> {
+    let nodes = client.list_nodes().await?;
+    Ok(nodes.nodes.iter().filter(|node| node.state == NodeState::Alive).count() as u32)
+}
+
+async fn wait_for_hosts(session: &mut Session<'_>, wanted: u32, has_systemd: bool) -> Result<(), CliError> {
+    let mut present = hosts_here(&session.client).await?;
+    if present < wanted {
+        let request = TokenCreate { ttl_ms: Some(TOKEN_TTL_MS), uses: Some(wanted - present) };
+        let mut command = session.client.create_token(&request).await?.join_command;
+        if has_systemd {
+            command = command.replace("longshore join ", "longshore join --service ");
+        }
+        let more = output::count((wanted - present) as usize, "more host");
+        session.print(&format!("Waiting for {more}. Run on each:\n    {command}\n"))?;
+    }
+    while present < wanted {
+        pause(session).await?;
+        // A new voter can leave the fleet without a leader for a moment.
+        let now = hosts_here(&session.client).await.unwrap_or(present);
+        if std::mem::replace(&mut present, now) != now {
+            session.terminal.report(&format!("{present} of {wanted} hosts\n"));
+        }
+    }
+    Ok(())
+}
+
+async fn state_of(session: &Session<'_>, query: &RebuildQuery, name: &str) -> Result<RebuildState, CliError> {
+    let query = RebuildQuery { session: Some(name.to_owned()), ..query.clone() };
+    let view = patient(session).inspect_rebuild(&query).await?;
+    Ok(view.sessions.first().map_or(RebuildState::NoCopy, |it| it.state))
+}
+
+async fn bring_one(
+    session: &mut Session<'_>,
+    (target, query): (&str, &RebuildQuery),
+    one: &RebuildSession,
+) -> Result<(), CliError> {
+    let (name, mut state) = (&one.name, one.state);
+    if state == RebuildState::Busy {
+        let jobs = session.client.inspect_session(name).await?.jobs;
+        for job in jobs.iter().filter(|job| job.running) {
+            // It may be one of the lost fleet, which fails.
+            if let Err(error @ CliError { exit: Exit::Interrupted, .. }) =
+                until_done(session, name, &job.id, name).await
+            {
+                return Err(error);
+            }
+        }
+        state = state_of(session, query, name).await?;
+    }
+    let Some(point) = &one.point else { return Ok(()) };
+    if state == RebuildState::Waiting {
+        fetch(session, target, point).await?;
+        state = state_of(session, query, name).await?;
+    }
+    if state == RebuildState::Imported
+        && let Some(job) = patient(session)
+            .rebuild_session(name, &RebuildPoint { taken_at_ms: point.taken_at_ms })
+            .await?
+            .job
+    {
+        until_done(session, name, &job, name).await?;
+    }
+    Ok(())
+}
+
+/// Why a project does not run yet.
+async fn unready(client: &Client, name: &str) -> Option<String> {
+    let project = match client.inspect_project(name).await {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => return None,
+        Err(error) => return Some(error.to_string()),
+        Ok(project) => project,
+    };
+    let short = project.services.into_iter().find(|it| it.ready < it.wanted && !it.stopped)?;
+    Some(format!("{} {}", short.name, short.waiting.unwrap_or("is not ready".to_owned())))
+}
+
+async fn bring_back(
+    session: &mut Session<'_>,
+    view: RebuildView,
+    query: &RebuildQuery,
+) -> Result<(), CliError> {
+    let mut troubles = std::collections::BTreeMap::new();
+    let is_due = |it: &&RebuildSession| {
+        matches!(it.state, RebuildState::Waiting | RebuildState::Imported | RebuildState::Busy)
+    };
+    for one in view.sessions.iter().filter(is_due) {
+        session.terminal.report(&format!("restoring {}\n", one.name));
+        match Box::pin(bring_one(session, (&view.target, query), one)).await {
+            Err(error) if error.exit == Exit::Interrupted => return Err(error),
+            Err(error) => drop(troubles.insert(one.name.clone(), error.message)),
+            Ok(()) => {}
+        }
+    }
+    let (view, began) = (patient(session).end_rebuild(query).await?, Instant::now());
+    session.terminal.report("waiting for the services\n");
+    let (mut lines, mut left) = (String::new(), 0);
+    for RebuildSession { name, state, point, has_data } in &view.sessions {
+        let starts = *state == RebuildState::Back || *state == RebuildState::NoCopy && !has_data;
+        while starts && let Some(why) = unready(&session.client, name).await {
+            if began.elapsed() > SERVICES_WITHIN {
+                troubles.entry(name.clone()).or_insert(why);
+                break;
+            }
+            pause(session).await?;
+        }
+        let (is_left, result) = match (state, troubles.get(name), point) {
+            (_, Some(why), _) => (true, format!("is not back: {why}")),
+            (RebuildState::Back, _, Some(point)) => (
+                false,
+                format!(
+                    "is back, as of {} ({} old)",
+                    output::time(point.taken_at_ms),
+                    output::span(point.age_ms)
+                ),
+            ),
+            (RebuildState::Removed, ..) => {
+                (false, "was removed before the snapshot; its backups stay in the target".to_owned())
+            }
+            (RebuildState::NoCopy, ..) if *has_data => {
+                (true, "has no copy in the target; it waits for its data".to_owned())
+            }
+            (RebuildState::NoCopy | RebuildState::Back, ..) => {
+                (false, "runs as the snapshot has it".to_owned())
+            }
+            _ => (true, "is not back".to_owned()),
+        };
+        left += usize::from(is_left);
+        lines += &output::one_line(&format!("{name} {result}"));
+        lines.push('\n');
+    }
+    session.print(&lines)?;
+    let hint = match view.sessions.iter().any(|it| is_due(&it)) {
+        true => "run this command again to retry; with --at TIME, it takes older recovery points".to_owned(),
+        false => format!(
+            "see `longshore status`; `longshore point ls --target {}` lists older recovery points",
+            view.target
+        ),
+    };
+    match left {
+        0 => Ok(()),
+        _ => Err(CliError::new(
+            Exit::Partial,
+            format!("{left} of {} are not back", output::count(view.sessions.len(), "project")),
+        )
+        .hint(hint)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn time_stands_for_the_end_of_what_it_names() {
+        for (text, seconds) in
+            [("1970-01-01", 86_400), ("1970-01-01 00:01", 120), (" 1970-01-01T00:00:07Z", 8)]
+        {
+            assert_eq!(parse_time(text), Ok(seconds * 1_000 - 1), "{text}");
+        }
+        assert!(parse_time("yesterday").is_err() && parse_time("1970-01-01T00:00:07+02:00").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_a_time_or_refused(text in "([0-9]{1,4}|[-: TZ]|\\PC){0,12}") {
+            let _ = parse_time(&text);
+        }
+    }
+}

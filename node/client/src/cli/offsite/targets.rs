@@ -1,0 +1,206 @@
+//! `longshore target`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use longshore_api::config::units::{parse_duration, parse_size};
+use longshore_api::types::*;
+use longshore_core::Instant;
+
+use super::place::PlaceArgs;
+use super::{patient, pause, render};
+use crate::cli::args::{FormatArgs, ListArgs};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output;
+use crate::cli::session::Session;
+
+const LINE_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a chore may wait for a node before the command gives up.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum TargetCommand {
+    /// Test a bucket or a folder and add it, or give a target new credentials
+    #[command(after_help = "\
+All projects, and all sessions with a schedule, copy their newest backup to the first target each hour.
+
+Examples:
+  longshore target add vault s3://backups/prod --region eu-west-1 --credentials-file s3.env --lock 30d
+  longshore target add home s3://backups --endpoint https://nas:9000 --ca nas.pem --credentials-file s3.env
+  longshore target add share /mnt/backups")]
+    Add(Box<AddArgs>),
+    /// List the targets, and each project's newest copy and last drill
+    #[command(
+        alias = "list",
+        after_help = "\
+Examples:
+  longshore target ls"
+    )]
+    Ls(ListArgs),
+    /// Print the recovery key, which `longshore rebuild` needs
+    #[command(after_help = "\
+Examples:
+  longshore target key vault > recovery.key")]
+    Key {
+        /// Name of the target [default: the first]
+        name: Option<String>,
+    },
+    /// Copy a project's newest backup to its target, now
+    #[command(after_help = "\
+Examples:
+  longshore target copy shop")]
+    Copy(ChoreArgs),
+    /// Download a project's newest copy, and prove that it starts
+    #[command(after_help = "\
+Examples:
+  longshore target drill shop")]
+    Drill(ChoreArgs),
+    /// Delete what a fleet has written before its rebuild; without WRITER, list the writers
+    #[command(after_help = "\
+Examples:
+  longshore target prune
+  longshore target prune 5f1c09a2b47e6d38 --target vault")]
+    Prune {
+        /// Id of the writer
+        writer: Option<String>,
+        /// Name of the target [default: the first]
+        #[arg(long)]
+        target: Option<String>,
+        /// Also if it has the only copies of a project
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Stop copying to a target; what it has stays
+    #[command(
+        alias = "remove",
+        after_help = "\
+Examples:
+  longshore target rm vault"
+    )]
+    Rm {
+        /// Name of the target
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct AddArgs {
+    /// Name of the target
+    name: String,
+    #[command(flatten)]
+    place: PlaceArgs,
+    /// Let nobody delete a copy for this long; the bucket must have Object Lock
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    lock: Option<Duration>,
+    /// Most bytes that a host uploads in a second, such as 10MiB
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    limit: Option<usize>,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ChoreArgs {
+    /// Name of the project
+    #[arg(value_name = "PROJECT")]
+    session: String,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+pub(in crate::cli) async fn target(
+    session: &mut Session<'_>,
+    command: TargetCommand,
+) -> Result<(), CliError> {
+    match command {
+        TargetCommand::Add(args) => {
+            let new = NewTarget {
+                lock_ms: args.lock.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)),
+                bytes_per_s: args.limit.map(|bytes| bytes as u64),
+                ..args.place.read(session.terminal)?
+            };
+            let added = patient(session).set_target(&args.name, &new).await?;
+            session.show(args.format.format, &added, |added, _| render::added(added))
+        }
+        TargetCommand::Ls(list) => match session.client.list_targets().await? {
+            all if list.quiet => {
+                session.print(&all.iter().map(|it| format!("{}\n", it.name)).collect::<String>())
+            }
+            all => session.show(list.format, &all, |all, colour| render::targets(all, colour)),
+        },
+        TargetCommand::Key { name } => {
+            let key = session.client.target_key(&named(session, name).await?).await?.key;
+            session.print(&format!("{key}\n"))
+        }
+        TargetCommand::Copy(args) => chore(session, args, false).await,
+        TargetCommand::Drill(args) => chore(session, args, true).await,
+        TargetCommand::Prune { writer, target, force, yes } => {
+            let name = named(session, target).await?;
+            if let Some(writer) = &writer {
+                let question =
+                    format!("Delete all backups that the writer {writer} has in {name}, for good?");
+                session.terminal.confirm(&question, yes)?;
+            }
+            let left = patient(session).prune_target(&name, &TargetPruning { writer, force }).await?;
+            session.print(&render::writers(&left, session.terminal.stdout_colour))
+        }
+        TargetCommand::Rm { name, yes } => {
+            let question =
+                format!("The fleet forgets the recovery key of {name}, and copies nothing there. Remove it?");
+            session.terminal.confirm(&question, yes)?;
+            let view = session.client.remove_target(&name).await?;
+            session.print(&format!("{name} is removed; its copies stay in {}\n", output::one_line(&view.url)))
+        }
+    }
+}
+
+async fn named(session: &Session<'_>, name: Option<String>) -> Result<String, CliError> {
+    let Some(name) = name else {
+        let first = session.client.list_targets().await?.into_iter().find(|it| it.default);
+        let none = || CliError::new(Exit::Failed, "the fleet has no target").hint(render::ADD_HINT);
+        return first.map(|it| it.name).ok_or_else(none);
+    };
+    Ok(name)
+}
+
+async fn chore(session: &mut Session<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
+    let (name, what) = (&args.session, if drill { "drill" } else { "copy" });
+    let failed = |why: &str| {
+        CliError::new(Exit::Failed, format!("the {what} of {name} has failed: {}", output::one_line(why)))
+            .hint("see `longshore target ls`")
+    };
+    let mut view = session.client.hasten_offsite(name, &OffsiteChore { drill }).await?;
+    let (mut shown, mut active) = (Instant::now(), Instant::now());
+    loop {
+        let offsite = view.backup.offsite.ok_or_else(|| failed("it has no target"))?;
+        let (is_due, error) = match drill {
+            true => (
+                offsite.drill_due && offsite.error.is_none(),
+                offsite.drill_error.as_ref().or(offsite.error.as_ref()),
+            ),
+            false => (offsite.copy_due, offsite.error.as_ref()),
+        };
+        match (&offsite.work, error) {
+            (_, Some(error)) if !is_due => return Err(failed(error)),
+            _ if !is_due => {
+                return session.show(args.format.format, &offsite, |it, _| render::details(it) + "\n");
+            }
+            (Some(work), _) if shown.elapsed() >= LINE_INTERVAL => {
+                session.terminal.report(&format!("{}\n", render::work(work)));
+                (shown, active) = (Instant::now(), Instant::now());
+            }
+            (None, _) if active.elapsed() > IDLE_MAX && !view.jobs.iter().any(|job| job.running) => {
+                return Err(failed("it waits for a new recovery point, or for a snapshot of the fleet"));
+            }
+            _ => {}
+        }
+        pause(session).await?;
+        view = session.client.inspect_session(name).await?;
+    }
+}

@@ -1,0 +1,256 @@
+//! What a session does with its points besides taking them: it copies them to a target, proves that
+//! they can be restored, and keeps a warm standby. Since release 0.21.0.
+//!
+//! None of that is a job, so it never delays a point or a failover.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::job::{JobId, JobProgress};
+use super::point::{Point, PointId};
+use crate::offsite::{Retention, Writer};
+
+const HOUR_MS: u64 = 3_600_000;
+/// The usual limit of a pause, and the highest one.
+pub const PAUSE_USUAL_MS: u64 = 5_000;
+pub const PAUSE_MAX_MS: u64 = 60_000;
+const DRILL_USUAL_MS: u64 = 7 * 24 * HOUR_MS;
+/// Shortest time between two copies, and between two drills.
+const CHORE_EVERY_MIN_MS: u64 = 10_000;
+/// Longest time before a copy that has failed is tried again.
+const COPY_RETRY_MS: u64 = 60_000;
+/// The same for a drill. It doubles with each failure, since a drill downloads everything.
+const DRILL_RETRY_MS: u64 = HOUR_MS;
+
+/// Where and how often a session's points are copied, and which stay there.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct OffsitePolicy {
+    /// `None`: the fleet's default.
+    pub target: Option<String>,
+    pub every_ms: u64,
+    pub retention: Retention,
+}
+
+impl Default for OffsitePolicy {
+    fn default() -> Self {
+        Self { target: None, every_ms: HOUR_MS, retention: Retention::OF_POINTS }
+    }
+}
+
+/// What users set.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct BackupSettings {
+    pub pause_ms: u64,
+    /// The points that stay in the fleet beyond the schedule's `keep`.
+    pub retention: Retention,
+    /// `None`: it has opted out.
+    pub offsite: Option<OffsitePolicy>,
+    pub drill_ms: Option<u64>,
+    pub is_warm: bool,
+}
+
+impl Default for BackupSettings {
+    fn default() -> Self {
+        Self {
+            pause_ms: PAUSE_USUAL_MS,
+            retention: Retention::default(),
+            offsite: Some(OffsitePolicy::default()),
+            drill_ms: Some(DRILL_USUAL_MS),
+            is_warm: false,
+        }
+    }
+}
+
+/// Each replaces one of the [`BackupSettings`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum BackupSetting {
+    Pause(u64),
+    Retention(Retention),
+    Offsite(Option<OffsitePolicy>),
+    Drill(Option<u64>),
+    Warm(bool),
+}
+
+/// A point in a target.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct OffsiteCopy {
+    pub target: String,
+    pub writer: Writer,
+    pub point: PointId,
+    /// As those of the point.
+    pub taken: LogTime,
+    pub unix_ms: u64,
+    pub has_data: bool,
+    /// What the session has in the target.
+    pub points: u32,
+    pub bytes: u64,
+    /// Images and files that the point names and does not contain, in words.
+    pub lacks: Option<String>,
+}
+
+/// What a holder does for a session with a target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum ChoreKind {
+    Copy(PointId),
+    Drill,
+}
+
+/// A holder's claim. The group's leader gives it to another one if its node is silent.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Chore {
+    pub id: JobId,
+    pub kind: ChoreKind,
+    pub node: NodeId,
+    pub began: LogTime,
+    pub progress: JobProgress,
+}
+
+/// The last attempt at a copy, or at a drill.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct ChoreAttempt {
+    pub began: LogTime,
+    pub error: Option<String>,
+    /// Of this attempt and those directly before it.
+    pub failures: u8,
+    /// A user wants the next one now.
+    pub is_hastened: bool,
+}
+
+/// Volumes on another node that follow the newest point.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct WarmStandby {
+    pub node: NodeId,
+    /// As [`Session::volumes`](super::Session::volumes).
+    pub volumes: BTreeMap<String, String>,
+    /// What they have. Its packs stay.
+    pub at: Option<Point>,
+    /// They are between two points. If that is interrupted, they are of no use.
+    pub applying: Option<PointId>,
+}
+
+/// A part of a session's record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Backup {
+    pub settings: BackupSettings,
+    /// What a point has read before it gave up. It is never listed; the next one shares its packs.
+    pub draft: Option<Point>,
+    /// The newest one.
+    pub copy: Option<OffsiteCopy>,
+    pub chore: Option<Chore>,
+    pub last_copy: Option<ChoreAttempt>,
+    pub last_drill: Option<ChoreAttempt>,
+    /// The wall clock when a drill has last succeeded.
+    pub proved_ms: Option<u64>,
+    pub warm: Option<WarmStandby>,
+}
+
+/// A change of a [`Backup`] that nodes propose.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum BackupChange {
+    /// Replaces the chore `former`. Without a node, it only ends that.
+    Assign {
+        former: Option<JobId>,
+        new: Option<(NodeId, ChoreKind)>,
+    },
+    Progress {
+        chore: JobId,
+        progress: JobProgress,
+    },
+    /// A drill has no copy.
+    End {
+        chore: JobId,
+        outcome: Result<Option<OffsiteCopy>, String>,
+    },
+    /// Makes a copy due, or a drill.
+    Hasten {
+        is_drill: bool,
+    },
+    DropDraft,
+    /// The node is about to write a point into its warm volumes. It gets new ones if it wants to
+    /// begin `afresh`, or if they do not fit.
+    Apply {
+        node: NodeId,
+        point: PointId,
+        volumes: Vec<String>,
+        afresh: bool,
+    },
+    Applied {
+        node: NodeId,
+        point: Box<Point>,
+    },
+    DropWarm,
+    /// The copy is that of a deploy, and the project has data by now, or is removed.
+    ForgetCopy,
+}
+
+impl BackupSettings {
+    /// # Errors
+    /// A sentence that says what is wrong.
+    pub(super) fn set(&mut self, setting: BackupSetting) -> Result<(), &'static str> {
+        match setting {
+            BackupSetting::Pause(ms @ 1_000..=PAUSE_MAX_MS) => self.pause_ms = ms,
+            BackupSetting::Pause(_) => return Err("`pause` is 1 to 60 s"),
+            BackupSetting::Retention(retention) => self.retention = retention,
+            BackupSetting::Offsite(Some(OffsitePolicy { every_ms: ..CHORE_EVERY_MIN_MS, .. }))
+            | BackupSetting::Drill(Some(..CHORE_EVERY_MIN_MS)) => {
+                return Err("copies and drills can be made every 10 s at most");
+            }
+            BackupSetting::Offsite(Some(policy)) if !(1..=900).contains(&policy.retention.total()) => {
+                return Err("`hourly`, `daily` and `monthly` must keep 1 to 900 points in a target");
+            }
+            BackupSetting::Offsite(policy) => self.offsite = policy,
+            BackupSetting::Drill(every_ms) => self.drill_ms = every_ms,
+            BackupSetting::Warm(is_warm) => self.is_warm = is_warm,
+        }
+        Ok(())
+    }
+}
+
+impl Backup {
+    /// The points that are not listed, and whose packs must stay.
+    pub fn unlisted(&self) -> impl Iterator<Item = &Point> {
+        self.draft.iter().chain(self.warm.iter().flat_map(|warm| &warm.at))
+    }
+
+    /// The newest copy, if it belongs to this writer of this target.
+    pub fn copy_in(&self, target: &str, writer: Writer) -> Option<&OffsiteCopy> {
+        self.copy.as_ref().filter(|copy| copy.target == target && copy.writer == writer)
+    }
+
+    /// Whether a user waits for a copy, or for a drill.
+    pub fn is_hastened(&self, is_drill: bool) -> bool {
+        (if is_drill { &self.last_drill } else { &self.last_copy })
+            .as_ref()
+            .is_some_and(|last| last.is_hastened)
+    }
+
+    /// What a session with this `copy` in its target should do next. `newest`: its point to copy.
+    pub fn due(&self, copy: Option<&OffsiteCopy>, newest: Option<&Point>, now: LogTime) -> Option<ChoreKind> {
+        let is_due = |last: &Option<ChoreAttempt>, every_ms: u64, retry_ms: u64| {
+            let pause_ms =
+                |last: &ChoreAttempt| last.error.as_ref().map_or(every_ms, |_| every_ms.min(retry_ms));
+            last.as_ref()
+                .is_none_or(|last| last.is_hastened || now.0 >= last.began.0.saturating_add(pause_ms(last)))
+        };
+        let has_failed = self.last_copy.as_ref().is_some_and(|last| last.error.is_some());
+        // A first copy of data, and that of a deploy, do not wait.
+        let is_urgent =
+            copy.is_none_or(|copy| !copy.has_data) || newest.is_some_and(|point| !point.reason.has_data());
+        let every_ms = if is_urgent && !has_failed { 0 } else { self.settings.offsite.as_ref()?.every_ms };
+        // An old copy is visited daily: its locks must be extended.
+        let is_news = |point: &&Point| copy.is_none_or(|copy| copy.point != point.id);
+        let every_ms = if has_failed || newest.filter(is_news).is_some() { every_ms } else { 24 * HOUR_MS };
+        match newest.filter(|_| is_due(&self.last_copy, every_ms, COPY_RETRY_MS)) {
+            Some(point) => Some(ChoreKind::Copy(point.id)),
+            None => {
+                let every_ms = self.settings.drill_ms.or(self.is_hastened(true).then_some(0));
+                let every_ms = every_ms.filter(|_| copy.is_some() && !has_failed)?;
+                let failures = self.last_drill.as_ref().map_or(0, |last| last.failures.clamp(1, 20) - 1);
+                is_due(&self.last_drill, every_ms, DRILL_RETRY_MS << failures).then_some(ChoreKind::Drill)
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The transitions of a session's [`Backup`](super::Backup).
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::backup::*;
+use super::command::{SessionError, SessionReply, invalid};
+use super::job::{JobId, JobProgress, Task};
+use super::jobs::{check_point, clipped};
+use super::point::{POINTS_MAX, PointId};
+use super::record::{Retained, Session};
+use super::switch::generation_of;
+use super::table::{Context, Replied};
+
+impl Session {
+    pub(super) fn configure(&mut self, settings: Vec<BackupSetting>) -> Replied {
+        let (backup, policy) = (&mut **self.backup, self.policy);
+        let before = backup.settings.offsite.clone();
+        settings.into_iter().try_for_each(|setting| backup.settings.set(setting)).map_err(invalid)?;
+        let scheduled = policy.map_or(0, |policy| policy.keep_ms / policy.every_ms);
+        if scheduled + backup.settings.retention.total() > POINTS_MAX as u64 * 9 / 10 {
+            return Err(invalid(
+                "that would keep more than 900 points; lower `keep`, `hourly`, `daily` or `monthly`",
+            ));
+        }
+        if backup.settings.is_warm && policy.is_none() {
+            return Err(invalid("a warm standby needs a schedule of recovery points"));
+        }
+        if backup.settings.offsite != before {
+            (backup.chore, backup.last_copy) = (None, None);
+        }
+        Ok(SessionReply::Done)
+    }
+
+    pub(super) fn change_backup(&mut self, context: &Context<'_>, change: BackupChange) -> Replied {
+        let (backup, now) = (&mut **self.backup, context.now);
+        match change {
+            BackupChange::Assign { former, new } => {
+                if backup.chore.as_ref().map(|chore| chore.id) != former {
+                    return Err(SessionError::Changed);
+                }
+                let progress = JobProgress::default();
+                backup.chore =
+                    new.map(|(node, kind)| Chore { id: context.id, kind, node, began: now, progress });
+            }
+            BackupChange::Progress { chore, progress } => {
+                backup.chore(chore)?.progress = JobProgress { doing: clipped(progress.doing), ..progress };
+            }
+            BackupChange::End { chore, outcome } => backup.end(chore, outcome, context.unix_ms)?,
+            BackupChange::Hasten { is_drill } => {
+                // One that is under way may have an older point. What it has uploaded stays.
+                backup.chore.take_if(|chore| (chore.kind == ChoreKind::Drill) == is_drill);
+                let last = if is_drill { &mut backup.last_drill } else { &mut backup.last_copy };
+                last.get_or_insert(ChoreAttempt { began: now, ..ChoreAttempt::default() }).is_hastened = true;
+            }
+            BackupChange::DropDraft => backup.draft = None,
+            BackupChange::Apply { node, point, volumes, afresh } => {
+                return self.begin_applying(context, (node, point), volumes, afresh);
+            }
+            BackupChange::Applied { node, point } => {
+                check_point(&point)?;
+                let warm = backup.warm.as_mut().filter(|it| (it.node, it.applying) == (node, Some(point.id)));
+                let warm = warm.ok_or(SessionError::Outdated)?;
+                (warm.at, warm.applying) = (Some(*point), None);
+            }
+            BackupChange::ForgetCopy if backup.copy.as_ref().is_some_and(|copy| copy.has_data) => {}
+            BackupChange::ForgetCopy => {
+                (backup.copy, backup.last_copy, backup.last_drill, backup.proved_ms) = Default::default();
+            }
+            BackupChange::DropWarm => self.drop_warm(now),
+        }
+        Ok(SessionReply::Done)
+    }
+
+    /// Its node removes the volumes.
+    pub(super) fn drop_warm(&mut self, now: LogTime) {
+        if let Some(WarmStandby { node, volumes, .. }) = self.backup.warm.take() {
+            self.retained.extend(volumes.into_values().map(|volume| Retained {
+                node,
+                volume,
+                until: Some(now),
+            }));
+        }
+    }
+
+    fn begin_applying(
+        &mut self,
+        context: &Context<'_>,
+        (node, point): (NodeId, PointId),
+        mut volumes: Vec<String>,
+        afresh: bool,
+    ) -> Replied {
+        let is_busy = self.job.as_ref().is_some_and(|job| !matches!(job.task, Task::Point { .. }));
+        if is_busy || !self.backup.settings.is_warm || self.point(point).is_none() {
+            return Err(SessionError::Changed);
+        }
+        volumes.sort();
+        let fits = |warm: &&mut WarmStandby| {
+            let is_whole = warm.applying.is_none() && !afresh;
+            is_whole && warm.node == node && warm.volumes.keys().eq(&volumes)
+        };
+        if let Some(warm) = self.backup.warm.as_mut().filter(fits) {
+            warm.applying = Some(point);
+            return Ok(SessionReply::Staged(warm.volumes.clone()));
+        }
+        let volumes = generation_of(self, volumes, context)?;
+        self.drop_warm(context.now);
+        self.backup.warm =
+            Some(WarmStandby { node, volumes: volumes.clone(), at: None, applying: Some(point) });
+        Ok(SessionReply::Staged(volumes))
+    }
+
+    /// Makes the warm volumes those of the job, if they are still `at` this point.
+    pub(super) fn take_warm(&mut self, now: LogTime, at: PointId) -> Replied {
+        let job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+        let is_usable = |warm: &mut WarmStandby| {
+            warm.node == job.target
+                && warm.applying.is_none()
+                && warm.at.as_ref().is_some_and(|it| it.id == at)
+        };
+        job.staged = self.backup.warm.take_if(is_usable).ok_or(SessionError::Changed)?.volumes;
+        self.retained.iter_mut().for_each(|earlier| earlier.until = earlier.until.or(Some(now)));
+        let retained = |volume: &String| Retained { node: job.target, volume: volume.clone(), until: None };
+        self.retained.extend(job.staged.values().map(retained));
+        Ok(SessionReply::Staged(job.staged.clone()))
+    }
+}
+
+impl Backup {
+    fn chore(&mut self, id: JobId) -> Result<&mut Chore, SessionError> {
+        self.chore.as_mut().filter(|chore| chore.id == id).ok_or(SessionError::Outdated)
+    }
+
+    fn end(
+        &mut self,
+        id: JobId,
+        outcome: Result<Option<OffsiteCopy>, String>,
+        unix_ms: u64,
+    ) -> Result<(), SessionError> {
+        let Chore { kind, began, .. } = *self.chore(id)?;
+        let last = if kind == ChoreKind::Drill { &self.last_drill } else { &self.last_copy };
+        let error = outcome.clone().err().map(clipped);
+        let failures =
+            error.as_ref().map_or(0, |_| last.as_ref().map_or(1, |it| it.failures.saturating_add(1)));
+        let attempt = Some(ChoreAttempt { began, error, failures, is_hastened: false });
+        match (kind, outcome) {
+            (ChoreKind::Drill, Ok(_)) => (self.last_drill, self.proved_ms) = (attempt, Some(unix_ms)),
+            (ChoreKind::Drill, Err(_)) => self.last_drill = attempt,
+            (ChoreKind::Copy(_), Err(_) | Ok(None)) => self.last_copy = attempt,
+            (ChoreKind::Copy(_), Ok(Some(copy))) => {
+                // A drill proves only the target that it has read.
+                if self.copy_in(&copy.target, copy.writer).is_none() {
+                    self.last_drill.take_if(|last| !last.is_hastened);
+                    self.proved_ms = None;
+                }
+                self.copy = Some(OffsiteCopy { lacks: copy.lacks.map(clipped), ..copy });
+                self.last_copy = attempt;
+            }
+        }
+        self.chore = None;
+        Ok(())
+    }
+}

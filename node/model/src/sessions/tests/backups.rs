@@ -1,0 +1,189 @@
+//! Copies, drills, drafts, warm standbys and rebuilds.
+
+use super::*;
+use crate::offsite::Retention;
+use crate::partition::CatalogEntry;
+
+const HOUR_MS: u64 = 3_600_000;
+
+impl Log {
+    fn configure(&mut self, settings: Vec<BackupSetting>) -> Result<SessionReply, SessionError> {
+        let policy = PointPolicy { every_ms: HOUR_MS, keep_ms: HOUR_MS, consistency: Consistency::Pause };
+        let update = SessionUpdate { policy: Some(Some(policy)), ..Default::default() };
+        self.change(SessionChange::Configure { update, failover: None, settings })
+    }
+
+    fn tend(&mut self, change: BackupChange) -> Result<SessionReply, SessionError> {
+        self.change(SessionChange::Backup(change))
+    }
+
+    fn backup(&self) -> Backup {
+        *self.info().session.backup.0
+    }
+
+    /// Takes a point at this time of the log and of the wall clock.
+    fn point_at(&mut self, ms: u64) -> Point {
+        self.at.time = LogTime(ms);
+        let task = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };
+        self.begin(task, HOME).unwrap();
+        self.change(SessionChange::Claim { node: HOME }).unwrap();
+        self.report(Report::Captured(Box::new(Point { taken: self.at.time, unix_ms: ms, ..point() })))
+            .unwrap();
+        self.info().session.newest().unwrap().clone()
+    }
+
+    fn due_at(&self, ms: u64) -> Option<ChoreKind> {
+        let (backup, session) = (self.backup(), self.info().session);
+        backup.due(backup.copy.as_ref(), session.newest(), LogTime(ms))
+    }
+
+    fn assign(&mut self, kind: ChoreKind) -> JobId {
+        let former = self.backup().chore.map(|it| it.id);
+        self.tend(BackupChange::Assign { former, new: Some((OTHER, kind)) }).unwrap();
+        self.backup().chore.unwrap().id
+    }
+
+    fn do_chore(&mut self, kind: ChoreKind, outcome: Result<Option<OffsiteCopy>, String>) {
+        let chore = self.assign(kind);
+        self.tend(BackupChange::End { chore, outcome }).unwrap();
+    }
+
+    fn begin_applying(&mut self, point: PointId) -> Result<SessionReply, SessionError> {
+        self.tend(BackupChange::Apply { node: OTHER, point, volumes: vec!["data".into()], afresh: false })
+    }
+}
+
+fn copy_of(point: &Point) -> Option<OffsiteCopy> {
+    let (target, &Point { id: point, taken, unix_ms, .. }) = ("vault".to_owned(), point);
+    Some(OffsiteCopy {
+        target,
+        writer: [1; 8],
+        point,
+        taken,
+        unix_ms,
+        has_data: true,
+        points: 1,
+        bytes: 1,
+        lacks: None,
+    })
+}
+
+#[test]
+fn refused_setting_changes_nothing() {
+    let mut log = Log::new();
+    log.set("mine");
+    let (before, many) = (log.info().session, Retention { hourly: 900, daily: 0, monthly: 0 });
+    for wrong in [BackupSetting::Pause(61_000), BackupSetting::Drill(Some(1)), BackupSetting::Retention(many)]
+    {
+        assert!(log.configure(vec![BackupSetting::Warm(true), wrong]).is_err());
+        assert_eq!(log.info().session, before);
+    }
+}
+
+#[test]
+fn first_copy_and_its_drill_are_due_at_once_and_failures_are_retried_sooner_than_the_schedule() {
+    let mut log = Log::new();
+    let first = log.point_at(0);
+    assert_eq!(log.due_at(0), Some(ChoreKind::Copy(first.id)));
+    log.do_chore(ChoreKind::Copy(first.id), Ok(copy_of(&first)));
+    assert_eq!(log.due_at(0), Some(ChoreKind::Drill));
+    log.do_chore(ChoreKind::Drill, Ok(None));
+    let second = ChoreKind::Copy(log.point_at(1).id);
+    assert_eq!([HOUR_MS - 1, HOUR_MS].map(|ms| log.due_at(ms)), [None, Some(second)]);
+    log.do_chore(second, Err("denied".into()));
+    assert_eq!([60_000, 60_001].map(|ms| log.due_at(ms)), [None, Some(second)]);
+    assert_eq!((log.backup().copy, log.backup().proved_ms), (copy_of(&first), Some(0)));
+    log.tend(BackupChange::Hasten { is_drill: false }).unwrap();
+    assert_eq!(log.due_at(1), Some(second));
+}
+
+#[test]
+fn drill_that_keeps_failing_is_tried_less_and_less_often() {
+    let mut log = Log::new();
+    let point = log.point_at(0);
+    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
+    for hours in [1, 2, 4, 8] {
+        log.do_chore(ChoreKind::Drill, Err("it does not start".into()));
+        assert_eq!([1, 0].map(|early| log.due_at(hours * HOUR_MS - early)), [None, Some(ChoreKind::Drill)]);
+    }
+}
+
+#[test]
+fn session_without_drills_gets_one_on_demand() {
+    let mut log = Log::new();
+    log.configure(vec![BackupSetting::Drill(None)]).unwrap();
+    let point = log.point_at(0);
+    log.tend(BackupChange::Hasten { is_drill: true }).unwrap();
+    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
+    assert_eq!(log.due_at(0), Some(ChoreKind::Drill));
+    log.do_chore(ChoreKind::Drill, Err("damaged".into()));
+    assert_eq!(log.due_at(2 * HOUR_MS), None);
+}
+
+#[test]
+fn holder_that_has_lost_its_claim_reports_nothing() {
+    let mut log = Log::new();
+    let point = log.point_at(0);
+    let [chore, _] = [(); 2].map(|()| log.assign(ChoreKind::Copy(point.id)));
+    assert_eq!(
+        log.tend(BackupChange::End { chore, outcome: Ok(copy_of(&point)) }),
+        Err(SessionError::Outdated)
+    );
+    assert_eq!(log.tend(BackupChange::Assign { former: Some(chore), new: None }), Err(SessionError::Changed));
+}
+
+#[test]
+fn points_are_thinned_and_the_one_that_is_being_copied_stays() {
+    let mut log = Log::new();
+    log.configure(vec![BackupSetting::Retention(Retention { hourly: 0, daily: 2, monthly: 0 })]).unwrap();
+    let first = log.point_at(0).id;
+    log.assign(ChoreKind::Copy(first));
+    (1..=60).for_each(|hour| drop(log.point_at(hour * HOUR_MS)));
+    assert_eq!(Vec::from_iter(log.info().session.points.iter().map(|it| it.unix_ms / HOUR_MS)), [0, 47, 60]);
+}
+
+#[test]
+fn draft_of_a_point_that_gave_up_is_the_base_of_the_next_and_is_never_listed() {
+    let mut log = Log::new();
+    let task = Task::Point { reason: PointReason::Manual, label: None, consistency: Consistency::Pause };
+    log.begin(task.clone(), HOME).unwrap();
+    log.change(SessionChange::Claim { node: HOME }).unwrap();
+    log.report(Report::GaveUp { error: "busy".into(), draft: Box::new(point()) }).unwrap();
+    let session = log.info().session;
+    assert!(session.points.is_empty() && session.job.is_none() && session.concerns(point().holders[0].node));
+    log.begin(task, HOME).unwrap();
+    assert_eq!(log.info().session.job.unwrap().source, Some(point()));
+    log.until(None);
+    assert_eq!(log.backup().draft, None);
+}
+
+#[test]
+fn half_applied_volumes_are_replaced_and_only_whole_ones_are_taken() {
+    let mut log = Log::new();
+    log.configure(vec![BackupSetting::Warm(true)]).unwrap();
+    let point = log.point_at(0);
+    let [torn, whole] = [(); 2].map(|()| log.begin_applying(point.id).unwrap());
+    assert!(torn != whole && log.info().session.retained.len() == 1);
+    log.tend(BackupChange::Applied { node: OTHER, point: Box::new(point.clone()) }).unwrap();
+    log.begin(Task::Failover { is_off: true }, OTHER).unwrap();
+    assert_eq!(log.begin_applying(point.id), Err(SessionError::Changed));
+    log.until(Some(Step::Fill));
+    assert_eq!(log.report(Report::TakeWarm(super::point().id)), Err(SessionError::Changed));
+    assert_eq!((log.report(Report::TakeWarm(point.id)), log.backup().warm), (Ok(whole), None));
+}
+
+#[test]
+fn rebuild_gives_a_new_group_the_runs_and_settings_of_a_point() {
+    let mut old = Log::new();
+    old.configure(vec![BackupSetting::Pause(9_000)]).unwrap();
+    let SessionInfo { session, runs, now, .. } = old.info();
+    let entry = CatalogEntry { runs, ..CatalogEntry::of_session(session, (0, now)) };
+    let state = PartitionState::new(PartitionRange::new(0..=255).unwrap());
+    let mut log = Log { state, at: old.at, name: old.name.clone(), origin: old.origin };
+    log.set("imported");
+    for _ in 0..2 {
+        let replied = log.apply(PartitionCommand::Rebuild(Box::new(entry.clone())));
+        assert_eq!(replied, partition::Reply::Session(Ok(SessionReply::Done)));
+        assert_eq!((log.info().runs.len(), log.place().0, log.backup().settings.pause_ms), (1, HOME, 9_000));
+    }
+}

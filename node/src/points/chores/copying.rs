@@ -1,0 +1,138 @@
+//! Uploads a point's packs unchanged and then its root, and deletes what retention does not keep.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_model::offsite::Retention;
+use longshore_model::sessions::*;
+use longshore_offsite::{ErrorKind, PointName, Pruned, Pruning, Target};
+use longshore_volumes::{PackInfo, Root};
+
+use crate::offsite::OpenTarget;
+use crate::points::Points;
+use crate::points::failure::Failure;
+use crate::points::payload::Application;
+use crate::points::progress::Progress;
+use crate::points::source::Source;
+
+/// Each takes up to 16 MiB of memory.
+pub(super) const PACKS_AT_ONCE: usize = 4;
+/// A pack that no root names stays for this many of the fleet's own grace periods: a day.
+const GRACE_PERIODS: u32 = 24;
+
+fn name_of(point: &Point) -> PointName {
+    PointName { unix_ms: point.unix_ms, id: point.id.to_string() }
+}
+
+pub(super) async fn put_pack(
+    target: &Target,
+    session: &str,
+    source: &Source,
+    pack: PackInfo,
+) -> Result<(), Failure> {
+    Ok(target.put_pack(session, pack, source.whole_pack(pack).await?).await?)
+}
+
+impl Points {
+    pub(super) async fn copy_out(
+        self: &Arc<Self>,
+        OpenTarget { name, record, target, .. }: &OpenTarget,
+        info: &SessionInfo,
+        id: PointId,
+        progress: &Progress,
+    ) -> Result<OffsiteCopy, Failure> {
+        let (session, point) =
+            (info.session.name.as_str(), info.session.point(id).ok_or(SessionError::NoPoint(id))?);
+        progress.begin(format!("listing {name}"), 0);
+        target.check_marker().await?;
+        let source = self.upload(target, session, point, progress).await?;
+        let there = target.points(session).await?;
+        let is_owed = |it: &&Point| {
+            let is_there =
+                there.iter().any(|stored| stored.name == name_of(it) && stored.writer.0 == record.writer);
+            it.is_pinned && it.reason.is_own() && !it.is_damaged && !is_there
+        };
+        for pinned in Vec::from_iter(info.session.points.iter().filter(is_owed)) {
+            self.upload(target, session, pinned, progress).await?;
+        }
+        progress.begin("deleting old copies", 0);
+        let pruned = self.prune(target, info, point).await;
+        let pruned = pruned
+            .map_err(|it| Failure { text: format!("{id} is copied, but old copies stay: {it}"), ..it })?;
+        let lacks = Application::of(&source.root)?.map(|it| it.lacks.join(", ")).filter(|it| !it.is_empty());
+        Ok(OffsiteCopy {
+            target: name.clone(),
+            writer: record.writer,
+            point: id,
+            taken: point.taken,
+            unix_ms: point.unix_ms,
+            has_data: point.reason.has_data(),
+            points: pruned.kept.len() as u32,
+            bytes: pruned.bytes,
+            lacks,
+        })
+    }
+
+    /// The listing decides what is missing, so no index can disagree with the target.
+    async fn upload(
+        self: &Arc<Self>,
+        target: &Target,
+        session: &str,
+        point: &Point,
+        progress: &Progress,
+    ) -> Result<Arc<Source>, Failure> {
+        let (source, there) = (self.source(point).await?, target.packs(session).await?);
+        let packs = Vec::from_iter(source.root.packs.values().copied());
+        let is_there = |pack: &PackInfo| there.get(&pack.digest).is_some_and(|it| it.bytes == pack.bytes);
+        let missing = Vec::from_iter(packs.iter().copied().filter(|pack| !is_there(pack)));
+        progress
+            .begin(format!("uploading {}", point.id), missing.iter().map(|pack| u64::from(pack.bytes)).sum());
+        let put = |pack: PackInfo| {
+            let source = &source;
+            async move { put_pack(target, session, source, pack).await.map(|()| progress.add(pack.bytes)) }
+        };
+        stream::iter(missing).map(put).buffer_unordered(PACKS_AT_ONCE).try_collect::<()>().await?;
+        target.put_root(session, &name_of(point), source.stored_root.clone(), &packs).await?;
+        Ok(source)
+    }
+
+    async fn prune(
+        self: &Arc<Self>,
+        target: &Target,
+        info: &SessionInfo,
+        newest: &Point,
+    ) -> Result<Pruned, Failure> {
+        // An upload can take hours, in which users pin points and change the retention.
+        let session = self.session(&info.session.name, false).await?.ok_or(SessionError::Unknown)?.session;
+        let mut in_fleet = BTreeSet::new();
+        for point in &session.points {
+            // These only save uploads: a root is never written without its packs.
+            if !point.is_damaged
+                && let Ok(source) = self.source(point).await
+            {
+                in_fleet.extend(source.root.packs.values().map(|pack| pack.digest));
+            }
+        }
+        let pinned = session.points.iter().filter(|point| point.is_pinned).chain([newest]).map(name_of);
+        let (pinned, policy) = (BTreeSet::from_iter(pinned), session.backup.settings.offsite.as_ref());
+        let retention = policy.map_or(Retention::OF_POINTS, |it| it.retention);
+        let keep = |all: &[PointName], now_ms: u64| {
+            let times = retention.keep(all.iter().map(|it| it.unix_ms), now_ms);
+            all.iter().filter(|it| times.contains(&it.unix_ms) || pinned.contains(it)).cloned().collect()
+        };
+        let packs_of = |stored: &[u8]| {
+            let root = self
+                .open_root(stored)
+                .ok_or_else(|| ErrorKind::Damaged.because("a root cannot be opened"))?;
+            Ok(root.packs.into_values().collect())
+        };
+        let (newest, grace) = (&name_of(newest), self.timings.grace * GRACE_PERIODS);
+        let plan = Pruning { newest, keep: &keep, in_fleet: &in_fleet, packs_of: &packs_of, grace };
+        Ok(target.prune(session.name.as_str(), plan).await?)
+    }
+
+    pub(super) fn open_root(&self, stored: &[u8]) -> Option<Root> {
+        Root::open(&self.keys_numbered(Root::key_number(stored))?, stored).ok()
+    }
+}

@@ -1,0 +1,162 @@
+//! Proves that a target alone would bring a session back: it reads the newest snapshot and every pack
+//! of the newest copy, and starts a test from them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_api::snapshot::{SnapshotReader, open};
+use longshore_core::Runtime;
+use longshore_model::container::ContainerSpec;
+use longshore_model::operations::{SESSION_BYTES_MAX, SessionId};
+use longshore_model::sessions::*;
+use longshore_volumes::PackInfo;
+
+use super::copying::{PACKS_AT_ONCE, put_pack};
+use crate::offsite::OpenTarget;
+use crate::points::Points;
+use crate::points::calls::Duty;
+use crate::points::failure::{Failure, blocking};
+use crate::points::payload::Payload;
+use crate::points::progress::Progress;
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// A new name for the session in which a point of this one is tested.
+pub(crate) fn test_session(of: &SessionId) -> SessionId {
+    let suffix = format!(".test-{:04x}", Runtime::random_u64() as u16);
+    let name = of.as_str().trim_start_matches('~');
+    let name = format!("{}{suffix}", &name[..name.len().min(SESSION_BYTES_MAX - suffix.len())]);
+    name.parse().expect("it has the characters of a session's name")
+}
+
+/// Whether a copy could act beside its original although it has no network, and only reads paths.
+fn reaches_its_host(container: &ContainerSpec) -> bool {
+    let options = &container.more.options;
+    let paths = container.mounts.iter().map(ToString::to_string);
+    let mut mounts =
+        paths.chain(["volume", "mount"].iter().filter_map(|it| options.get(*it)).flatten().cloned());
+    let is_socket =
+        |text: String| text.contains(".sock") || ["/run:", "/var/run:"].iter().any(|it| text.starts_with(it));
+    mounts.any(is_socket) || ["privileged", "device", "pid"].iter().any(|it| options.contains_key(*it))
+}
+
+/// The parts are checked against their digests, and the key must open the first.
+async fn check_snapshot(OpenTarget { target, key, record, .. }: &OpenTarget) -> Result<(), Failure> {
+    let newest = target.snapshots().await?.into_iter().rfind(|it| it.writer.0 == record.writer);
+    let mut parts =
+        target.snapshot(&newest.ok_or_else(|| Failure::lasting("the target has no snapshot of the fleet"))?);
+    let (first, passphrase) = (parts.try_next().await?.unwrap_or_default(), key.passphrase());
+    let opened = move || open(&passphrase, &first[..]).and_then(SnapshotReader::begin).map(drop);
+    blocking(move || opened().map_err(|error| Failure::lasting(format!("the newest snapshot: {error}"))))
+        .await?;
+    while parts.try_next().await?.is_some() {}
+    Ok(())
+}
+
+impl Points {
+    pub(super) async fn drill(
+        self: &Arc<Self>,
+        open: &OpenTarget,
+        info: &SessionInfo,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let (session, target) = (&info.session, &open.target);
+        let copy = session.backup.copy_in(&open.name, open.record.writer);
+        let copy = copy.ok_or_else(|| Failure::lasting("the target has no copy yet"))?;
+        progress.begin("reading the newest snapshot", 0);
+        check_snapshot(open).await?;
+        let (name, id) = (session.name.as_str(), copy.point.to_string());
+        let download = &self.begin_download(target, name, (&id, copy.unix_ms), progress).await?;
+        let get = |pack: PackInfo| async move {
+            let bytes = match download.pack(pack).await {
+                Err(error) if !error.may_pass => return Ok(Some((pack, error.text))),
+                bytes => bytes?,
+            };
+            if !self.has_intact(pack).await? {
+                self.store_imported(pack, bytes).await?;
+            }
+            progress.add(pack.bytes);
+            Ok::<_, Failure>(None)
+        };
+        let packs = Vec::from_iter(download.root.packs.values().copied());
+        let bad: Vec<_> = stream::iter(packs).map(get).buffer_unordered(PACKS_AT_ONCE).try_collect().await?;
+        let bad = Vec::from_iter(bad.into_iter().flatten());
+        if let Some((_, why)) = bad.first() {
+            let mended = self.mend(open, session, bad.iter().map(|(pack, _)| *pack).collect()).await;
+            let outcome = mended
+                .map_or_else(|it| format!("it cannot be replaced: {it}"), |()| "it is uploaded again".into());
+            return Err(Failure::lasting(format!("{why}; {outcome}")));
+        }
+        let payload = Payload::of(&download.root)?;
+        match payload.runs.is_empty()
+            || payload.runs.iter().any(|run| reaches_its_host(&run.plan.spec.container))
+        {
+            true => Ok(()),
+            false => self.test(&session.name, &download.imported.point, (&payload, progress)).await,
+        }
+    }
+
+    /// Later points share a pack, and a listing does not show its damage.
+    async fn mend(
+        self: &Arc<Self>,
+        open: &OpenTarget,
+        session: &Session,
+        packs: Vec<PackInfo>,
+    ) -> Result<(), Failure> {
+        let newest = session.points.iter().rfind(|point| point.reason != PointReason::Import);
+        let source =
+            self.source(newest.ok_or_else(|| Failure::lasting("the fleet has no recovery point"))?).await?;
+        for pack in packs {
+            put_pack(&open.target, session.name.as_str(), &source, pack).await?;
+        }
+        Ok(())
+    }
+
+    async fn test(
+        self: &Arc<Self>,
+        of: &SessionId,
+        point: &Point,
+        (payload, progress): (&Payload, &Progress),
+    ) -> Result<(), Failure> {
+        progress.begin("starting a copy without a network", 0);
+        let (name, runs) =
+            (test_session(of), Vec::from_iter(payload.runs.iter().map(|run| run.plan.clone())));
+        let node = self.targets(&runs, Some(point), None).map_err(Failure::lasting)?.first().copied();
+        let (source, is_bounded) = (Some(point.clone()), false.into());
+        let request = JobRequest {
+            task: Task::Test,
+            source,
+            target: node,
+            is_bounded,
+            may_retarget: false,
+            checked: None,
+        };
+        self.change(&name, SessionChange::Begin(Box::new(request))).await?;
+        node.into_iter().for_each(|node| self.remind(node, &name, Duty::Job));
+        loop {
+            Runtime::sleep(POLL).await;
+            let Ok(info) = self.session(&name, false).await else { continue };
+            if let Some(ended) = info.ok_or(SessionError::Unknown)?.session.ended.pop() {
+                return ended
+                    .error
+                    .map_or(Ok(()), |why| Err(Failure::lasting(format!("its copy does not start: {why}"))));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_with_the_engines_socket_or_privileges_is_not_started() {
+        let mut spec = ContainerSpec::of("busybox".parse().unwrap());
+        spec.mounts = ["data:/run", "/srv:/srv"].map(|it| it.parse().unwrap()).into();
+        let [mut socket, mut privileged] = [spec.clone(), spec.clone()];
+        socket.mounts.push("/var/run/docker.sock:/s:ro".parse().unwrap());
+        privileged.more.options.insert("privileged".into(), Vec::new());
+        assert_eq!([spec, socket, privileged].each_ref().map(reaches_its_host), [false, true, true]);
+    }
+}

@@ -1,0 +1,179 @@
+//! Who may give and remove the name of a stored image. A pushed name hides a registry's for all
+//! projects on all nodes, so any limit of a role counts here.
+
+use longshore_api::types::{ApiError, ImagePush, LOCAL_BUILD_TAG, local_build_repository};
+use longshore_core::FormatLevel;
+use longshore_model::access::{Permission, Target};
+use longshore_model::audit::{Action, EventDetails, EventKind, Subject, Text};
+use longshore_model::image::ImageReference;
+use longshore_model::layers::ImageNeed;
+use longshore_model::operations::{OperationKind, SessionId};
+use longshore_model::policy::{CompiledPolicy, ImageAction, decide};
+
+use super::invalid;
+use crate::fleet::membership::formats::until_agreed;
+use crate::service::policy::checks::{shown_session, unusable_policy};
+use crate::service::{Service, group_error};
+
+/// The session of root's requests that name none.
+const ROOT_SESSION: &str = "images";
+
+pub(super) fn in_session(session: &str) -> Target<'_> {
+    Target { session: Some(session), ..Target::default() }
+}
+
+fn pushable(name: &str) -> Result<ImageReference, ApiError> {
+    let tag = name.parse::<ImageReference>().map_err(invalid)?;
+    let why = if tag.digest().is_some() || tag.is_id() {
+        "the fleet computes the digest of a pushed image itself"
+    } else if tag.loaded_digest().is_some() {
+        "tags of the form longshore-DIGEST are reserved for images that the fleet loads"
+    } else {
+        return Ok(tag);
+    };
+    Err(invalid(format!("cannot push {name}: {why}"))
+        .hint("give it a name such as shop:dev, with `docker tag`"))
+}
+
+/// The rule that wants a registry's digest for this tag.
+fn pinning_rule(policy: &CompiledPolicy, tag: &ImageReference) -> Option<String> {
+    let decisions = [ImageAction::Run, ImageAction::Pull].map(|action| decide(policy, tag, action));
+    decisions.into_iter().find(|decision| decision.needs.pin)?.rule
+}
+
+/// Whether `deploy --build local` gives such names in this project.
+fn is_local_build(tag: &ImageReference, project: &str) -> bool {
+    let start = format!("docker.io/library/{}-", local_build_repository(project, ""));
+    tag.tag() == Some(LOCAL_BUILD_TAG) && tag.name().starts_with(&start)
+}
+
+impl Service {
+    /// The session of a push or a removal, if the client may build in it.
+    pub(super) async fn image_session(&self, named: Option<&str>) -> Result<SessionId, ApiError> {
+        let session: SessionId = match (named, self.caller.actor.user()) {
+            (None, Some(user)) => SessionId::of_user(user).map_err(invalid)?,
+            (named, _) => named.unwrap_or(ROOT_SESSION).parse().map_err(invalid)?,
+        };
+        self.permit_in(Permission::Build, &session).await.map(|()| session)
+    }
+
+    pub(super) async fn permit_push(
+        &self,
+        push: &ImagePush,
+    ) -> Result<(ImageReference, SessionId), ApiError> {
+        let tag = pushable(&push.name)?;
+        until_agreed(&self.core, FormatLevel::V0_20).await.map_err(group_error)?;
+        self.linearize().await?;
+        let session = self.image_session(push.session.as_deref()).await?;
+        self.authorize(&OperationKind::Tag { source: tag.clone(), targets: vec![tag.clone()] }, &session)
+            .await?;
+        self.refuse_pinned_name(&tag, &session).await?;
+        if !self.caller.rights.has_without_limits(Permission::Build) {
+            self.permit_image_name(&tag, &session, &self.current_image_needs().await?).await?;
+        }
+        Ok((tag, session))
+    }
+
+    fn event_of_name(&self, kind: EventKind, tag: &ImageReference, session: &SessionId) -> EventDetails {
+        let images = vec![tag.into()];
+        let subject = Subject::Action { action: Action::Tag, images, objects: Vec::new(), left_out: 0 };
+        EventDetails { session: shown_session(session.as_str()), ..self.event(kind).about(subject) }
+    }
+
+    async fn refuse_pinned_name(&self, tag: &ImageReference, session: &SessionId) -> Result<(), ApiError> {
+        let policy = self.core.policy().map_err(unusable_policy)?;
+        let Some(rule) = pinning_rule(&policy.rules, tag) else { return Ok(()) };
+        let event = EventDetails {
+            policy_revision: policy.revision,
+            rule: Some(Text::rule(&rule)),
+            ..self.event_of_name(EventKind::UnauthorizedPush, tag, session)
+        };
+        let why = format!(
+            "cannot push {}: the policy rule {rule:?} pins it to its registry's digest",
+            tag.familiar()
+        );
+        Err(self.refuse(why, event).await.hint("push it to that registry, or give it another name"))
+    }
+
+    pub(super) async fn permit_image_name(
+        &self,
+        tag: &ImageReference,
+        session: &SessionId,
+        needs: &[ImageNeed],
+    ) -> Result<(), ApiError> {
+        let (rights, name) = (&self.caller.rights, tag.familiar());
+        if rights.has_without_limits(Permission::Build) {
+            return Ok(());
+        }
+        let policy = self.core.policy().map_err(unusable_policy)?;
+        let is_listed = policy.sessions().of(session.as_str()).any(|rule| rule.allows_tag(tag));
+        let is_used_by_others = needs.iter().any(|need| {
+            need.image.without_digest().as_ref() == Some(tag)
+                && rights.check(Permission::Build, in_session(need.session.as_str())).is_err()
+        });
+        let (why, hint) = if !is_listed && !is_local_build(tag, session.as_str()) {
+            (
+                format!("all projects share the image name {name}, and your role is limited"),
+                "use --session with a session whose [[confine.session]] in the policy has the name in `tags`",
+            )
+        } else if is_used_by_others {
+            (
+                format!("a project outside your role uses the image name {name}"),
+                "use another name, or ask an admin",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.refuse(why, self.event_of_name(EventKind::PermissionDenied, tag, session)).await.hint(hint))
+    }
+
+    /// Checks that the client may remove images that belong to nobody.
+    pub(super) async fn permit_all_images(&self) -> Result<(), ApiError> {
+        if self.caller.rights.has_without_limits(Permission::Build) {
+            return Ok(());
+        }
+        let why = format!("{} has a limited role, and so removes only pushed names", self.caller.actor);
+        let event = self.event(EventKind::PermissionDenied).about(Subject::permission(Permission::Build));
+        Err(self.refuse(why, event).await.hint("the fleet deletes an image an hour after nothing needs it"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_model::policy::Policy;
+
+    use super::*;
+
+    #[test]
+    fn push_cannot_pose_as_a_digest() {
+        for start in ["shop@sha256:", "shop:dev@sha256:", "shop:longshore-", "sha256:"] {
+            assert!(pushable(&format!("{start}{}", "a".repeat(64))).is_err(), "{start}");
+        }
+        assert!(pushable("shop:longshore-test").is_ok());
+    }
+
+    #[test]
+    fn rule_with_pin_counts_only_when_it_is_enforced() {
+        let rule = |mode: &str, name: &str| {
+            let text = format!(
+                "format = 1\nmode = '{mode}'\n[images]\ndefault = 'allow'\n[[images.rule]]\nname = 'ours'\n\
+                 match = ['registry.example/**']\nactions = ['run', 'tag']\npin = true\n"
+            );
+            pinning_rule(
+                &CompiledPolicy::new(Policy::parse(text.as_bytes()).unwrap()),
+                &name.parse().unwrap(),
+            )
+        };
+        assert_eq!(rule("enforce", "registry.example/shop").as_deref(), Some("ours"));
+        assert_eq!((rule("enforce", "shop"), rule("observe", "registry.example/shop")), (None, None));
+    }
+
+    #[test]
+    fn project_owns_only_the_names_of_its_local_builds() {
+        let is_own = |name: &str| is_local_build(&name.parse().unwrap(), "ci_1");
+        assert!(is_own("ci-1-web:local"));
+        for name in ["ci-1-web", "ci-12-web:local", "ci-1-web/app:local", "registry.example/ci-1-web:local"] {
+            assert!(!is_own(name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,374 @@
+//! Targets: adds and removes them, lists what they have, and begins downloads.
+//!
+//! Must never: put a target on record that has not passed its test.
+
+mod rebuild;
+mod snapshots;
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_api::service::{SessionService, TargetService};
+use longshore_api::types::*;
+use longshore_core::{FormatLevel, Runtime};
+use longshore_macros::service;
+use longshore_model::access::Permission;
+use longshore_model::audit::{EventKind, Subject};
+use longshore_model::control::Command;
+use longshore_model::offsite::{TargetCommand, TargetRecord, is_target_name};
+use longshore_model::sessions::*;
+use longshore_offsite::{ErrorKind, StoredPoint, Target, TargetError, WriterId};
+
+use super::keys::router_error;
+use super::points::sessions::parse_session;
+use super::views::list_names;
+use super::{Service, group_error};
+use crate::fleet::membership::formats::until_agreed;
+use crate::offsite::{OpenTarget, RecoveryKey, TargetSecrets, location, read_request};
+
+/// Sessions whose points are listed at a time.
+const LISTS_AT_ONCE: usize = 8;
+/// The limits of a lock. Nobody can undo one, so a typing error must not cost decades.
+const LOCK_MS: std::ops::RangeInclusive<u64> = 86_400_000..=3_653 * 86_400_000;
+const RATE_MIN: u64 = 64 << 10;
+
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::Invalid, message.into())
+}
+
+fn target_error(error: TargetError) -> ApiError {
+    ApiError::new(
+        if error.kind == ErrorKind::Invalid { ErrorCode::Invalid } else { ErrorCode::Conflict },
+        error.text,
+    )
+}
+
+fn point_view(point: &StoredPoint, current: Option<WriterId>) -> TargetPointView {
+    TargetPointView {
+        id: point.name.id.clone(),
+        session: point.session.clone(),
+        taken_at_ms: point.name.unix_ms,
+        age_ms: Runtime::unix_time_ms().saturating_sub(point.name.unix_ms),
+        writer: point.writer.to_string(),
+        current: Some(point.writer) == current,
+    }
+}
+
+/// Of these sessions, or of all; the oldest first.
+pub(crate) async fn stored_points(
+    (target, current): (&Target, Option<WriterId>),
+    sessions: Option<Vec<String>>,
+) -> Result<Vec<TargetPointView>, TargetError> {
+    let sessions = match sessions {
+        Some(names) => names,
+        None => target.sessions().await?,
+    };
+    let lists = stream::iter(sessions).map(|name| async move { target.points(&name).await });
+    let mut all: Vec<StoredPoint> = lists.buffered(LISTS_AT_ONCE).try_concat().await?;
+    all.sort_by_key(|point| point.name.unix_ms);
+    Ok(all.iter().map(|it| point_view(it, current)).collect())
+}
+
+/// The point of a session that a rebuild from a snapshot of `writer` takes. Another writer may be
+/// a rehearsal, and the current one has only what the rebuild has started.
+pub(crate) fn point_to_rebuild<'a>(
+    all: impl Iterator<Item = &'a TargetPointView>,
+    writer: WriterId,
+    until_ms: Option<u64>,
+) -> Option<&'a TargetPointView> {
+    let (writer, until_ms) = (writer.to_string(), until_ms.unwrap_or(u64::MAX));
+    all.filter(|it| !it.current && it.taken_at_ms <= until_ms)
+        .max_by_key(|it| (it.writer == writer, it.taken_at_ms))
+}
+
+/// Refuses to delete what nothing has replaced.
+async fn check_replaced(open: &OpenTarget, writer: WriterId) -> Result<(), ApiError> {
+    let all = stored_points((&open.target, None), None).await.map_err(target_error)?;
+    let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.writer == writer.to_string());
+    let others = BTreeSet::from_iter(others.iter().map(|it| it.session.as_str()));
+    let only = BTreeSet::from_iter(own.iter().map(|it| it.session.as_str()));
+    match &Vec::from_iter(only.difference(&others).copied())[..] {
+        [] => Ok(()),
+        only => Err(ApiError::new(
+            ErrorCode::Conflict,
+            format!("{writer} has the only copies of {}", list_names(only)),
+        )
+        .hint("give them a schedule and wait for their copies, or add --force")),
+    }
+}
+
+#[service]
+impl TargetService for Service {
+    async fn list_targets(&self) -> Result<Vec<TargetView>, ApiError> {
+        self.linearize().await?;
+        let mut targets = self.target_views();
+        if !targets.is_empty() {
+            for view in self.copy_views().await?.0 {
+                targets
+                    .iter_mut()
+                    .filter(|it| it.name == view.target)
+                    .for_each(|it| it.sessions.push(view.clone()));
+            }
+        }
+        Ok(targets)
+    }
+
+    async fn set_target(&self, name: String, new: NewTarget) -> Result<TargetAdded, ApiError> {
+        if !is_target_name(&name) {
+            return Err(invalid(format!("{name:?} cannot be the name of a target"))
+                .hint("use up to 32 of a-z 0-9 - _, such as vault; the URL comes after the name"));
+        }
+        let (place, credentials) = read_request(&new).map_err(invalid)?;
+        if new.lock_ms.is_some_and(|ms| !LOCK_MS.contains(&ms))
+            || new.bytes_per_s.is_some_and(|it| it < RATE_MIN)
+        {
+            return Err(invalid("a lock lasts from 1 day to 10 years, and a limit is at least 64 KiB"));
+        }
+        self.until_targets_are_known().await?;
+        let known = self.work.points.offsite().open(Some(&name)).ok();
+        if let Some(other) = known.as_ref().filter(|it| it.record.place.url != place.url) {
+            return Err(ApiError::new(
+                ErrorCode::Conflict,
+                format!("the target {name} is {}", other.record.place.url),
+            )
+            .hint(format!("choose another name, or first run `longshore target rm {name}`")));
+        }
+        let former = known.as_ref().map(|it| it.record.writer);
+        let secrets = TargetSecrets::new(
+            known.as_ref().map_or_else(RecoveryKey::random, |it| it.key.clone()),
+            credentials.as_ref(),
+        );
+        let sealed = self.core.group.with_state(|state| secrets.seal(state));
+        let record = TargetRecord {
+            place,
+            sealed: sealed.ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?,
+            writer: former.unwrap_or_else(|| WriterId::random().0),
+            lock_ms: new.lock_ms,
+            bytes_per_s: new.bytes_per_s,
+            snapshot: None,
+            error: None,
+        };
+        let tested = async {
+            self.work.points.offsite().connect(name.clone(), record.clone(), &secrets)?.target.claim().await
+        };
+        tested.await.map_err(|error| target_error(error).hint("nothing was changed"))?;
+        let (place, is_locked) = (location(&record.place), record.lock_ms.is_some());
+        self.change_targets(TargetCommand::Set { name: name.clone(), record, former }).await?;
+        self.until_shown().await?;
+        let warnings = [
+            (
+                place.is_unencrypted(),
+                "the endpoint has no TLS, so others on the way can see and change the requests",
+            ),
+            (
+                place.is_folder(),
+                "each host needs this folder, and longshore.service needs it in ReadWritePaths",
+            ),
+            (
+                known.is_some_and(|it| it.record.lock_ms.is_some()) && !is_locked,
+                "without --lock, new copies are not locked",
+            ),
+        ];
+        Ok(TargetAdded {
+            target: self.target_views().into_iter().find(|it| it.name == name).unwrap_or_default(),
+            key: former.is_none().then(|| RecoveryKeyView { key: secrets.key.text() }),
+            lifecycle_rule: is_locked.then(|| Target::lifecycle_rule(&place)),
+            warnings: warnings
+                .iter()
+                .filter(|(applies, _)| *applies)
+                .map(|(_, text)| (*text).to_owned())
+                .collect(),
+            // The key must reach the user also if a group does not answer.
+            unscheduled: self.copy_views().await.map(|(_, names)| names).unwrap_or_default(),
+        })
+    }
+
+    async fn remove_target(&self, name: String) -> Result<TargetView, ApiError> {
+        self.open_target(&name).await?;
+        let view = self.target_views().into_iter().find(|it| it.name == name).unwrap_or_default();
+        self.change_targets(TargetCommand::Remove(name)).await.map(|()| view)
+    }
+
+    async fn target_key(&self, name: String) -> Result<RecoveryKeyView, ApiError> {
+        let key = self.open_target(&name).await?.key.text();
+        self.record_target(&format!("{name}/key")).await;
+        Ok(RecoveryKeyView { key })
+    }
+
+    async fn prune_target(&self, name: String, pruning: TargetPruning) -> Result<Vec<WriterView>, ApiError> {
+        let open = self.open_target(&name).await?;
+        if let Some(text) = pruning.writer {
+            let writer: WriterId = text.parse().map_err(|_| {
+                invalid(format!("{text:?} is no writer")).hint("`longshore target prune` lists them")
+            })?;
+            let has_snapshot =
+                self.target_views().iter().any(|it| it.name == name && it.snapshot_age_ms.is_some());
+            if !has_snapshot {
+                let message = format!("this fleet has no snapshot in {name} yet");
+                return Err(ApiError::new(ErrorCode::Conflict, message).hint("see `longshore status`"));
+            }
+            if !pruning.force {
+                check_replaced(&open, writer).await?;
+            }
+            open.target.remove_writer(writer).await.map_err(target_error)?;
+            self.record_target(&format!("{name}/prune/{writer}")).await;
+        }
+        let writers = open.target.fleet_writers().await.map_err(target_error)?;
+        Ok(writers
+            .into_iter()
+            .map(|it| WriterView {
+                id: it.id.to_string(),
+                began_at_ms: it.began_unix_ms,
+                current: it.id.0 == open.record.writer,
+            })
+            .collect())
+    }
+
+    async fn list_target_points(
+        &self,
+        name: String,
+        query: TargetPointsQuery,
+    ) -> Result<Vec<TargetPointView>, ApiError> {
+        let session = query.session.as_deref().map(parse_session).transpose()?;
+        let open = self.open_target(&name).await?;
+        stored_points(
+            (&open.target, Some(WriterId(open.record.writer))),
+            session.map(|it| vec![it.to_string()]),
+        )
+        .await
+        .map_err(target_error)
+    }
+
+    async fn fetch_point(
+        &self,
+        name: String,
+        PointFetch { session, id, taken_at_ms }: PointFetch,
+    ) -> Result<JobPlan, ApiError> {
+        let session = parse_session(&session)?;
+        self.permit_in(Permission::Restore, &session).await?;
+        let task = Task::Fetch(FetchedPoint {
+            target: self.open_target(&name).await?.name,
+            unix_ms: taken_at_ms,
+            id,
+        });
+        let (target, is_bounded) = (Some(self.core.me), false.into());
+        let request =
+            JobRequest { task, source: None, target, is_bounded, may_retarget: false, checked: None };
+        Ok(JobPlan {
+            job: Some(self.begin(&session, request).await?),
+            session: session.to_string(),
+            kind: JobKind::Import,
+            to: self.node_name(self.core.me),
+            ..JobPlan::default()
+        })
+    }
+
+    async fn hasten_offsite(&self, name: String, chore: OffsiteChore) -> Result<SessionView, ApiError> {
+        let session = parse_session(&name)?;
+        self.permit_in(Permission::Restore, &session).await?;
+        self.until_targets_are_known().await?;
+        let view = self.inspect_session(name.clone()).await?;
+        let refusal = |why: &str, hint: String| {
+            Err(ApiError::new(ErrorCode::Conflict, format!("{name} {why}")).hint(hint))
+        };
+        match view.backup.offsite {
+            None if self.target_views().is_empty() => {
+                refusal("has no target", "add one with `longshore target add`".to_owned())
+            }
+            None => refusal(
+                "has no target",
+                format!("run `longshore project set {name} --offsite {}`", self.target_views()[0].name),
+            ),
+            Some(_) if view.points == 0 && !view.runs.is_empty() => {
+                refusal("has no recovery point", format!("run `longshore point create {name}`"))
+            }
+            Some(_) => {
+                let change = SessionChange::Backup(BackupChange::Hasten { is_drill: chore.drill });
+                self.change_session(&session, if chore.drill { "drill" } else { "copy" }, change).await?;
+                self.inspect_session(name).await
+            }
+        }
+    }
+}
+
+impl Service {
+    pub(super) async fn offsite_status(&self) -> OffsiteStatus {
+        let mut facts = self.work.points.copies().await;
+        facts.sort_by(|a, b| a.session.cmp(&b.session));
+        let (copied, without): (Vec<_>, Vec<_>) = facts.into_iter().partition(|it| it.age_ms.is_some());
+        OffsiteStatus {
+            has_target: self.core.group.with_state(|state| !state.targets.all.is_empty()),
+            without_copy: without.into_iter().map(|it| it.session).collect(),
+            with_copy: copied.len() as u32,
+            oldest_ms: copied.iter().filter_map(|it| it.age_ms).max(),
+            proved_within_ms: copied.iter().filter_map(|it| it.proved_ago_ms).max(),
+            unproved: copied
+                .into_iter()
+                .filter(|it| it.proved_ago_ms.is_none())
+                .map(|it| it.session)
+                .collect(),
+        }
+    }
+
+    pub(super) async fn until_targets_are_known(&self) -> Result<(), ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_21).await.map_err(group_error)?;
+        self.linearize().await
+    }
+
+    pub(super) async fn open_target(&self, name: &str) -> Result<OpenTarget, ApiError> {
+        self.linearize().await?;
+        self.work.points.offsite().open(Some(name)).map_err(|error| match error.kind {
+            ErrorKind::Missing => {
+                ApiError::new(ErrorCode::NotFound, error.text).hint("see `longshore target ls`")
+            }
+            _ => target_error(error),
+        })
+    }
+
+    async fn change_targets(&self, command: TargetCommand) -> Result<(), ApiError> {
+        self.propose(Command::Target(Box::new(command))).await.map(drop)
+    }
+
+    async fn record_target(&self, what: &str) {
+        let event =
+            self.event(EventKind::OperationValidated).about(Subject::change(&format!("target/{what}")));
+        self.audit.report(event).await;
+    }
+
+    /// Without their sessions.
+    fn target_views(&self) -> Vec<TargetView> {
+        self.core.group.with_state(|state| {
+            let view = |(place, name): (usize, &String)| {
+                let record = state.targets.all.get(name)?;
+                Some(TargetView {
+                    name: name.clone(),
+                    url: record.place.url.clone(),
+                    endpoint: record.place.endpoint.clone(),
+                    default: place == 0,
+                    writer: WriterId(record.writer).to_string(),
+                    lock_ms: record.lock_ms,
+                    bytes_per_s: record.bytes_per_s,
+                    snapshot_age_ms: record
+                        .snapshot
+                        .map(|it| Runtime::unix_time_ms().saturating_sub(it.unix_ms)),
+                    error: record.error.clone(),
+                    sessions: Vec::new(),
+                })
+            };
+            state.targets.order.iter().enumerate().filter_map(view).collect()
+        })
+    }
+
+    /// Those of all sessions with a target, and the names of those that have data and no schedule.
+    async fn copy_views(&self) -> Result<(Vec<OffsiteView>, Vec<String>), ApiError> {
+        let mut all = self.router.all_sessions(None).await.map_err(router_error)?;
+        all.retain(|info| info.session.ttl_ms.is_none() || info.session.policy.is_some());
+        all.sort_by(|a, b| a.session.name.cmp(&b.session.name));
+        let unscheduled = all.iter().filter(|info| info.session.policy.is_none() && !info.runs.is_empty());
+        let unscheduled = BTreeSet::from_iter(unscheduled.map(|info| info.session.name.to_string()));
+        let views = all
+            .iter()
+            .filter_map(|info| self.work.points.offsite_view(&info.session, info.is_project(), info.now));
+        Ok((views.collect(), unscheduled.into_iter().collect()))
+    }
+}

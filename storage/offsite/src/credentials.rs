@@ -1,0 +1,172 @@
+//! The keys of a bucket, from the files in which people save them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+const FILE_BYTES_MAX: usize = 64 << 10;
+/// Session tokens have a few kilobytes.
+const VALUE_BYTES_MAX: usize = 8 << 10;
+
+/// See the module's docs.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    pub access_key: String,
+    pub secret_key: String,
+    pub token: Option<String>,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Field {
+    Access,
+    Secret,
+    Token,
+}
+
+impl Field {
+    fn named(name: &str) -> Option<Self> {
+        let name = name.trim();
+        let name =
+            ["export ", "set ", "$env:"].iter().find_map(|word| name.strip_prefix(word)).unwrap_or(name);
+        let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase();
+        match name.strip_prefix("aws").unwrap_or(&name) {
+            "accesskeyid" | "accesskey" => Some(Self::Access),
+            "secretaccesskey" | "secretkey" => Some(Self::Secret),
+            "sessiontoken" | "securitytoken" => Some(Self::Token),
+            _ => None,
+        }
+    }
+
+    fn shown(self) -> &'static str {
+        match self {
+            Self::Access => "access key",
+            Self::Secret => "secret key",
+            Self::Token => "session token",
+        }
+    }
+}
+
+type Profile<'a> = Vec<(Field, &'a str)>;
+
+impl Credentials {
+    /// Reads AWS's ini, CSV and JSON files, env files, `rclone.conf` and `KEY:SECRET`. Of several
+    /// profiles it takes `default`.
+    ///
+    /// # Errors
+    /// Names the cause, and quotes nothing from the file.
+    pub fn parse(file: &[u8]) -> Result<Self, String> {
+        let text = decoded(file)?;
+        let separators: &[char] =
+            if text.trim_start().starts_with('{') { &['{', '}', ','] } else { &['\n', '\r'] };
+        let lines = text.split(separators).map(str::trim);
+        let lines = Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])));
+        let mut profile = assignments(&lines)?;
+        if profile.is_empty() {
+            profile = table(&lines);
+        }
+        if let ([], [line]) = (&profile[..], &lines[..])
+            && let Some((access, secret)) = line.split_once(':')
+        {
+            profile = vec![(Field::Access, access.trim()), (Field::Secret, secret.trim())];
+        }
+        let needed = |field: Field| {
+            value(&profile, field)?.ok_or_else(|| {
+                format!(
+                    "the credentials file has no {}; write two lines, AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...",
+                    field.shown()
+                )
+            })
+        };
+        Ok(Self {
+            access_key: needed(Field::Access)?,
+            secret_key: needed(Field::Secret)?,
+            token: value(&profile, Field::Token)?,
+        })
+    }
+}
+
+/// PowerShell writes UTF-16, and Notepad a byte order mark.
+fn decoded(file: &[u8]) -> Result<String, String> {
+    if file.len() > FILE_BYTES_MAX {
+        return Err("the credentials file is larger than 64 KiB".into());
+    }
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&Vec::from_iter(file.as_chunks().0.iter().map(|pair| unit(*pair)))).ok()
+    };
+    let text = match file {
+        [0xff, 0xfe, ..] | [_, 0, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8(file.to_vec()).ok(),
+    };
+    let text = text.ok_or("the credentials file is not text in UTF-8 or UTF-16")?;
+    if text.contains("RCLONE_ENCRYPT_V") {
+        return Err(
+            "the credentials file is encrypted; save the output of `rclone config show REMOTE`".into()
+        );
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Lines such as `name = value`, which may be in sections.
+fn assignments<'a>(lines: &[&'a str]) -> Result<Profile<'a>, String> {
+    let (mut profiles, mut section) = (BTreeMap::<_, Profile<'_>>::new(), "");
+    for line in lines {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            section = name.trim();
+        } else if let Some((name, value)) = line.strip_prefix("$env:").unwrap_or(line).split_once(['=', ':'])
+            && let Some(field) = Field::named(name)
+        {
+            profiles.entry(section).or_default().push((field, unquoted(value)));
+        }
+    }
+    match profiles.remove("default") {
+        Some(profile) => Ok(profile),
+        None if profiles.len() > 1 => Err(format!(
+            "the credentials file has {} profiles with keys, and none is [default]; copy one to a file of its own",
+            profiles.len()
+        )),
+        None => Ok(profiles.into_values().next().unwrap_or_default()),
+    }
+}
+
+/// Removes quotes, and a comment after the value.
+fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    let quoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.split_once(*quote));
+    let commented = || [" #", "\t#", " ;"].iter().find_map(|mark| value.split_once(mark));
+    quoted.or_else(commented).map_or(value, |(value, _)| value.trim())
+}
+
+/// CSV with a header.
+fn table<'a>(lines: &[&'a str]) -> Profile<'a> {
+    let cells = |line: &'a str| {
+        let mut is_quoted = false;
+        line.split(move |c| {
+            is_quoted ^= c == '"';
+            c == ',' && !is_quoted
+        })
+    };
+    let Some((header, rows)) = lines.split_first() else { return Vec::new() };
+    let pairs = rows.iter().flat_map(|row| cells(header).zip(cells(row)));
+    pairs.filter_map(|(name, value)| Some((Field::named(name)?, unquoted(value)))).collect()
+}
+
+fn value(profile: &Profile<'_>, field: Field) -> Result<Option<String>, String> {
+    let mut values = profile.iter().filter(|it| it.0 == field && !it.1.is_empty()).map(|it| it.1);
+    let Some(value) = values.next() else { return Ok(None) };
+    let fault = if values.any(|other| other != value) {
+        "is given twice, with different values; keep one"
+    } else if value.starts_with("${") || value.starts_with("$(") {
+        "is a shell expression; write the value itself"
+    } else if value.len() > VALUE_BYTES_MAX || !value.bytes().all(|it| it.is_ascii_graphic() && it != b'"') {
+        "is too long, or has spaces, quotes or characters outside ASCII; copy it again"
+    } else {
+        return Ok(Some(value.to_owned()));
+    };
+    Err(format!("the {} in the credentials file {fault}", field.shown()))
+}

@@ -1,0 +1,17 @@
+//! Runs the suites of checks that are written in Python.
+
+use std::process::Command;
+use std::time::Duration;
+
+use crate::cli::{Running, clean_environment};
+use crate::{binary, machine, tools};
+
+/// Runs `tests/FOLDER/main.py` with the binary under test. All its checks must pass.
+pub fn run_suite(folder: &str, arguments: &[&str]) {
+    let (_machine, mut python) = (machine::lock_shared(), Command::new("/usr/bin/python3"));
+    clean_environment(&mut python);
+    python.envs(std::env::var_os(tools::WEED).map(|program| (tools::WEED, program)));
+    python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));
+    python.arg(binary::longshore()).args(arguments);
+    Running::start(python).wait(Duration::from_mins(10)).ok();
+}
