@@ -120,7 +120,7 @@ def slow_disk(hosts: Hosts, number: int) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def full_disk(hosts: Hosts, number: int) -> Iterator[None]:
+def full_disk(hosts: Hosts, number: int, spare_bytes: int = 0) -> Iterator[None]:
     """A node that ends meanwhile is started again afterwards, as systemd would go on trying."""
     with own_disk(hosts, number) as disk, open(os.open(".", os.O_TMPFILE | os.O_WRONLY, dir_fd=disk), "wb") as filler:
         size, step = 0, 1 << 30
@@ -130,6 +130,9 @@ def full_disk(hosts: Hosts, number: int) -> Iterator[None]:
                 size += step
             except OSError:
                 step //= 4
+        if spare_bytes:
+            filler.truncate(size - spare_bytes)
+            os.fsync(filler)
         yield
     if hosts.nodes[number].poll() is not None:
         hosts.start_node(number, "run")

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -163,14 +163,16 @@ class Hosts(Fleet):
 
 
 @contextlib.contextmanager
-def running_hosts(longshore: str, count: int = len(NUMBERS), disk_gib: int = 0, kind: type[Hosts] = Hosts) -> Iterator[Hosts]:
+def running_hosts(
+    longshore: str, count: int = len(NUMBERS), disk_gib: int = 0, kind: type[Hosts] = Hosts, engines: Sequence[str] = ()
+) -> Iterator[Hosts]:
     """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data."""
     # A short name: the path of a unix socket has at most 107 bytes.
     folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir="/tmp"))
     script: list[str | Path] = [SCRIPTS / "docker-hosts", "--dir", folder / "h"]
     try:
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
-        options += ["--disk-gib", str(disk_gib)]
+        options += ["--disk-gib", str(disk_gib), "--engines", ",".join(engines)]
         hosts = kind(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
         try:
             for number in hosts.numbers if disk_gib else ():

@@ -144,8 +144,8 @@ install_redis_clients() {
 REDIS_PY=8.2.1
 IOREDIS=6.2.0
 
-# install_from_conda FOLDER PROGRAM [ARGUMENT]: installs the package of that name from conda-forge, in this folder of the cache.
-# The program must then run with that argument, or with `version`.
+# install_from_conda FOLDER PACKAGE [ARGUMENT [PROGRAM]]: installs a package from conda-forge, in this folder of the cache. The
+# program, by default named as the package, must then run with that argument, or with `version`.
 install_from_conda() {
     local folder
     folder="$(cache_directory)/$1"
@@ -156,7 +156,7 @@ install_from_conda() {
         say "    installing $missing"
         rm -rf "$folder"
         micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge "$2" >&2 || return 1
-        "$folder/bin/$2" "${3:-version}" >/dev/null || return 1
+        "$folder/bin/${4:-$2}" "${3:-version}" >/dev/null || return 1
         touch "$folder/complete"
     fi
     missing=''
@@ -167,6 +167,13 @@ install_compose() {
     install_from_conda compose docker-compose || return 1
     LONGSHORE_TEST_COMPOSE="$(cache_directory)/compose/bin/docker-compose"
     export LONGSHORE_TEST_COMPOSE
+}
+
+# Installs SeaweedFS, the S3 server of object_store.py. Sets LONGSHORE_TEST_WEED to the program.
+install_seaweedfs() {
+    install_missing python3=python3 setpriv=util-linux && install_from_conda seaweedfs seaweedfs version weed || return 1
+    LONGSHORE_TEST_WEED="$(cache_directory)/seaweedfs/bin/weed"
+    export LONGSHORE_TEST_WEED
 }
 
 # Installs what tests/ingress needs.

@@ -27,6 +27,13 @@ install_test_tools() {
         without+=(compose)
         skip "comparisons with Docker Compose; they need $missing"
     fi
+    if install_missing mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs; then good "XFS, btrfs"; else skip "tests of clones; they need $missing"; fi
+    if install_seaweedfs; then
+        good "SeaweedFS, as an S3 server"
+    else
+        without+=(object-store)
+        skip "tests with an S3 server; they need $missing"
+    fi
     # Tests make the other images that they need.
     if install_missing curl=curl && scripts/app-images build nginx postgres; then
         good "images from Debian's packages"

@@ -6,7 +6,7 @@ import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from stage import eventually
+from checks import eventually
 
 EXTERNAL_KEY = "b25seS1mb3ItdGhlc2UtdGVzdHMtb25seS1mb3ItdGhlc2UtdGVzdHM"
 

@@ -4,9 +4,10 @@ import os
 import time
 
 from authority import Authority
-from stage import HERE, ask, eventually, in_time, says
+from stage import HERE, ask, in_time
 
 from applications import copy_example
+from checks import eventually, says
 from hosts import SCRIPTS
 
 NAME = "blog.example.com"

@@ -3,7 +3,9 @@
 import time
 
 from authority import EXTERNAL_KEY, Authority
-from stage import ask, eventually, in_time, same, says
+from stage import ask, in_time
+
+from checks import eventually, same, says
 
 NAME = "shop.example.com"
 

@@ -4,8 +4,9 @@ import socket
 import ssl
 
 from authority import Authority
-from stage import ask, eventually, same, says
+from stage import ask
 
+from checks import eventually, same, says
 from hosts import SCRIPTS
 
 NAME = "shop.example.com"

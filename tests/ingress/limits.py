@@ -5,8 +5,9 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from stage import ask, eventually, in_time, same, says
+from stage import ask, in_time
 
+from checks import eventually, same, says
 from hosts import seconds
 
 NAME = "shop.test"

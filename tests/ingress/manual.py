@@ -3,8 +3,9 @@
 import re
 
 from authority import Authority
-from stage import HERE, same, says
+from stage import HERE
 
+from checks import same, says
 from hosts import SCRIPTS
 
 NAME = "shop.example.com"

@@ -3,7 +3,8 @@
 import time
 
 from authority import Authority
-from stage import eventually, same
+
+from checks import eventually, same
 
 NAMES = [f"site-{number}.example.com" for number in range(20)]
 SHORT_LIFETIME_S = 60

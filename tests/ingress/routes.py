@@ -7,7 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import h2.connection
 import h2.events
-from stage import ask, echoes, eventually, in_time, same, says
+from stage import ask, echoes, in_time
+
+from checks import eventually, same, says
 
 SHOP = "https://shop.test"
 FORGED = ["-H", "X-Forwarded-For: 192.0.2.1", "-H", "X_Real_IP: 192.0.2.1", "-H", "Forwarded: for=192.0.2.1"]

@@ -1,39 +1,19 @@
 """Hosts with the application of app.py, and clients that reach it by name."""
 
-import contextlib
 import http.client
 import json
 import os
 import shutil
 import socket
 import ssl
-import time
 from pathlib import Path
 
 import websocket
 
+from checks import eventually, same
 from hosts import SCRIPTS, Hosts
 
 HERE = Path(__file__).parent
-
-
-def eventually(check, limit_s=90):
-    """Returns the first result of `check` that is true."""
-    deadline = time.monotonic() + limit_s
-    while True:
-        with contextlib.suppress(*([OSError] if time.monotonic() < deadline else [])):
-            if found := check():
-                return found
-        assert time.monotonic() < deadline, f"not within {limit_s} s"
-        time.sleep(0.1)
-
-
-def same(found, expected):
-    assert found == expected, f"{found!r:.600} is not {expected!r:.600}"
-
-
-def says(text, *parts):
-    assert all(part in text for part in parts), f"{parts} are not all in:\n{text}"
 
 
 def in_time(took_s, target_s):

@@ -8,7 +8,9 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from stage import ask, eventually, same, says
+from stage import ask
+
+from checks import eventually, same, says
 
 NAME = "shop.test"
 CANARY = {"steps": [5, 25], "each": "20s", "max_errors": "2%"}
