@@ -35,7 +35,7 @@ make_bridge() {
 
 # make_network HOST: creates the network namespace of a host, with its address.
 make_network() {
-    local name
+    local name server
     name="$(network_of "$1")"
     ! ip netns pids "$name" >/dev/null 2>&1 || return 0
     # The link of a deleted namespace stays for as long as a socket in it does.
@@ -48,6 +48,10 @@ make_network() {
     ip -n "$name" address add "$(network_address "$1")/24" dev eth0
     ip -n "$name" link set eth0 up
     ip -n "$name" route add default via "$(network_gateway)"
+    # No public name may resolve. BuildKit asks Docker Hub even for a local base image, and would wait for each query to time out.
+    awk '$1 == "nameserver" && $2 ~ /^[0-9.]+$/ && $2 !~ /^127\./ { print $2 }' /etc/resolv.conf | while read -r server; do
+        ip -n "$name" route replace unreachable "$server"
+    done
 }
 
 # Removes what make_bridge and make_network have created, if anything.
