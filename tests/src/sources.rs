@@ -131,6 +131,7 @@ const IMPURE_STD: &[&str] = &["fs", "thread", "process", "env", "io"];
 /// The workspace's packages, lowest layer first, each with the packages that it may depend on.
 /// Names omit `longshore-`.
 pub const LAYERS: &[(&str, &[&str])] = &[
+    ("base2histogram", &[]),
     ("mutant", &[]),
     ("storage", &["mutant"]),
     ("volumes", &[]),
@@ -173,7 +174,7 @@ pub const LINES_MAX: usize = 600;
 
 /// Checks the dependencies between packages, given as (package, its normal dependencies).
 pub fn dependency_violations(packages: &[(String, Vec<String>)]) -> Vec<String> {
-    let layer = |name: &str| LAYERS.iter().find(|(known, _)| name.strip_prefix("longshore-") == Some(known));
+    let layer = |name: &str| LAYERS.iter().find(|(known, _)| name.trim_start_matches("longshore-") == *known);
     let mut violations = Vec::new();
     for (package, dependencies) in packages {
         let Some((_, allowed)) = layer(package) else {
