@@ -108,6 +108,13 @@ def check_pushed_name_hides_the_registry_until_it_is_removed(hosts):
     same(hosts.versions("shop"), {3: "published"})
 
 
+def check_build_starts_from_the_pushed_image_and_asks_no_registry(hosts):
+    hosts.push(hosts.image(name := hosts.publish("own:1", "published").name, "pushed"))
+    build = hosts.build("derived", name, "busybox grep pushed /version")
+    hosts.up("derived", {"web": service(build=build)}, f"--on p{CONTAINERD}")
+    same(hosts.served("/v2/own/").total(), 0)
+
+
 def check_laptop_builds_for_the_hosts(hosts):
     hosts.load(hosts.laptop, base := hosts.image("only-on-the-laptop:1", "base"))
     file = hosts.compose_file("local", {"web": service(build=hosts.build("local", base.name))})

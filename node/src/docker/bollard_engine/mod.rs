@@ -212,12 +212,15 @@ fn confinement_of(info: &SystemInfo) -> super::Confinement {
     super::Confinement::of(options, info.docker_root_dir.as_deref().unwrap_or_default())
 }
 
+fn has_containerd_store(info: &SystemInfo) -> bool {
+    info.driver_status.iter().flatten().flatten().any(|word| word == "io.containerd.snapshotter.v1")
+}
+
 /// Whether the engine keeps images in a containerd that it did not start itself. One that it
 /// started has its files and its socket under the engine's own directories.
 fn uses_external_containerd(info: &SystemInfo) -> bool {
-    const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
     let address = info.containerd.as_ref().and_then(|containerd| containerd.address.as_deref());
-    info.driver_status.iter().flatten().flatten().any(|word| word == SNAPSHOTTER)
+    has_containerd_store(info)
         && !address.is_some_and(|address| address.ends_with("/docker/containerd/containerd.sock"))
 }
 

@@ -177,16 +177,21 @@ async fn dropped_build_is_cancelled(engine: &dyn ContainerEngine, fixture: &Buil
     assert_eq!(engine.inspect_image(&order.tags[0]).await.expect("inspect"), None);
 }
 
-/// Tests features that only BuildKit has: cache mounts and secrets.
+/// Tests features that only BuildKit has: cache mounts, secrets, and several extra hosts.
 pub async fn buildkit_conforms(engine: &dyn ContainerEngine, base: &ImageReference) {
+    // BuildKit in Engine 20.10 takes only addresses.
+    let is_old = engine.info().await.expect("the engine answers").version.starts_with("20.");
+    let outer = if is_old { "192.0.2.2" } else { "host-gateway" };
     let secret = Secret { id: "pw".to_owned(), value: Zeroizing::new(b"s3cret".to_vec()) };
     let reads = "RUN --mount=type=secret,id=pw,required test $(cat /run/secrets/pw) = s3cret";
     let caches = "RUN --mount=type=cache,target=/cache ls /cache && echo kept > /cache/file";
-    let text = format!("FROM {base}\n{reads}\n{caches}\n{caches}2\n");
+    let resolves = "busybox grep ^192.0.2.1.fixed /etc/hosts && busybox grep ^[0-9].*outer /etc/hosts";
+    let text = format!("FROM {base}\n{reads}\n{caches}\n{caches}2 && {resolves}\n");
     let order = BuildOrder {
         tags: vec![parse("built/kit:1")],
         dockerfile: "Dockerfile".to_owned(),
         secrets: vec![secret],
+        hosts: vec!["fixed:192.0.2.1".to_owned(), format!("outer:{outer}")],
         ..BuildOrder::default()
     };
     let context = || streamed(context_of(&[("Dockerfile", &text)]));

@@ -2,9 +2,10 @@
 //!
 //! The context is the body of the request. The engine asks for credentials and secrets over a
 //! [session], which is a second connection. This module implements that itself, since bollard's
-//! sessions do not support secrets.
+//! sessions do not support secrets. The containerd store needs another request: see [solve].
 
 mod session;
+mod solve;
 mod trace;
 mod tunnel;
 
@@ -20,6 +21,7 @@ use longshore_core::Runtime;
 use longshore_model::image::ImageReference;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use solve::Solve;
 use trace::BuildKitTracker;
 
 use super::super::builds::{BuildOrder, ContextSource};
@@ -94,7 +96,13 @@ impl BollardEngine {
         };
 
         let connection = self.connect().await?;
+        let info = self.query(connection.docker.info()).await?;
+        let needs_solve = info.is_some_and(|info| super::has_containerd_store(&info));
         let building = async {
+            if needs_solve {
+                return Box::pin(self.solve(connection, Solve { order, session: &id, on_progress, trace }))
+                    .await;
+            }
             let reply =
                 connection.post_tar(&format!("/build?{}", build_parameters(order, &id)), context()).await?;
             self.follow(&connection, reply, on_progress, trace).await
@@ -102,8 +110,10 @@ impl BollardEngine {
         // The session may end before the build; the build decides when this function returns.
         let answering = async {
             match session {
-                Some(UpgradedConnection { stream, driver: _open }) => session::serve(stream, order).await,
-                None => self.serve_over_grpc(&headers, order).await,
+                Some(UpgradedConnection { stream, driver: _open }) => {
+                    session::serve(stream, order, context).await
+                }
+                None => self.serve_over_grpc(&headers, order, context).await,
             }
             future::pending::<()>().await;
         };
@@ -122,10 +132,15 @@ impl BollardEngine {
         }
     }
 
-    async fn serve_over_grpc(&self, headers: &[(&'static str, &str)], order: &BuildOrder) {
+    async fn serve_over_grpc(
+        &self,
+        headers: &[(&'static str, &str)],
+        order: &BuildOrder,
+        context: &ContextSource,
+    ) {
         let (ours, theirs) = tokio::io::duplex(tunnel::BUFFER_BYTES);
         let carried = tunnel::carry(&self.socket, headers, theirs);
-        if let ((), Err(error)) = future::join(session::serve(ours, order), carried).await {
+        if let ((), Err(error)) = future::join(session::serve(ours, order, context), carried).await {
             tracing::warn!(%error, "the engine takes no session of a build");
         }
     }

@@ -1,4 +1,4 @@
-//! Provides registry credentials and secrets to BuildKit during a build. They are requested over a
+//! Provides registry credentials, secrets and the context to BuildKit. They are requested over a
 //! separate connection, on which the engine is the gRPC client.
 
 use std::fmt;
@@ -11,30 +11,42 @@ use bollard_buildkit_proto::moby::buildkit::secrets::v1::secrets_server::{Secret
 use bollard_buildkit_proto::moby::buildkit::secrets::v1::{GetSecretRequest, GetSecretResponse};
 use bollard_buildkit_proto::moby::filesync::v1::auth_server::{Auth, AuthServer};
 use bollard_buildkit_proto::moby::filesync::v1::*;
-use futures_util::stream::Pending;
+use bollard_buildkit_proto::moby::upload::v1::BytesMessage as Chunk;
+use bollard_buildkit_proto::moby::upload::v1::upload_server::{Upload, UploadServer};
+use futures_util::TryStreamExt;
+use futures_util::stream::{BoxStream, Pending};
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::service::Routes;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
-use super::super::super::{BuildOrder, Credentials, Secret};
+use super::super::super::{BuildOrder, ContextSource, Credentials, Secret};
 
 /// The supported gRPC methods. The engine needs this list before the session starts.
-pub(super) const METHODS: [&str; 2] =
-    ["/moby.filesync.v1.Auth/Credentials", "/moby.buildkit.secrets.v1.Secrets/GetSecret"];
+pub(super) const METHODS: [&str; 3] = [
+    "/moby.filesync.v1.Auth/Credentials",
+    "/moby.buildkit.secrets.v1.Secrets/GetSecret",
+    "/moby.upload.v1.Upload/Pull",
+];
 /// The registry host of `docker.io`.
 const HUB: &str = "registry-1.docker.io";
 
 /// Serves the session until the engine closes the connection.
-pub(super) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, order: &BuildOrder) {
+pub(super) async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    order: &BuildOrder,
+    context: &ContextSource,
+) {
     let provider = SessionServices {
         credentials: order.credentials.clone().into(),
         secrets: order.secrets.clone().into(),
+        context: Arc::clone(context),
     };
     let routes = Routes::new(HealthServer::new(provider.clone()))
         .add_service(AuthServer::new(provider.clone()))
+        .add_service(UploadServer::new(provider.clone()))
         .add_service(SecretsServer::new(provider));
     let service = TowerToHyperService::new(routes);
     let served = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
@@ -47,6 +59,7 @@ pub(super) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, order: &B
 struct SessionServices {
     credentials: Arc<[Credentials]>,
     secrets: Arc<[Secret]>,
+    context: ContextSource,
 }
 
 impl fmt::Debug for SessionServices {
@@ -109,6 +122,16 @@ impl Secrets for SessionServices {
             Some(secret) => Ok(Response::new(GetSecretResponse { data: secret.value.to_vec() })),
             None => Err(Status::not_found(format!("the build has no secret {id}"))),
         }
+    }
+}
+
+#[tonic::async_trait]
+impl Upload for SessionServices {
+    type PullStream = BoxStream<'static, Result<Chunk, Status>>;
+
+    async fn pull(&self, _: Request<Streaming<Chunk>>) -> Result<Response<Self::PullStream>, Status> {
+        let chunks = (self.context)().map_ok(|bytes| Chunk { data: bytes.into() });
+        Ok(Response::new(Box::pin(chunks.map_err(|error| Status::unavailable(error.to_string())))))
     }
 }
 

@@ -88,7 +88,7 @@ impl BuildKitTracker {
         }
     }
 
-    fn observe(&mut self, message: StatusResponse) -> Option<PullProgress> {
+    pub(super) fn observe(&mut self, message: StatusResponse) -> Option<PullProgress> {
         for vertex in message.vertexes {
             self.observe_vertex(vertex);
         }

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::UnixStream;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service};
@@ -23,7 +23,11 @@ use tonic::metadata::MetadataKey;
 /// Most bytes of one message, and of those that wait in each direction.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 
-struct Sender(http2::SendRequest<Body>);
+/// A client of BuildKit's API.
+pub(super) type Control = ControlClient<Sender>;
+
+#[derive(Clone)]
+pub(super) struct Sender(http2::SendRequest<Body>);
 
 impl Service<Request<Body>> for Sender {
     type Response = Response<Incoming>;
@@ -39,14 +43,21 @@ impl Service<Request<Body>> for Sender {
     }
 }
 
+/// The client works while the returned future is polled.
+pub(super) async fn control(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> hyper::Result<(Control, BoxFuture<(), hyper::Error>)> {
+    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    Ok((ControlClient::with_origin(Sender(sender), Uri::from_static("http://docker")), Box::pin(connection)))
+}
+
 /// Connects `session` to the engine until either side ends. `headers`: those of `POST /session`.
 pub(super) async fn carry(
     socket: &Path,
     headers: &[(&'static str, &str)],
     session: DuplexStream,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let stream = TokioIo::new(UnixStream::connect(socket).await?);
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
+    let (mut client, connection) = control(UnixStream::connect(socket).await?).await?;
     let (reader, mut writer) = tokio::io::split(session);
     let mut request = tonic::Request::new(stream::unfold(reader, |mut reader| async move {
         let mut data = Vec::with_capacity(BUFFER_BYTES);
@@ -57,7 +68,6 @@ pub(super) async fn carry(
         request.metadata_mut().append(MetadataKey::from_bytes(name.as_bytes())?, value.parse()?);
     }
     let call = async {
-        let mut client = ControlClient::with_origin(Sender(sender), Uri::from_static("http://docker"));
         let mut messages = client.session(request).await?.into_inner();
         while let Some(message) = messages.message().await? {
             writer.write_all(&message.data).await?;
