@@ -224,8 +224,13 @@ def file(options: Options) -> None:
 
 
 def suites(options: Options) -> None:
-    """the manual's commands for three databases under load; rebuilds on one host and on two"""
-    for suite in (("databases", "modern"), ("rebuild", "classic"), ("rebuild", "modern,system")):
+    """the manual's commands for three databases under load; rebuilds on one host and on two; broken standbys"""
+    for suite in (
+        ("databases", "modern"),
+        ("rebuild", "classic"),
+        ("rebuild", "modern,system"),
+        ("standby", ",".join(EACH_ENGINE)),
+    ):
         ended = subprocess.run([sys.executable, "-B", SCRIPTS.parent / "tests/offsite/main.py", options.longshore, *suite])
         require(ended.returncode == 0, f"the suite {' on '.join(suite)} has failed")
 

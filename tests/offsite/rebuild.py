@@ -59,6 +59,8 @@ def check_status_leads_to_a_proved_copy(hosts):
     hosts.key = hosts.add_target("vault", "--lock 30d")
     says(hosts.key.read_text(), "Recovery key: LSRK-", "lifecycle rule", "no TLS", "longshore project set shop --points")
     says(hosts.key.read_text(), hosts.type("target key").strip())
+    says(hosts.type("target ls"), "longshore target copy shop")
+    says(hosts.type("target copy shop", code=1), "longshore point create shop")
     hosts.type("project set shop --points every=1h,keep=24h --standby warm")
     eventually(lambda: hosts.copy_of("shop").get("proved_ago_ms") and hosts.copy_of("gone").get("proved_ago_ms"), 180)
     says(hosts.type("status"), "outside the fleet: 2 projects", "a restore of each was proved")

@@ -112,7 +112,8 @@ pub(super) fn targets(all: &[TargetView], colour: bool) -> String {
         ];
         let facts =
             facts.into_iter().chain([bytes(it.bytes), it.proved_ago_ms.map_or("never".to_owned(), ago)]);
-        facts.map(Text::from).chain([note(it).unwrap_or(or_none(None))]).collect()
+        let hint = it.point.is_none().then(|| format!("run `longshore target copy {}`", it.session));
+        facts.map(Text::from).chain([note(it).unwrap_or(or_none(hint))]).collect()
     };
     let first = output::table(
         &["TARGET", "URL", "LOCK", "SNAPSHOT", "ERROR"],
