@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::operations::BuildContext;
-use longshore_raft::transport::{Lane, TransportRef};
+use longshore_raft::transport::{Lane, TransportError, TransportRef};
 use longshore_storage::{BlobDigest, BlobError, BlobInfo, BlobReader};
 
 use super::calls::{BuildCall, BuildReply, CHUNK_BYTES};
@@ -59,6 +59,20 @@ pub(crate) enum ContextAvailability {
     Missing,
     /// The node did not answer, for this reason.
     Silent(String),
+}
+
+impl ContextAvailability {
+    fn of(context: BlobInfo, reply: Result<BuildReply, String>) -> Self {
+        match reply {
+            Ok(BuildReply::Has { bytes }) if bytes == context.bytes => Self::Has,
+            Ok(BuildReply::Failed(why)) | Err(why) => Self::Silent(why),
+            Ok(_) => Self::Missing,
+        }
+    }
+}
+
+fn decoded(sent: Result<bytes::Bytes, TransportError>) -> Result<BuildReply, String> {
+    sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
 }
 
 /// Why fetching a context from a node failed.
@@ -148,11 +162,14 @@ impl ContextFetcher<'_> {
 
     pub(crate) async fn query(&self, context: BlobInfo, node: NodeId) -> ContextAvailability {
         let call = BuildCall::Has { digest: context.digest.0 };
-        match self.call(node, Lane::Control, call, REPLY_TIMEOUT).await {
-            Ok(BuildReply::Has { bytes }) if bytes == context.bytes => ContextAvailability::Has,
-            Ok(BuildReply::Failed(why)) | Err(why) => ContextAvailability::Silent(why),
-            Ok(_) => ContextAvailability::Missing,
-        }
+        ContextAvailability::of(context, self.call(node, Lane::Control, call, REPLY_TIMEOUT).await)
+    }
+
+    /// Sends a lost query again, for a node that may have the only copy.
+    pub(crate) async fn query_holder(&self, context: BlobInfo, node: NodeId) -> ContextAvailability {
+        let call = (self.encode)(BuildCall::Has { digest: context.digest.0 });
+        let sent = wire::send_until_answered(self.transport, node, Lane::Control, call, REPLY_TIMEOUT).await;
+        ContextAvailability::of(context, decoded(sent))
     }
 
     pub(crate) async fn fetch(&self, context: BlobInfo, from: NodeId) -> Result<BlobReader, FetchError> {
@@ -221,8 +238,7 @@ impl ContextFetcher<'_> {
         call: BuildCall,
         timeout: Duration,
     ) -> Result<BuildReply, String> {
-        let sent = self.transport.request(node, lane, (self.encode)(call), timeout).await;
-        sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
+        decoded(self.transport.request(node, lane, (self.encode)(call), timeout).await)
     }
 }
 

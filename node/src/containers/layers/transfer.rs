@@ -130,6 +130,7 @@ impl Layers {
                 encode: |call| wire::encode(&Call::Blob(call)),
             };
             let availability = match self.responds(node) {
+                true if supply.holders.contains(&node) => fetcher.query_holder(info, node).await,
                 true => fetcher.query(info, node).await,
                 false => ContextAvailability::Silent("it is down".to_owned()),
             };
