@@ -29,6 +29,9 @@ pub struct Points {
     at_rest: BTreeSet<(String, AppState)>,
     running: BTreeMap<u64, (HostId, String)>,
     unfenced: BTreeSet<String>,
+    declared_off: BTreeSet<(HostId, String)>,
+    /// The node of each host, and the nodes that it does not hear.
+    peers: BTreeMap<HostId, (u64, BTreeSet<u64>)>,
     abandoned: BTreeSet<String>,
     /// By session: the state of its last export, which is that of its newest point in a target.
     exported: BTreeMap<String, AppState>,
@@ -47,7 +50,16 @@ impl Points {
         self.at_rest.insert((container.to_owned(), state));
     }
 
+    fn hears_no_other(&self, host: HostId) -> bool {
+        let Some((own, silent)) = self.peers.get(&host) else { return false };
+        self.peers.values().all(|(node, _)| node == own || silent.contains(node))
+    }
+
     fn started(&mut self, start: u64, host: HostId, name: &str) -> Result<(), String> {
+        // The limit of `--confirmed-off` in docs/guarantees.md: the host has not stayed off.
+        if self.declared_off.remove(&(host, name.to_owned())) && self.hears_no_other(host) {
+            self.unfenced.insert(name.to_owned());
+        }
         let other = self.running.values().find(|(_, other)| other == name && !self.unfenced.contains(name));
         if let Some((other, _)) = other {
             return Err(format!("{name} started on host {host} while it ran on host {other}"));
@@ -101,6 +113,9 @@ impl Points {
             }
             PointEvent::Paused { host, container } => self.rest(*host, container),
             PointEvent::Unfenced { session } => _ = self.unfenced.insert(session.clone()),
+            PointEvent::DeclaredOff { session, host } => {
+                _ = self.declared_off.insert((*host, session.clone()))
+            }
             PointEvent::Abandoned { session } => _ = self.abandoned.insert(session.clone()),
             PointEvent::Held { point, node, has_all: false } => {
                 return Err(format!("{node} is listed as a holder of {point}, but lacks a pack"));
@@ -132,6 +147,10 @@ impl Checker for Points {
         match &observation.seen {
             Seen::ContainerStarted { host, start, name, .. } => {
                 self.started(*start, *host, name).map_err(is_unsafe)
+            }
+            Seen::Peers { host, node, silent } => {
+                self.peers.insert(*host, (*node, silent.clone()));
+                Ok(())
             }
             Seen::ContainerEnded { start, .. } => {
                 self.running.remove(start).into_iter().for_each(|(host, name)| self.rest(host, &name));

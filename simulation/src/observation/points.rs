@@ -34,6 +34,11 @@ pub enum PointEvent {
         host: HostId,
         container: String,
     },
+    /// The operator has said that this session's host is off, and it was.
+    DeclaredOff {
+        session: String,
+        host: HostId,
+    },
     /// The operator has said that this session's host is off, but it was turned on too early.
     Unfenced {
         session: String,

@@ -167,6 +167,10 @@ impl Operator {
             matches!(&begun, Err(ClientError::Api { error, .. }) if error.code != ErrorCode::OutcomeUnknown);
         if !is_refused && (begun.is_err() || self.world.without_power(home) != before) {
             self.world.recorder.see(Seen::Points(PointEvent::Unfenced { session: RESTORED.to_owned() }));
+        } else if let Some((host, _)) = before.filter(|_| !is_refused) {
+            self.world
+                .recorder
+                .see(Seen::Points(PointEvent::DeclaredOff { session: RESTORED.to_owned(), host }));
         }
         begun.map(drop)
     }
