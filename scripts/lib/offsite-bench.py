@@ -250,6 +250,8 @@ def upgrade(options: Options) -> None:
         eventually(lambda: "those of 0.20.0" not in hosts.attempt_on(1, "status").stdout)
         key = hosts.add_target("vault")
         eventually(lambda: hosts.copy_of("shop").get("proved_ago_ms"))
+        # The drill's container goes after its result is recorded.
+        eventually(lambda: sum(len(hosts.ask_engine(it, "/containers/json?all=1")) for it in hosts.numbers) == 1)
         same(hosts.containers(), before)
         hosts.lose_everything()
         same(hosts.rebuild(f"{hosts.place('vault')} --key-file {key} --confirmed-off").returncode, 0)
