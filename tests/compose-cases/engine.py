@@ -1,5 +1,6 @@
 """What a project looks like on a Docker Engine, without the values that vary from run to run."""
 
+import contextlib
 import http.client
 import json
 import re
@@ -40,6 +41,10 @@ ID = re.compile(r"\b[0-9a-f]{64}\b")
 ANONYMOUS = re.compile(r"[0-9a-f]{64}|.+_.+_.+-[0-9a-f]{6}")
 
 
+class NotFoundError(LookupError):
+    """The engine has answered with status 404."""
+
+
 class Engine:
     def __init__(self, path: str) -> None:
         self.path = path
@@ -54,7 +59,8 @@ class Engine:
             response = connection.getresponse()
             answer = response.read()
         if response.status >= 400:
-            raise LookupError(f"{method} {path}: {answer.decode().strip()}")
+            kind = NotFoundError if response.status == http.client.NOT_FOUND else LookupError
+            raise kind(f"{method} {path}: {answer.decode().strip()}")
         return answer
 
     def json(self, method: str, path: str, body: Json = None) -> Json:
@@ -74,7 +80,9 @@ class Engine:
                 continue
             service = entry["Labels"][f"{COMPOSE}service"]
             number = 1 + sum(name.rpartition(".")[0] == service for name in found)
-            found[f"{service}.{number}"] = self.json("GET", f"/containers/{entry['Id']}/json")
+            # A container whose hook has failed may be removed after the listing.
+            with contextlib.suppress(NotFoundError):
+                found[f"{service}.{number}"] = self.json("GET", f"/containers/{entry['Id']}/json")
         return found
 
     def defaults(self, image: str) -> Json:
