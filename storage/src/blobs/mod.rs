@@ -346,11 +346,16 @@ impl BlobReader {
 
     /// Reads up to `most` bytes at `offset`; fewer only at the end.
     pub fn piece(&self, offset: u64, most: usize) -> BlobResult<Bytes> {
+        Ok(self.piece_after(0, offset, most)?.into())
+    }
+
+    /// The same after `gap` zeros, which leave room for a header.
+    pub fn piece_after(&self, gap: usize, offset: u64, most: usize) -> BlobResult<Vec<u8>> {
         let left = self.bytes.saturating_sub(offset).min(most as u64);
-        let mut piece = vec![0; left as usize];
-        let read = self.file.read_at(&mut piece, offset);
+        let mut piece = vec![0; gap + left as usize];
+        let read = self.file.read_at(&mut piece[gap..], offset);
         let read = read.map_err(|error| BlobError::io(format!("reading blob {}", self.digest), error))?;
-        piece.truncate(read);
-        Ok(piece.into())
+        piece.truncate(gap + read);
+        Ok(piece)
     }
 }

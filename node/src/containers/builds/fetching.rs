@@ -14,7 +14,7 @@ use longshore_model::operations::BuildContext;
 use longshore_raft::transport::{Lane, TransportError, TransportRef};
 use longshore_storage::{BlobDigest, BlobError, BlobInfo, BlobReader};
 
-use super::calls::{BuildCall, BuildReply, CHUNK_BYTES};
+use super::calls::{BuildCall, BuildReply, CHUNK_BYTES, decode_piece};
 use super::contexts::{ContextError, Contexts};
 use crate::docker::{EngineError, OnProgress, PullProgress};
 use crate::wire;
@@ -162,7 +162,7 @@ impl ContextFetcher<'_> {
 
     pub(crate) async fn query(&self, context: BlobInfo, node: NodeId) -> ContextAvailability {
         let call = BuildCall::Has { digest: context.digest.0 };
-        ContextAvailability::of(context, self.call(node, Lane::Control, call, REPLY_TIMEOUT).await)
+        ContextAvailability::of(context, self.call(node, call, REPLY_TIMEOUT).await)
     }
 
     /// Sends a lost query again, for a node that may have the only copy.
@@ -186,8 +186,8 @@ impl ContextFetcher<'_> {
                 is_complete = false;
                 break;
             };
-            upload.push(&chunk).await.map_err(FetchError::Here)?;
             current_bytes += chunk.len() as u64;
+            upload.write(chunk).await.map_err(FetchError::Here)?;
             let total_bytes = context.bytes;
             (self.on_progress)(PullProgress { current_bytes, total_bytes, ..PullProgress::default() });
         }
@@ -199,7 +199,7 @@ impl ContextFetcher<'_> {
             return read.ok_or(FetchError::Here(lost.into()));
         }
         let call = BuildCall::Doubt { digest: context.digest.0 };
-        let checked = self.call(from, Lane::Control, call, CHUNK_TIMEOUT).await;
+        let checked = self.call(from, call, CHUNK_TIMEOUT).await;
         tracing::warn!(%digest, %from, ?checked, "received a damaged blob");
         Err(FetchError::Damaged)
     }
@@ -210,13 +210,16 @@ impl ContextFetcher<'_> {
         context: BlobInfo,
         from: NodeId,
         offset: u64,
-    ) -> Result<Option<Vec<u8>>, FetchError> {
+    ) -> Result<Option<bytes::Bytes>, FetchError> {
         let expected = (context.bytes - offset).min(u64::from(CHUNK_BYTES));
         let (mut attempts, mut pause) = (1, FIRST_RETRY_PAUSE);
         loop {
             let call = BuildCall::Piece { digest: context.digest.0, offset };
-            let why = match self.call(from, Lane::Bulk, call, CHUNK_TIMEOUT).await {
-                Ok(BuildReply::Piece(chunk)) => return Ok((chunk.len() as u64 == expected).then_some(chunk)),
+            let sent = self.transport.request(from, Lane::Bulk, (self.encode)(call), CHUNK_TIMEOUT).await;
+            if let Some(chunk) = sent.as_ref().ok().and_then(decode_piece) {
+                return Ok((chunk.len() as u64 == expected).then_some(chunk));
+            }
+            let why = match decoded(sent) {
                 Ok(BuildReply::Failed(why)) | Err(why) => why,
                 Ok(_) => {
                     return Err(FetchError::Broken("the node deleted it during the transfer".to_owned()));
@@ -231,14 +234,8 @@ impl ContextFetcher<'_> {
         }
     }
 
-    async fn call(
-        &self,
-        node: NodeId,
-        lane: Lane,
-        call: BuildCall,
-        timeout: Duration,
-    ) -> Result<BuildReply, String> {
-        decoded(self.transport.request(node, lane, (self.encode)(call), timeout).await)
+    async fn call(&self, node: NodeId, call: BuildCall, timeout: Duration) -> Result<BuildReply, String> {
+        decoded(self.transport.request(node, Lane::Control, (self.encode)(call), timeout).await)
     }
 }
 

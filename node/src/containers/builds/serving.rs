@@ -11,7 +11,7 @@ use longshore_raft::transport::Replier;
 use longshore_storage::{BlobDigest, BlobError, BlobReader};
 use tokio::sync::{Semaphore, oneshot};
 
-use super::calls::{BuildCall, BuildReply, CHUNK_BYTES};
+use super::calls::{BuildCall, BuildReply, CHUNK_BYTES, PIECE_HEADER_BYTES, encode_piece};
 use super::contexts::Contexts;
 use crate::wire;
 
@@ -96,12 +96,9 @@ impl Contexts {
 
     async fn chunk(self: &Arc<Self>, digest: BlobDigest, offset: u64) -> Result<Option<Bytes>, BlobError> {
         let turn = Arc::clone(&self.serving.chunks).acquire_owned().await;
-        // A chunk is freed on the thread that has read it: the allocator keeps pages of 4 MiB for
-        // each thread, and is slow to reuse what other threads have freed.
         let read = self.with_store(move |store, now| {
-            let reader = store.read(digest, now)?;
-            let chunk = reader.map(|reader| reader.piece(offset, CHUNK_BYTES as usize)).transpose()?;
-            Ok(chunk.map(|it| wire::encode_reply(&BuildReply::Piece(it.into()))))
+            let Some(reader) = store.read(digest, now)? else { return Ok(None) };
+            Ok(Some(encode_piece(reader.piece_after(PIECE_HEADER_BYTES, offset, CHUNK_BYTES as usize)?)))
         });
         let Some(reply) = read.await? else { return Ok(None) };
         let (_until_sent, sent) = oneshot::channel();

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use longshore_storage::{BlobDigest, BlobError, BlobInfo, BlobReservation, BlobWriter};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -39,37 +40,22 @@ impl Upload {
 
     pub(crate) async fn push(&mut self, chunk: &[u8]) -> Result<(), ContextError> {
         self.buffered.extend_from_slice(chunk);
-        if self.buffered.len() >= WRITE_BYTES { self.write().await } else { Ok(()) }
+        if self.buffered.len() >= WRITE_BYTES { self.write(Bytes::new()).await } else { Ok(()) }
     }
 
-    async fn write(&mut self) -> Result<(), ContextError> {
-        match self.try_write().await {
-            Err(error) if error.is_want_of_room() => {
+    /// Writes the buffered bytes, and then `chunk`, which it does not copy.
+    pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<(), ContextError> {
+        let buffered = Bytes::from(std::mem::take(&mut self.buffered));
+        for bytes in [buffered, chunk].into_iter().filter(|it| !it.is_empty()) {
+            let (mut writer, mut written) = append(self.take()?, bytes.clone()).await?;
+            if written.as_ref().is_err_and(BlobError::is_want_of_room) {
                 self.contexts.update_refs().await.map_err(|why| ContextError::Unsure { why })?;
-                Ok(self.try_write().await?)
+                (writer, written) = append(writer, bytes).await?;
             }
-            written => Ok(written?),
+            written?;
+            self.writer = Some(writer);
         }
-    }
-
-    /// Writes the buffered bytes. Keeps them if there is no space, so that the write can be
-    /// repeated.
-    async fn try_write(&mut self) -> Result<(), BlobError> {
-        let (mut writer, buffered) = (self.take()?, std::mem::take(&mut self.buffered));
-        let work = move || {
-            let written = writer.append(&buffered);
-            Ok((writer, buffered, written))
-        };
-        let (writer, buffered, written) = blocking(work).await?;
-        match &written {
-            Ok(()) => self.writer = Some(writer),
-            Err(error) if error.is_want_of_room() => {
-                self.writer = Some(writer);
-                self.buffered = buffered;
-            }
-            Err(_) => {}
-        }
-        written
+        Ok(())
     }
 
     fn take(&mut self) -> Result<BlobWriter, BlobError> {
@@ -83,8 +69,20 @@ impl Upload {
         mut self,
         expected: Option<BlobDigest>,
     ) -> Result<Option<BlobInfo>, ContextError> {
-        self.write().await?;
+        self.write(Bytes::new()).await?;
         let (writer, now) = (self.take()?, self.contexts.now());
         Ok(blocking(move || writer.finish(expected, now)).await?)
     }
+}
+
+/// Returns the writer, so that a write can be repeated when there is space.
+async fn append(
+    mut writer: BlobWriter,
+    bytes: Bytes,
+) -> Result<(BlobWriter, Result<(), BlobError>), BlobError> {
+    blocking(move || {
+        let written = writer.append(&bytes);
+        Ok((writer, written))
+    })
+    .await
 }

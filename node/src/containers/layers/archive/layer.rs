@@ -1,13 +1,14 @@
 //! Writes one layer to the blob store, and computes its `diff_id` on the way.
 //!
 //! A compressed layer stays byte for byte, and a plain one gets zstd. SHA-256 is the slowest step,
-//! so a chunk is hashed while it is compressed and written.
+//! so a chunk is hashed while it is compressed and written, and while the next one is read.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::FutureExt;
+use futures_util::future::try_join3;
 use longshore_core::Runtime;
 use longshore_model::layers::{Blob, Compression, Layer, Sha256};
 use ring::digest::{Context, SHA256};
@@ -83,13 +84,14 @@ impl ReceivedLayer {
         };
         let mut chunk = first;
         loop {
-            let (hashed, written) = Box::pin(join(hasher.update(chunk.clone()), writer.write(chunk))).await;
-            hasher = hashed?;
-            written?;
+            // The error of a bad chunk comes before that of the next read.
+            let steps = try_join3(hasher.update(chunk.clone()), writer.write(chunk), rest.chunk().map(Ok));
+            let (hashed, (), next) = Box::pin(steps).await?;
+            hasher = hashed;
             if !options.may_be_known {
                 writer.upload = Ok(writer.upload?);
             }
-            chunk = rest.chunk().await?;
+            chunk = next?;
             if chunk.is_empty() {
                 break;
             }
@@ -137,7 +139,7 @@ impl LayerWriter {
             });
             self.hash = Some(hashing.await.map_err(broken)?);
         }
-        if let Err(error) = Box::pin(upload.push(&chunk)).await {
+        if let Err(error) = Box::pin(upload.write(chunk)).await {
             self.upload = Err(error);
         }
         Ok(())
