@@ -3,6 +3,7 @@
 use super::dice::Dice;
 use super::episodes::Episode;
 use super::expand::add_fair;
+use super::fair::check_fairness;
 use super::script::FaultSchedule;
 use super::{EngineShape, Fault, HostId, ImageLoad, Latency, Plan, UNUSED_RING};
 use crate::observation::images::COPIES;
@@ -28,6 +29,7 @@ pub(super) fn draw(plan: &mut Plan) {
         let (host, at_ms) = (dice.within(1..=hosts) as HostId, dice.within(0..=plan.fault_ms / 3));
         add_fair(vec![Episode::outage(dice, host, at_ms, OUTAGE_MS)], plan);
     }
+    let fair = plan.clone();
     let mut script = FaultSchedule { at_ms: 0, faults: std::mem::take(&mut plan.faults) };
     for _ in 0..dice.within(0..=3) {
         script.at_ms = dice.within(0..=plan.fault_ms);
@@ -41,4 +43,8 @@ pub(super) fn draw(plan: &mut Plan) {
         script.add(Fault::RegistryUp);
     }
     script.replace(plan);
+    // They may have ended the calm in which a damaged host gets its vote back.
+    if check_fairness(plan).is_err() {
+        *plan = fair;
+    }
 }

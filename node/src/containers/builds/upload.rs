@@ -16,7 +16,7 @@ pub(super) const WRITE_BYTES: usize = 256 << 10;
 pub(crate) struct Upload {
     contexts: Arc<Contexts>,
     /// `None` during a write and after an error.
-    writer: Option<BlobWriter>,
+    writer: Option<Box<BlobWriter>>,
     buffered: Vec<u8>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -35,7 +35,7 @@ impl Upload {
             begun => begun,
         };
         let contexts = Arc::clone(contexts);
-        Ok(Self { contexts, writer: Some(begun?), buffered: Vec::new(), _permit: permit })
+        Ok(Self { contexts, writer: Some(Box::new(begun?)), buffered: Vec::new(), _permit: permit })
     }
 
     pub(crate) async fn push(&mut self, chunk: &[u8]) -> Result<(), ContextError> {
@@ -58,7 +58,7 @@ impl Upload {
         Ok(())
     }
 
-    fn take(&mut self) -> Result<BlobWriter, BlobError> {
+    fn take(&mut self) -> Result<Box<BlobWriter>, BlobError> {
         let source = io::Error::other("an earlier write failed");
         self.writer.take().ok_or(BlobError::Io { context: "writing a blob".to_owned(), source })
     }
@@ -77,9 +77,9 @@ impl Upload {
 
 /// Returns the writer, so that a write can be repeated when there is space.
 async fn append(
-    mut writer: BlobWriter,
+    mut writer: Box<BlobWriter>,
     bytes: Bytes,
-) -> Result<(BlobWriter, Result<(), BlobError>), BlobError> {
+) -> Result<(Box<BlobWriter>, Result<(), BlobError>), BlobError> {
     blocking(move || {
         let written = writer.append(&bytes);
         Ok((writer, written))
