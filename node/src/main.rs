@@ -16,6 +16,7 @@ use longshore_node::logging;
 use longshore_node::node::{Exit as Ended, Start};
 use longshore_node::system::{ServeError, guard, rebuild, restore, serve, stored_name};
 use longshore_raft::transport::user_pki::EcdsaKey;
+use longshore_redis::lua;
 
 /// A node allocates for every message, and glibc's allocator takes 8 % of a busy node's time. Huge
 /// pages are off: with them an idle node takes 140 MiB instead of 50 MiB.
@@ -144,5 +145,8 @@ fn cli_error(error: ServeError) -> CliError {
 }
 
 fn main() -> ExitCode {
+    if std::env::args_os().next().is_some_and(|name| name == lua::PROCESS_NAME) {
+        return lua::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     main_with(&Server)
 }

@@ -1,5 +1,6 @@
 # Installs what the end-to-end tests need, and tells them in LONGSHORE_TEST_* variables. Source this file, after steps.sh.
 # shellcheck shell=bash
+source scripts/lib/redis-frameworks.sh
 
 install_test_tools() {
     local without=() reasons missing=''
@@ -78,6 +79,12 @@ install_test_tools() {
     else
         without+=(redis)
         skip "tests with Redis clients; they need $missing"
+    fi
+    if install_redis_frameworks; then
+        good "Valkey, frameworks that use Redis"
+    else
+        without+=(redis-frameworks)
+        skip "tests of the caches of projects; they need $missing"
     fi
     if install_missing '/usr/lib/postgresql/*/bin/pg_amcheck=postgresql' redis-server=redis-server /usr/bin/python3=python3; then
         good "PostgreSQL, redis-server"

@@ -140,6 +140,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &["mutant", "storage", "core"]),
     ("model", &["core"]),
     ("compose", &[]),
+    ("redis", &["core", "model"]),
     ("macros", &[]),
     ("api", &["core", "model"]),
     ("client", &["core", "model", "compose", "api"]),
@@ -160,11 +161,15 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "certificates",
             "proxy",
             "macros",
+            "redis",
         ],
     ),
     (
         "simulation",
-        &["mutant", "storage", "volumes", "core", "offsite", "raft", "model", "api", "client", "node"],
+        &[
+            "mutant", "storage", "volumes", "core", "offsite", "raft", "model", "api", "client", "redis",
+            "node",
+        ],
     ),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];

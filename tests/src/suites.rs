@@ -10,7 +10,9 @@ use crate::{binary, machine, tools};
 pub fn run_suite(folder: &str, arguments: &[&str]) {
     let (_machine, mut python) = (machine::lock_shared(), Command::new("/usr/bin/python3"));
     clean_environment(&mut python);
-    python.envs(std::env::var_os(tools::WEED).map(|program| (tools::WEED, program)));
+    for name in [tools::WEED, tools::VALKEY, tools::FRAMEWORKS] {
+        python.envs(std::env::var_os(name).map(|path| (name, path)));
+    }
     python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));
     python.arg(binary::longshore()).args(arguments);
     Running::start(python).wait(Duration::from_mins(10)).ok();

@@ -39,6 +39,8 @@ pub enum Tool {
     Web,
     /// SeaweedFS, as an S3 server.
     ObjectStore,
+    /// Valkey, and the frameworks of `tests/redis/frameworks`.
+    RedisFrameworks,
 }
 
 impl Tool {
@@ -58,6 +60,7 @@ impl Tool {
             Self::Databases => "databases",
             Self::Root => "root",
             Self::ObjectStore => "object-store",
+            Self::RedisFrameworks => "redis-frameworks",
         }
     }
 
@@ -88,6 +91,10 @@ impl Tool {
                 .or_else(|| lacks("redis-server", "redis-server"))
                 .or_else(|| lacks("python3", "python3")),
             Self::Root => not_root(),
+            Self::RedisFrameworks => [VALKEY, FRAMEWORKS]
+                .into_iter()
+                .find(|it| std::env::var_os(it).is_none())
+                .map(|it| format!("{it} is not set")),
             Self::ObjectStore => {
                 std::env::var_os(WEED).is_none().then(|| format!("{WEED} does not name SeaweedFS"))
             }
@@ -138,8 +145,10 @@ pub fn compose() -> Option<PathBuf> {
     std::env::var_os(COMPOSE).map(PathBuf::from).filter(|path| path.exists())
 }
 
-/// `scripts/test` sets this variable, too.
+/// `scripts/test` sets these variables, too.
 pub(crate) const WEED: &str = "LONGSHORE_TEST_WEED";
+pub(crate) const VALKEY: &str = "LONGSHORE_TEST_VALKEY";
+pub(crate) const FRAMEWORKS: &str = "LONGSHORE_TEST_FRAMEWORKS";
 
 /// The library that fakes the wall clock of a process when it is preloaded.
 pub fn faketime_library() -> Option<PathBuf> {

@@ -59,6 +59,7 @@ pub struct Service {
     /// The projects that may reach it without a shared network. `x-longshore: {allow: [...]}`.
     pub allow: Option<Vec<String>>,
     pub web: crate::web::Web,
+    pub cache: Option<Cache>,
     pub image: Option<String>,
     pub build: Option<Build>,
     /// `pull_policy: build`. The other policies are the option `pull`.
@@ -222,6 +223,18 @@ pub struct Mount {
     pub read_only: bool,
     /// Other modes of `docker run -v`, such as `z`, `nocopy` or `rshared`.
     pub modes: Vec<String>,
+}
+
+/// `x-longshore: {cache: ...}`, with the options of `redis-server` that the fleet follows.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Cache {
+    pub port: u16,
+    pub password: Option<String>,
+    pub max_bytes: Option<u64>,
+    pub policy: Option<String>,
+    pub starts_empty: bool,
+    /// Where its Redis would keep data.
+    pub mounts: Vec<Mount>,
 }
 
 /// What is mounted.

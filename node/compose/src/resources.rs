@@ -19,7 +19,8 @@ pub(crate) fn add_used(scope: &Scope<'_>, project: &mut Project) -> Result<()> {
         if let Networking::Networks(list) = &service.networking {
             networks.extend(list.iter().map(|(key, _)| key));
         }
-        volumes.extend(service.mounts.iter().filter_map(|mount| match &mount.source {
+        let of_cache = service.cache.iter().flat_map(|it| &it.mounts);
+        volumes.extend(service.mounts.iter().chain(of_cache).filter_map(|mount| match &mount.source {
             Source::Volume { key, .. } => Some(key),
             _ => None,
         }));

@@ -78,6 +78,7 @@ const ROUTE: Table = &[
 ];
 const SERVICE_EXTENSION: Table = &[
     ("allow", OneOrList(&Text)),
+    ("cache", TextOr(&Keys(&[("start_empty", Text)]))),
     ("canary", Keys(&[("each", Text), ("max_errors", Text), ("steps", Whole(&OneOrList(&Text)))])),
     ("domain", Whole(&OneOrList(&Text))),
     ("point", Keys(&[("path", Text), ("tar", COMMAND), ("user", Text)])),

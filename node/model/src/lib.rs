@@ -24,6 +24,7 @@ pub mod policy;
 pub mod projects;
 pub mod scaling;
 pub mod sessions;
+pub mod whole;
 
 #[cfg(test)]
 #[path = "../../../tests/src/recorded.rs"]

@@ -37,10 +37,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(file_limit: u64, abort: CancellationToken) -> std::io::Result<Arc<Self>> {
+    pub(crate) fn new(
+        file_limit: u64,
+        cache_socket: std::path::PathBuf,
+        abort: CancellationToken,
+    ) -> std::io::Result<Arc<Self>> {
         let budget = Budget::new(file_limit);
         let (router, resolver, connections) =
-            (Arc::new(Router::new()), Resolver::new(), budget.connections.clone());
+            (Arc::new(Router::new(cache_socket)), Resolver::new(), budget.connections.clone());
         let http = Http::new(router.clone(), budget.clone(), abort.clone())?;
         Ok(Arc::new(Self { router, http, resolver, firewall: Arc::default(), connections, abort, budget }))
     }

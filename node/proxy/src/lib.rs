@@ -19,6 +19,7 @@
 
 mod addresses;
 mod budget;
+mod caches;
 mod certificates;
 mod connection;
 mod control;
@@ -56,6 +57,7 @@ mod traffic;
 mod udp;
 mod web;
 
+pub use caches::{CACHE_SOCKET, CacheClient};
 pub use control::{Setup, apply, port_user, probe, shut_down, store};
 pub use dns::resolve;
 pub use error::Error;

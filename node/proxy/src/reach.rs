@@ -22,6 +22,7 @@ pub(crate) enum Origin {
 struct Entry {
     project: String,
     walls: Option<Walls>,
+    is_cache: bool,
 }
 
 /// Names are in lower case.
@@ -50,7 +51,7 @@ impl Reach {
         for (service, address) in all() {
             let (project, walls) = (service.project.clone(), service.walls.clone());
             reach.zones.entry(format!("{project}{SUFFIX}").to_lowercase()).or_default().push(address);
-            reach.services.insert(address, Entry { project, walls });
+            reach.services.insert(address, Entry { project, walls, is_cache: service.is_cache });
         }
         for client in &routes.clients {
             reach.clients.extend(client.addresses.values().map(|address| (*address, client.clone())));
@@ -89,6 +90,10 @@ impl Reach {
 
     /// With a name: whether the client may also know the service by that.
     pub(crate) fn admits(&self, from: Origin, service: Ipv4Addr, name: Option<&str>) -> bool {
+        let is_of = |project: &String| matches!(from, Origin::Address(it) if self.clients.get(&it).is_some_and(|it| it.project == *project));
+        if self.services.get(&service).is_some_and(|it| it.is_cache && !is_of(&it.project)) {
+            return false;
+        }
         let Origin::Address(address) = from else { return true };
         let Some(walls) = self.services.get(&service).and_then(|it| it.walls.as_ref()) else {
             return self.is_container(address);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
 
+use crate::caches::{self, CACHE_SOCKET, CacheClient};
 use crate::header::Ends;
 use crate::refusals::Refusals;
 use crate::routes::PortCaveat;
@@ -119,6 +121,7 @@ pub(crate) struct Router {
     changed: Notify,
     strangers: Semaphore,
     waiting: Semaphore,
+    cache_socket: PathBuf,
 }
 
 #[derive(Debug, Default)]
@@ -161,8 +164,9 @@ impl<'a> Attempts<'a> {
 }
 
 impl Router {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(cache_socket: PathBuf) -> Self {
         Self {
+            cache_socket,
             state: Mutex::default(),
             changed: Notify::new(),
             waiting: Semaphore::new(WAITING_MAX),
@@ -222,6 +226,19 @@ impl Router {
             }
         }
         None
+    }
+
+    async fn connect_cache(&self, Opening { target, ends, .. }: &Opening) -> Option<Upstream<'_>> {
+        let client = CacheClient {
+            project: target.project.clone(),
+            service: target.service.clone(),
+            ip: ends.client.ip(),
+        };
+        let stream = Runtime::timeout(CONNECT_TIMEOUT, caches::connect(&self.cache_socket, client))
+            .await
+            .ok()?
+            .ok()?;
+        Some(Upstream::Local(stream, Counted(self, CACHE_SOCKET.to_owned())))
     }
 
     /// Open connections and running attempts, by container.
@@ -345,6 +362,18 @@ impl Router {
             return None;
         }
         let turn = *attempts.turn.get_or_insert_with(|| service.turn.fetch_add(1, Relaxed));
+        // A request by host name must not reach it, as the target of `forward_auth`.
+        if service.is_cache && opening.http.is_some() {
+            return None;
+        }
+        if let Some(node) = service
+            .is_cache
+            .then(|| Candidate::Container(CACHE_SOCKET.to_owned()))
+            .filter(|it| attempts.is_new(it))
+        {
+            attempts.start(node, self.connect_cache(opening));
+            return Some(());
+        }
         let mut backends =
             rotated(&service.backends, turn).map(|it| (it, Candidate::Container(it.id.clone())));
         if let Some((backend, candidate)) = backends.find(|(_, candidate)| attempts.is_new(candidate)) {
@@ -407,7 +436,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_so_many_connections_wait() {
-        let (router, opening) = (Router::new(), opening("web", 80));
+        let (router, opening) = (Router::new(Default::default()), opening("web", 80));
         let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| router.connect(&opening).boxed()).collect();
         assert!(waiting.iter_mut().all(|connection| connection.now_or_never().is_none()));
         assert!(matches!(router.connect(&opening).now_or_never(), Some(None)));

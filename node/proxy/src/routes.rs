@@ -81,6 +81,8 @@ pub struct ServiceRoutes {
     /// The same as `nodes`, with each node once for each of its containers.
     pub shares: Vec<u64>,
     pub canary: Option<Canary>,
+    /// The node answers in its place, or else one of `nodes`. Only its project reaches it.
+    pub is_cache: bool,
 }
 
 /// The first container of a new version. It only gets requests by name.

@@ -60,7 +60,11 @@ pub struct Options {
 pub async fn serve(options: Options, stop: CancellationToken) -> Result<(), Error> {
     let abort = stop.child_token();
     let _abort = abort.clone().drop_guard();
-    let shared = Shared::new(sockets::raise_file_limit(), abort)?;
+    let shared = Shared::new(
+        sockets::raise_file_limit(),
+        options.folder.with_file_name(crate::caches::CACHE_SOCKET),
+        abort,
+    )?;
     let Some(inheritance) = stop.run_until_cancelled(acquire(&options.folder)).await else { return Ok(()) };
     let (mut server, claim) = Server::new(options.folder.clone(), shared.clone(), inheritance?).await?;
     let tasks = Runtime::tasks();

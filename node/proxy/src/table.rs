@@ -84,6 +84,7 @@ pub(crate) struct Service {
     /// Counts connections, for round robin.
     pub(crate) turn: AtomicUsize,
     pub(crate) shares: Vec<u64>,
+    pub(crate) is_cache: bool,
     /// With its percent of the clients.
     pub(crate) canary: Option<(u8, Box<Service>)>,
 }
@@ -208,6 +209,7 @@ impl Table {
             nodes,
             turn: AtomicUsize::new(0),
             shares: routes.shares.clone(),
+            is_cache: routes.is_cache,
             canary,
         };
         self.services.entry(routes.project.clone()).or_default().insert(routes.name.clone(), service);

@@ -4,11 +4,11 @@ use longshore_core::ring::slot::slot_of;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::keys::limits::BATCH_KEYS_MAX;
 use longshore_model::keys::{KeyCommand, KeyError};
+use longshore_redis::reply::Reply;
 
 use super::combiner::BYTES_MAX;
 use super::failure::{failure, is_unavailable, timed_out};
 use super::plan::{Action, KeyTask, Shown, Update, refusal};
-use super::reply::Reply;
 use super::runner::{GroupRun, Runner};
 use super::scope::Scope;
 use crate::fleet::ring::PartitionRouterError;

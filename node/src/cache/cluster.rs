@@ -9,10 +9,10 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use longshore_core::ring::slot::slot_of;
+use longshore_redis::arguments::{unknown_subcommand, wrong_number};
+use longshore_redis::reply::{OK, Reply};
 
-use super::commands::{unknown_subcommand, wrong_number};
 use super::plan::{Action, KeyTask};
-use super::reply::{OK, Reply};
 use super::slot_map::{Owner, SlotMap};
 
 /// Checks that this node serves the keys of one request. `reads_any_slot`: after READONLY.

@@ -2,9 +2,10 @@
 
 use longshore_core::GroupId;
 use longshore_core::machine::GroupError;
+use longshore_redis::reply::Reply;
 
 use super::plan::refusal;
-use super::reply::Reply;
+use super::whole::WholeError;
 use crate::fleet::ring::PartitionRouterError;
 use crate::telemetry::counters::KeyOutcome;
 
@@ -31,6 +32,13 @@ pub(super) fn failure(error: &PartitionRouterError) -> Reply {
     }
 }
 
+pub(super) fn whole_failure(error: &WholeError) -> Reply {
+    match error {
+        WholeError::Group(error) => failure(error),
+        WholeError::Refused(why) => Reply::error(why),
+    }
+}
+
 /// The request waited in vain until its deadline, and was not sent.
 pub(super) fn timed_out(group: GroupId) -> GroupError {
     GroupError::NoQuorum { group, detail: "no answer within the namespace's write timeout".into() }
@@ -42,6 +50,7 @@ pub(super) fn outcome(reply: &Reply) -> KeyOutcome {
         Reply::Error(text) if text.contains("outcome unknown") => KeyOutcome::Unknown,
         Reply::Error(text) if text.starts_with("CLUSTERDOWN") => KeyOutcome::Unavailable,
         Reply::Error(_) => KeyOutcome::Refused,
+        Reply::Encoded(bytes) if bytes.starts_with(b"-") => KeyOutcome::Refused,
         _ => KeyOutcome::Done,
     }
 }

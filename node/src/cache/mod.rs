@@ -3,9 +3,9 @@
 //! A connection is one task. It reads all requests that have arrived, runs them together, and
 //! writes their replies in order. The keys are those of `longshore cache` and of `/v1/keys`.
 //!
-//! - [`request`] and [`reply`]: the protocol.
-//! - [`commands`]: the table of commands. [`plan`] and [`arguments`] turn requests into tasks for
-//!   keys.
+//! - [`request`]: the protocol. Replies and the table of commands are in `longshore_redis`.
+//! - [`whole`] namespaces, with their [`transaction`]s, and the [`tenants`] that projects are.
+//! - [`plan`] turns the requests for all other namespaces into tasks for keys.
 //! - [`runner`]: runs tasks, in order within each group, for a [`scope`]. [`failure`]: its errors.
 //! - [`reads`], with [`floors`] (what a session has seen) and the [`near`] cache.
 //! - [`changes`]: the [`combiner`] sends those of all connections together. [`local_writes`] and
@@ -21,16 +21,13 @@
 
 mod about;
 mod announcer;
-mod arguments;
 mod changes;
 mod cluster;
 mod combiner;
-mod commands;
 mod connection;
 mod evictor;
 mod failure;
 mod floors;
-mod glob;
 mod journal;
 mod local_writes;
 mod login;
@@ -38,7 +35,6 @@ mod near;
 mod peers;
 mod plan;
 mod reads;
-mod reply;
 mod request;
 mod runner;
 mod scope;
@@ -46,13 +42,17 @@ mod server;
 mod session;
 mod session_token;
 mod slot_map;
+mod tenants;
+mod transaction;
 mod upkeep;
 mod usage;
 mod wait;
 mod walk;
+mod whole;
 
 pub(crate) use evictor::Evictor;
 pub(crate) use login::{Login, Logins};
 pub(crate) use runner::Runner as CacheRunner;
 pub(crate) use server::{CacheServer, Door};
 pub(crate) use usage::{NamespaceActivity, WINDOW as ACTIVITY_WINDOW};
+pub(crate) use whole::{Request as WholeRequest, WholeError, Wholes};

@@ -1,13 +1,13 @@
 //! Turns requests for keys into tasks, each for one key.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 use longshore_core::Blob;
-use longshore_model::keys::limits::{check_key, check_value};
-use longshore_model::keys::{Condition, KeyCommand, KeyError, KeyReply, Lifetime, StoredValue};
-
-use super::arguments::{Life, SetOptions, TimeUnit, expire_option, getex_options, integer, positive};
-use super::commands::wrong_number;
-use super::reply::{OK, Reply};
+use longshore_model::keys::limits::{KEY_BYTES_MAX, TTL_MAX_MS, check_key, check_stored_key, check_value};
+use longshore_model::keys::{Condition, Expiring, KeyCommand, KeyError, KeyReply, Lifetime, StoredValue};
+use longshore_redis::arguments::{ExpireOptions, NewExpiry, SetOptions, decrement, integer, wrong_number};
+use longshore_redis::reply::{OK, Reply};
 
 /// What a request does to one key.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,8 +47,8 @@ pub(super) enum Shown {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Update {
-    /// Replies with the old value.
-    Set { value: Bytes, options: SetOptions },
+    /// Replies with the old value. Without a lifetime, the new one has expired already.
+    Set { value: Bytes, lifetime: Option<Lifetime>, condition: Condition },
     /// Replies with the value.
     Delete,
     /// Replies with the value.
@@ -82,9 +82,10 @@ impl KeyPlan {
         name: &'static str,
         namespace: &str,
         arguments: &[Bytes],
-        now_unix_ms: u64,
+        (now_unix_ms, is_upgraded): (i64, bool),
     ) -> Result<Option<Self>, Reply> {
-        let parser = Parser { name, namespace, now_unix_ms };
+        let parser = Parser { name, namespace, now_unix_ms, is_upgraded };
+        let task = |key, action| task(key, action, is_upgraded);
         let joined = match name {
             "mget" => Joined::List,
             "del" | "unlink" | "exists" | "touch" => Joined::Sum,
@@ -109,6 +110,17 @@ impl KeyPlan {
 }
 
 impl KeyTask {
+    /// The reply if the key is too long to exist, and the task would not create it.
+    pub(super) fn certain_miss(&self) -> Option<Reply> {
+        match &self.action {
+            _ if self.key.len() <= KEY_BYTES_MAX => None,
+            Action::Read(view) => Some(view.show(None)),
+            Action::Update(Update::Delete | Update::Retime { .. }) => Some(Reply::Nothing),
+            Action::Change(KeyCommand::Set { .. } | KeyCommand::Add { .. }, _) | Action::Update(_) => None,
+            Action::Change(_, shown) => Some(shown.show(Err(KeyError::NotFound))),
+        }
+    }
+
     /// Adapts the task to a namespace with encrypted values.
     pub(super) fn for_encrypted_values(&mut self) {
         if let Action::Change(KeyCommand::Add { by, .. }, _) = self.action {
@@ -117,21 +129,26 @@ impl KeyTask {
     }
 }
 
-fn task(key: &Bytes, action: Action) -> Result<KeyTask, Reply> {
-    check_key(key).map_err(|error| refusal(&error))?;
-    let value = match &action {
+fn task(key: &Bytes, action: Action, is_upgraded: bool) -> Result<KeyTask, Reply> {
+    let task = KeyTask { key: key.clone(), action };
+    if task.certain_miss().is_none() {
+        if is_upgraded { check_stored_key(key) } else { check_key(key) }.map_err(|error| refusal(&error))?;
+    }
+    let value = match &task.action {
         Action::Change(KeyCommand::Set { value, .. }, _) => Some(&value.0),
         Action::Update(Update::Set { value, .. } | Update::Append(value)) => Some(value),
         _ => None,
     };
     value.map_or(Ok(()), |value| check_value(value)).map_err(|error| refusal(&error))?;
-    Ok(KeyTask { key: key.clone(), action })
+    Ok(task)
 }
 
 struct Parser<'a> {
     name: &'static str,
     namespace: &'a str,
-    now_unix_ms: u64,
+    now_unix_ms: i64,
+    /// Nodes before release 0.22.0 know no empty key, and only lives of 1 ms to ten years.
+    is_upgraded: bool,
 }
 
 impl Parser<'_> {
@@ -163,80 +180,87 @@ impl Parser<'_> {
     }
 
     fn action(&self, key: &Bytes, arguments: &[Bytes]) -> Result<Option<Action>, Reply> {
-        let set = |value: &Bytes, lifetime| {
-            Action::Change(self.set(key, value, lifetime, Condition::Always), Shown::Done)
-        };
-        let lifetime = |unit| positive(unit, &arguments[0], self.now_unix_ms, self.name);
         Ok(Some(match self.name {
             "get" => Action::Read(View::Value),
             "strlen" => Action::Read(View::Length),
             "type" => Action::Read(View::Type),
             "ttl" => Action::Read(View::TtlSeconds),
             "pttl" => Action::Read(View::TtlMilliseconds),
-            "set" => {
-                let options = SetOptions::parse(&arguments[1..], self.now_unix_ms)?;
-                let value = arguments[0].clone();
-                match options.get {
-                    true => Action::Update(Update::Set { value, options }),
-                    false => {
-                        let set = self.set(key, &value, options.lifetime, options.condition);
-                        Action::Change(set, Shown::Done)
-                    }
-                }
-            }
-            "setex" => set(&arguments[1], lifetime(TimeUnit::Seconds)?),
-            "psetex" => set(&arguments[1], lifetime(TimeUnit::Milliseconds)?),
-            "setnx" => {
-                let set = self.set(key, &arguments[0], Lifetime::Forever, Condition::IfAbsent);
-                Action::Change(set, Shown::Flag)
-            }
-            "getset" => {
-                let options =
-                    SetOptions { lifetime: Lifetime::Forever, condition: Condition::Always, get: true };
-                Action::Update(Update::Set { value: arguments[0].clone(), options })
-            }
+            "set" | "setex" | "psetex" | "setnx" | "getset" => self.any_set(key, arguments)?,
             "getdel" => Action::Update(Update::Delete),
-            "getex" => match getex_options(arguments, self.now_unix_ms)? {
-                None => Action::Read(View::Value),
-                Some(ttl_ms) => Action::Update(Update::Retime { ttl_ms }),
+            "getex" => match self.lifetime(SetOptions::parse(self.name, arguments, self.now_unix_ms)?.expiry)
+            {
+                Some(Lifetime::Keep) => Action::Read(View::Value),
+                Some(Lifetime::Forever) => Action::Update(Update::Retime { ttl_ms: None }),
+                Some(Lifetime::ForMs(ms)) => Action::Update(Update::Retime { ttl_ms: Some(ms) }),
+                None => Action::Update(Update::Delete),
             },
             "append" => Action::Update(Update::Append(arguments[0].clone())),
             "incr" => self.add(key, 1),
             "decr" => self.add(key, -1),
             "incrby" => self.add(key, integer(&arguments[0])?),
-            "decrby" => {
-                let by = integer(&arguments[0])?.checked_neg();
-                self.add(key, by.ok_or_else(|| Reply::error("decrement would overflow"))?)
-            }
+            "decrby" => self.add(key, decrement(&arguments[0])?),
             "persist" => {
                 let (namespace, key) = (self.namespace.to_owned(), key.to_vec());
-                let when = longshore_model::keys::Expiring::AtSomeTime;
+                let when = Expiring::AtSomeTime;
                 Action::Change(KeyCommand::Retime { namespace, key, ttl_ms: None, when }, Shown::Flag)
             }
-            "expire" => self.expire(key, TimeUnit::Seconds, arguments)?,
-            "pexpire" => self.expire(key, TimeUnit::Milliseconds, arguments)?,
-            "expireat" => self.expire(key, TimeUnit::AtSecond, arguments)?,
-            "pexpireat" => self.expire(key, TimeUnit::AtMillisecond, arguments)?,
+            "expire" | "pexpire" | "expireat" | "pexpireat" => self.expire(key, arguments)?,
             _ => return Ok(None),
         }))
     }
 
-    fn expire(&self, key: &Bytes, unit: TimeUnit, arguments: &[Bytes]) -> Result<Action, Reply> {
-        let life = unit.life(&arguments[0], self.now_unix_ms, self.name)?;
-        let when = expire_option(&arguments[1..])?;
-        let (namespace, name) = (self.namespace.to_owned(), key.to_vec());
-        let command = match (life, when) {
-            // With a condition, the key lives for one more millisecond: `Retime` checks it.
-            (Life::Over, None) => return Ok(self.delete(key)),
-            (Life::Over, Some(when)) => KeyCommand::Retime { namespace, key: name, ttl_ms: Some(1), when },
-            (Life::ForMs(ms), Some(when)) => {
-                KeyCommand::Retime { namespace, key: name, ttl_ms: Some(ms), when }
+    /// 0: the moment has come.
+    fn life_ms(&self, unix_ms: i64) -> u64 {
+        let ms = u64::try_from(unix_ms.saturating_sub(self.now_unix_ms)).unwrap_or(0);
+        if self.is_upgraded { ms } else { ms.min(TTL_MAX_MS) }
+    }
+
+    /// `None`: it is over.
+    fn lifetime(&self, expiry: NewExpiry) -> Option<Lifetime> {
+        match expiry {
+            NewExpiry::Never => Some(Lifetime::Forever),
+            NewExpiry::Keep => Some(Lifetime::Keep),
+            NewExpiry::At(unix_ms) => Some(self.life_ms(unix_ms)).filter(|ms| *ms > 0).map(Lifetime::ForMs),
+        }
+    }
+
+    fn any_set(&self, key: &Bytes, arguments: &[Bytes]) -> Result<Action, Reply> {
+        let (value, SetOptions { expiry, condition, get }) =
+            SetOptions::of(self.name, arguments, self.now_unix_ms)?;
+        let command = match self.lifetime(expiry) {
+            lifetime if get => {
+                return Ok(Action::Update(Update::Set { value: value.clone(), lifetime, condition }));
             }
-            (Life::ForMs(ms), None) => {
-                KeyCommand::Expire { namespace, key: name, ttl_ms: Some(ms), condition: Condition::Always }
+            Some(lifetime) => self.set(key, value, lifetime, condition),
+            None => KeyCommand::Delete { namespace: self.namespace.to_owned(), key: key.to_vec(), condition },
+        };
+        Ok(Action::Change(command, if self.name == "setnx" { Shown::Flag } else { Shown::Done }))
+    }
+
+    fn expire(&self, name: &Bytes, arguments: &[Bytes]) -> Result<Action, Reply> {
+        let ExpireOptions { unix_ms, has_expiry, order } =
+            ExpireOptions::parse(self.name, arguments, self.now_unix_ms)?;
+        let (namespace, key, ms) = (self.namespace.to_owned(), name.to_vec(), self.life_ms(unix_ms));
+        let ttl_ms = Some(if self.is_upgraded { ms } else { ms.max(1) });
+        let when = match (has_expiry, order) {
+            (None, None | Some(Ordering::Less)) if ms == 0 => return Ok(self.delete(name)),
+            (None, None) => {
+                return Ok(Action::Change(
+                    KeyCommand::Expire { namespace, key, ttl_ms, condition: Condition::Always },
+                    Shown::Flag,
+                ));
+            }
+            (Some(false), _) => Expiring::Never,
+            (Some(true), None) => Expiring::AtSomeTime,
+            (_, Some(Ordering::Greater)) => Expiring::Earlier,
+            (None, Some(_)) => Expiring::Later,
+            (Some(true), Some(_)) if self.is_upgraded => Expiring::AtALaterTime,
+            (Some(true), Some(_)) => {
+                return Err(Reply::error("XX with LT needs longshore 0.22.0 on every node"));
             }
         };
-        Ok(Action::Change(command, Shown::Flag))
+        Ok(Action::Change(KeyCommand::Retime { namespace, key, ttl_ms, when }, Shown::Flag))
     }
 }
 
@@ -263,6 +287,8 @@ impl Shown {
     pub(super) fn show(self, result: Result<KeyReply, KeyError>) -> Reply {
         let is_done = match result {
             Ok(KeyReply::Added { sum, .. }) => return Reply::Int(sum),
+            // A SET whose time has passed.
+            Ok(KeyReply::Deleted { .. }) if self == Self::Done => true,
             Ok(KeyReply::Deleted { version: None } | KeyReply::NotRetimed)
             | Err(KeyError::ConditionFailed { .. } | KeyError::NotFound) => false,
             Ok(_) => true,
@@ -290,15 +316,21 @@ impl Update {
             None => Condition::IfAbsent,
         };
         match self {
-            Self::Set { value, options } => {
-                let is_met = match options.condition {
-                    Condition::IfAbsent => found.is_none(),
-                    Condition::IfPresent => found.is_some(),
-                    Condition::Always | Condition::IfVersion(_) => true,
+            Self::Set { value, lifetime, condition } => {
+                let change = match *lifetime {
+                    Some(lifetime) => KeyCommand::Set {
+                        namespace,
+                        key,
+                        value: Blob(value.clone()),
+                        lifetime,
+                        condition: is_same,
+                    },
+                    None => KeyCommand::Delete { namespace, key, condition: is_same },
                 };
-                let (value, lifetime) = (Blob(value.clone()), options.lifetime);
-                let set = KeyCommand::Set { namespace, key, value, lifetime, condition: is_same };
-                (is_met.then_some(set), View::Value.show(found))
+                (
+                    condition.holds(found.as_ref().map(|it| it.version)).then_some(change),
+                    View::Value.show(found),
+                )
             }
             Self::Delete => {
                 let delete = KeyCommand::Delete { namespace, key, condition: is_same };

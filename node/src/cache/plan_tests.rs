@@ -2,12 +2,12 @@
 
 use super::*;
 
-const NOW: u64 = 1_000_000;
+const NOW: i64 = 1_000_000;
 
 fn plan(line: &str) -> Result<Option<KeyPlan>, Reply> {
     let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    let info = super::super::commands::find(&words)?;
-    KeyPlan::parse(info.name, "ns", &words[1..], NOW)
+    let info = longshore_redis::commands::find(&words)?;
+    KeyPlan::parse(info.name, "ns", &words[1..], (NOW, true))
 }
 
 fn action(line: &str) -> Action {

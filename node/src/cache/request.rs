@@ -73,12 +73,18 @@ pub(super) struct RequestParser {
     is_too_large: bool,
     /// The client has to log in first.
     pub(super) is_stranger: bool,
+    /// Its namespace takes larger values.
+    pub(super) is_whole: bool,
 }
 
 impl RequestParser {
     /// Where to put received bytes.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        if self.is_whole { longshore_redis::EFFECTS_BYTES_MAX } else { REQUEST_BYTES_MAX }
     }
 
     /// The next complete request. `None`: more bytes are needed.
@@ -145,7 +151,7 @@ impl RequestParser {
                 return Err(ProtocolError::StrangerLength);
             }
             let (start, len) = (self.parsed, len as usize);
-            if self.is_too_large || start + len > REQUEST_BYTES_MAX {
+            if self.is_too_large || start + len > self.bytes_max() {
                 self.is_too_large = true;
                 self.parts.clear();
                 self.buffer.advance(start);

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use longshore_core::{GroupId, Instant};
 use longshore_model::keys::KeyCommand;
 use longshore_raft::transport::TransportRef;
+use longshore_redis::reply::Reply;
 use longshore_storage::Disk;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -23,9 +24,9 @@ use super::floors::{Floors, GROUPS_MAX};
 use super::local_writes::LocalWrites;
 use super::near::NearCache;
 use super::plan::{Action, KeyTask};
-use super::reply::Reply;
 use super::scope::Scope;
 use super::usage::Usage;
+use super::whole::Wholes;
 use crate::core::Core;
 use crate::fleet::ring::PartitionRouter;
 use crate::telemetry::counters::{KeyOutcome, KeyVerb};
@@ -43,7 +44,8 @@ pub(crate) struct Runner {
     pub(super) combiner: Arc<Combiner>,
     pub(super) local_writes: Arc<LocalWrites>,
     pub(super) near: NearCache,
-    pub(super) usage: Usage,
+    pub(super) usage: Arc<Usage>,
+    pub(crate) wholes: Arc<Wholes>,
     floors: Floors,
     /// For each group: held while its leader is asked to bring this node's replica up to date.
     pub(super) barriers: Vec<Mutex<()>>,
@@ -106,6 +108,7 @@ impl Runner {
         router: PartitionRouter,
         transport: TransportRef,
         disk: Arc<dyn Disk>,
+        wholes: Arc<Wholes>,
         stop: CancellationToken,
     ) -> std::io::Result<Arc<Self>> {
         let locks = |count| (0..count).map(|_| Mutex::new(())).collect();
@@ -116,7 +119,8 @@ impl Runner {
             router,
             transport,
             near: NearCache::default(),
-            usage: Usage::default(),
+            usage: Arc::clone(&wholes.usage),
+            wholes,
             floors: Floors::default(),
             barriers: locks(GROUPS_MAX),
             updates: locks(UPDATE_LOCKS),
@@ -130,6 +134,8 @@ impl Runner {
             floors: self.floors.of(namespace),
             usage: self.usage.of(namespace),
             rules: self.router.rules(namespace),
+            whole: None,
+            is_upgraded: false,
             chosen: None,
             written: Arc::default(),
             slots: None,
@@ -142,6 +148,7 @@ impl Runner {
         let mut run = Run { replies: vec![None; tasks.len()], ..Run::default() };
         for (at, task) in tasks.into_iter().enumerate() {
             match self.router.group_of(&task.key) {
+                _ if let Some(miss) = task.certain_miss() => run.replies[at] = Some(miss),
                 Ok(group) => run.paused.entry(group).or_default().tasks.push_back((at, task)),
                 Err(error) => run.replies[at] = Some(failure(&error)),
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{GroupId, Instant};
-use longshore_model::control::Consistency;
+use longshore_model::control::{Consistency, WholeRecord};
 use parking_lot::Mutex;
 
 use super::floors::NamespaceFloors;
@@ -23,6 +23,9 @@ pub(super) struct Scope {
     pub(super) floors: Arc<NamespaceFloors>,
     pub(super) usage: Arc<NamespaceUsage>,
     pub(super) rules: Rules,
+    pub(super) whole: Option<WholeRecord>,
+    /// All nodes run release 0.22.0 or later.
+    pub(super) is_upgraded: bool,
     /// What the connection has asked for, instead of the namespace's consistency.
     pub(super) chosen: Option<Consistency>,
     /// The writes of the connection, for WAIT.
@@ -40,7 +43,8 @@ impl Scope {
 
     /// When a request that begins now stops waiting for its group.
     pub(super) fn deadline(&self) -> Instant {
-        Instant::now() + Duration::from_millis(self.rules.options.write_timeout_ms)
+        let own = self.whole.as_ref().map(|it| it.settings.write_timeout_ms);
+        Instant::now() + Duration::from_millis(own.unwrap_or(self.rules.options.write_timeout_ms))
     }
 
     /// Whether commands on all keys cover this group. Clients of a cluster ask every node.

@@ -11,6 +11,7 @@ use longshore_api::identity::Peer;
 use longshore_api::listener::{Accepted, ByteStream, Listener};
 use longshore_core::{Instant, Runtime};
 use longshore_model::control::ClusterAddress;
+use longshore_redis::reply::Reply;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -19,11 +20,12 @@ use tokio_util::sync::CancellationToken;
 use super::about::{self, Section};
 use super::connection::Connection;
 use super::login::Logins;
-use super::reply::Reply;
 use super::runner::Runner;
 use super::scope::Scope;
 use super::session_token::FleetStamp;
 use super::slot_map::SlotMap;
+use super::tenants::Tenant;
+use crate::containers::hosting::Hosting;
 use crate::core::Core;
 use crate::ports::CachePort;
 
@@ -40,6 +42,7 @@ const IDLE_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// See the module's docs. One per node.
 pub(crate) struct CacheServer {
     core: Arc<Core>,
+    pub(super) hosting: Arc<Hosting>,
     logins: Arc<dyn Logins>,
     runner: Arc<Runner>,
     /// The open port for clients of Redis Cluster.
@@ -59,6 +62,8 @@ pub(crate) struct Door {
     pub(crate) is_cluster: bool,
     /// Other hosts can reach it, so clients must use TLS and log in.
     pub(crate) has_tls: bool,
+    /// Its clients are containers of projects.
+    pub(crate) is_of_proxy: bool,
 }
 
 impl Door {
@@ -73,6 +78,7 @@ pub(super) struct ClientRecord {
     pub(super) id: u64,
     pub(super) ip: IpAddr,
     pub(super) door: Door,
+    pub(super) tenant: Option<Tenant>,
     since: Instant,
     requests: AtomicU64,
     /// Rises before and after each write to the client, so it is odd during one.
@@ -84,9 +90,10 @@ pub(super) struct ClientRecord {
 }
 
 impl CacheServer {
-    pub(crate) fn new(runner: Arc<Runner>, logins: Arc<dyn Logins>) -> Arc<Self> {
+    pub(crate) fn new(runner: Arc<Runner>, logins: Arc<dyn Logins>, hosting: Arc<Hosting>) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(&runner.core),
+            hosting,
             logins,
             runner,
             cluster_door: Mutex::default(),
@@ -100,7 +107,12 @@ impl CacheServer {
     /// Serves clients until `stop` is cancelled. Another program may have the port, which must not
     /// keep the node from starting: then it is tried again and again.
     pub(crate) async fn run(self: Arc<Self>, port: Arc<dyn CachePort>, stop: CancellationToken) {
-        let door = Door { address: port.address(), is_cluster: port.is_cluster(), has_tls: false };
+        let door = Door {
+            address: port.address(),
+            is_cluster: port.is_cluster(),
+            has_tls: false,
+            is_of_proxy: false,
+        };
         let option = if door.is_cluster { "--cache-cluster" } else { "--cache" };
         let mut is_reported = false;
         loop {
@@ -148,7 +160,8 @@ impl CacheServer {
         stop: CancellationToken,
     ) {
         let slots = Arc::new(Semaphore::new(CLIENTS_MAX));
-        tracing::info!(address = %door.address, tls = door.has_tls, "the cache is listening");
+        let address = if door.is_of_proxy { listener.describe() } else { door.address.to_string() };
+        tracing::info!(%address, tls = door.has_tls, "the cache is listening");
         loop {
             let accepted = tokio::select! {
                 biased;
@@ -181,16 +194,24 @@ impl CacheServer {
             return;
         }
         let Ok((mut stream, peer)) = accepted.await else { return };
+        let mut tenant = None;
+        if door.is_of_proxy {
+            let Ok(greeted @ Some(_)) = Runtime::timeout(STALL_MAX, self.greet(&mut *stream)).await else {
+                return;
+            };
+            tenant = greeted;
+        }
         if slot.is_none() {
             // The client may be gone already.
             let _ = refuse(&mut *stream).await;
             return;
         }
         let ip = match peer {
+            _ if let Some(tenant) = &tenant => tenant.ip,
             Peer::Plain(ip) | Peer::Tls { ip, .. } => ip,
             Peer::Owner | Peer::Process { .. } | Peer::Container { .. } => door.address.ip(),
         };
-        let record = self.register(ip, door);
+        let record = self.register(ip, door, tenant);
         let id = record.id;
         tokio::select! {
             biased;
@@ -207,13 +228,14 @@ impl CacheServer {
         }
     }
 
-    fn register(&self, ip: IpAddr, door: Door) -> Arc<ClientRecord> {
+    fn register(&self, ip: IpAddr, door: Door, tenant: Option<Tenant>) -> Arc<ClientRecord> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (requests, writes, is_stranger, name, library) = Default::default();
         let record = Arc::new(ClientRecord {
             id,
             ip,
             door,
+            tenant,
             since: Instant::now(),
             requests,
             writes,
@@ -246,12 +268,12 @@ impl CacheServer {
         door.has_tls || self.core.group.with_state(|state| state.access.is_in_use())
     }
 
-    /// One line for each client whose id is wanted.
-    pub(super) fn list_clients(&self, is_wanted: impl Fn(u64) -> bool) -> String {
+    /// One line for each client whose id is wanted. Projects see only their own.
+    pub(super) fn list_clients(&self, asker: &ClientRecord, is_wanted: impl Fn(u64) -> bool) -> String {
         let clients = self.clients.lock();
         clients
             .values()
-            .filter(|client| is_wanted(client.id))
+            .filter(|client| is_wanted(client.id) && client.project() == asker.project())
             .map(|client| client.describe() + "\n")
             .collect()
     }
@@ -328,6 +350,10 @@ async fn refuse(stream: &mut dyn ByteStream) -> std::io::Result<()> {
 }
 
 impl ClientRecord {
+    fn project(&self) -> Option<&str> {
+        self.tenant.as_ref().map(|it| it.project.as_str())
+    }
+
     pub(super) fn count(&self, requests: u64) {
         self.requests.fetch_add(requests, Ordering::Relaxed);
     }

@@ -4,21 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use longshore_model::control::Consistency;
+use longshore_core::FormatLevel;
+use longshore_model::control::{Consistency, WholeRecord};
 use longshore_model::keys::limits::check_namespace;
+use longshore_model::projects::cache_name;
+use longshore_redis::arguments::{integer, quoted, unknown_subcommand, wrong_number};
+use longshore_redis::reply::{OK, Reply};
 use zeroize::Zeroizing;
 
 use super::about;
-use super::arguments::integer;
-use super::commands::{quoted, unknown_subcommand, wrong_number};
 use super::failure::failure;
 use super::login::Login;
 use super::plan::refusal;
-use super::reply::{OK, Reply};
 use super::runner::Runner;
 use super::scope::Scope;
 use super::server::{CacheServer, ClientRecord};
 use super::session_token;
+use super::transaction::Transaction;
+use crate::fleet::membership::formats::known_by_all;
 
 /// The namespace of clients that name none, as Redis calls its first user.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -34,8 +37,13 @@ pub(super) struct Session {
     pub(super) scope: Scope,
     /// Who the client is. `None`: it has not logged in.
     access: Option<Box<dyn Login>>,
-    /// The versions of the control state and of the failure detector that `scope` is from.
-    refreshed: Option<(u64, u64)>,
+    /// A container of a project has given the service's password, or needs none.
+    is_admitted: bool,
+    /// These two are for whole namespaces.
+    pub(super) database: u8,
+    pub(super) transaction: Transaction,
+    /// The versions of the control state, the failure detector and the routes that `scope` is from.
+    refreshed: Option<(u64, u64, u64)>,
     /// Subscriptions, which never deliver a message.
     subscriptions: i64,
     pub(super) is_closing: bool,
@@ -43,8 +51,12 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(server: &CacheServer, record: Arc<ClientRecord>) -> Self {
-        let scope = server.runner().scope(DEFAULT_NAMESPACE);
+        let own = record.tenant.as_ref().map(|it| cache_name(&it.project, &it.service));
+        let scope = server.runner().scope(own.as_deref().unwrap_or(DEFAULT_NAMESPACE));
         Self {
+            is_admitted: record.tenant.as_ref().is_some_and(|it| server.admits(it, None)),
+            database: 0,
+            transaction: Transaction::default(),
             record,
             is_resp3: false,
             scope,
@@ -57,18 +69,49 @@ impl Session {
 
     /// Takes in changes of the namespace's settings, and of the nodes that serve the slots.
     pub(super) fn refresh(&mut self, server: &CacheServer) {
-        let Runner { core, router, .. } = server.runner();
-        let versions = Some((core.group.version(), core.monitor.version()));
+        let Runner { core, router, wholes, .. } = server.runner();
+        let versions = Some((core.group.version(), core.monitor.version(), server.hosting.routes_version()));
         if std::mem::replace(&mut self.refreshed, versions) != versions {
             self.scope.rules = router.rules(&self.scope.namespace);
             self.scope.slots = server.slot_map(self.record.door);
+            self.scope.is_upgraded =
+                router.knows(FormatLevel::V0_22) || core.group.with_state(known_by_all) >= FormatLevel::V0_22;
+            let was_whole =
+                std::mem::replace(&mut self.scope.whole, wholes.record(&self.scope.namespace)).is_some();
+            // Its client then connects to what has taken the place of the cache.
+            self.is_closing |= was_whole && self.scope.whole.is_none()
+                || self.record.tenant.as_ref().is_some_and(|it| server.route_of(it).is_none());
         }
     }
 
-    fn select(&mut self, server: &CacheServer, namespace: &str) {
+    fn select(&mut self, server: &CacheServer, namespace: &str) -> Result<(), Reply> {
+        self.check_door(server.runner().wholes.record(namespace).as_ref())?;
+        if *self.scope.namespace != *namespace {
+            (self.database, self.transaction) = Default::default();
+        }
         let Scope { written, reads_any_slot, .. } = self.scope.clone();
         self.scope = Scope { written, reads_any_slot, ..server.runner().scope(namespace) };
         self.refreshed = None;
+        Ok(())
+    }
+
+    fn check_door(&self, whole: Option<&WholeRecord>) -> Result<(), Reply> {
+        match whole.map(|it| &it.project) {
+            Some(Some(project)) => Err(Reply::Error(format!(
+                "NOPERM only the containers of the project {project} reach this namespace"
+            ))),
+            Some(None) if self.record.door.is_cluster => {
+                Err(Reply::error("a whole namespace is no cluster: connect to the port of --cache"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn must_log_in(&self, server: &CacheServer) -> bool {
+        match self.record.tenant {
+            Some(_) => !self.is_admitted,
+            None => self.access.is_none() && server.needs_login(self.record.door),
+        }
     }
 
     /// Whether the client may use the keys of its namespace, or of the one that `command` selects.
@@ -85,9 +128,10 @@ impl Session {
             _ => Ok(&*self.scope.namespace),
         };
         match &self.access {
-            None if server.needs_login(self.record.door) => {
-                Err(Reply::Error("NOAUTH Authentication required.".into()))
-            }
+            None if self.must_log_in(server) => Err(Reply::Error("NOAUTH Authentication required.".into())),
+            None if self.record.tenant.is_some() => Ok(()),
+            // It may have become whole since the client has selected it.
+            _ if let Err(error) = self.check_door(self.scope.whole.as_ref()) => Err(error),
             None => Ok(()),
             Some(access) => access.check(wanted()?).map_err(|error| Reply::Error(format!("NOPERM {error}"))),
         }
@@ -101,8 +145,7 @@ impl Session {
         arguments: &[Bytes],
     ) -> Option<Reply> {
         let reply = match name {
-            "ping" => Ok(arguments.first().map_or(Reply::Status("PONG"), |text| Reply::Text(text.clone()))),
-            "echo" => Ok(Reply::Text(arguments[0].clone())),
+            "ping" | "echo" => longshore_redis::commands::echo(arguments),
             "quit" => {
                 self.is_closing = true;
                 Ok(OK)
@@ -111,7 +154,7 @@ impl Session {
             "auth" => match arguments {
                 [password] => self.log_in(server, DEFAULT_NAMESPACE.as_bytes(), password).await.map(|()| OK),
                 [user, password] => self.log_in(server, user, password).await.map(|()| OK),
-                _ => Err(super::arguments::syntax_error()),
+                _ => Err(longshore_redis::arguments::syntax_error()),
             },
             "reset" => {
                 *self = Self::new(server, Arc::clone(&self.record));
@@ -119,7 +162,7 @@ impl Session {
                 Ok(Reply::Status("RESET"))
             }
             "select" if arguments[0] == "0" => Ok(OK),
-            "select" => Err(Reply::error("DB index is out of range")),
+            "select" => integer(&arguments[0]).and(Err(Reply::error("DB index is out of range"))),
             "readonly" | "readwrite" => {
                 self.scope.reads_any_slot = name == "readonly";
                 Ok(OK)
@@ -128,10 +171,13 @@ impl Session {
                 Ok(self.subscribe(name, arguments))
             }
             "client" => self.client(server, arguments),
+            "longshore" if self.record.tenant.is_some() => {
+                Err(Reply::Error("NOPERM a container has only the namespace of its service".into()))
+            }
             "longshore" => self.longshore(server, arguments).await,
-            "command" => Ok(super::commands::describe(arguments)),
-            "config" => about::config(arguments),
-            "info" => Ok(about::info(server, self.record.door, &self.scope, arguments)),
+            "command" => Ok(longshore_redis::commands::describe(arguments, self.scope.whole.is_some())),
+            "config" => about::config(&self.scope, arguments),
+            "info" => Ok(about::info(server, self.record.door, &self.scope, arguments).await),
             "cluster" if self.record.door.is_cluster => match &self.scope.slots {
                 Some(map) => super::cluster::cluster(map, arguments),
                 None => {
@@ -171,7 +217,7 @@ impl Session {
         }
         if let Some((user, password)) = login {
             self.log_in(server, user, password).await?;
-        } else if self.access.is_none() && server.needs_login(self.record.door) {
+        } else if self.must_log_in(server) {
             return Err(Reply::Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
                  AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
@@ -198,6 +244,13 @@ impl Session {
     /// The user's name selects the namespace, and the password is an access token. Without users,
     /// any password will do, as for Redis's own users without a password.
     async fn log_in(&mut self, server: &CacheServer, user: &[u8], password: &[u8]) -> Result<(), Reply> {
+        if let Some(tenant) = &self.record.tenant {
+            let is_right = server.admits(tenant, Some(password));
+            self.is_admitted |= is_right;
+            return is_right.then_some(()).ok_or_else(|| {
+                Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into())
+            });
+        }
         let wrong = |why: String| Reply::Error(format!("WRONGPASS invalid username-password pair: {why}"));
         let namespace = namespace(user).map_err(|_| {
             wrong(format!("{:?} is not the name of a namespace, which the username selects", quoted(user)))
@@ -209,15 +262,14 @@ impl Session {
             let access = server.logins().log_in(self.record.ip, token).await;
             self.access = Some(access.map_err(|error| wrong(error.message))?);
         }
-        self.select(server, namespace);
-        Ok(())
+        self.select(server, namespace)
     }
 
     /// `LONGSHORE NS name`, `LONGSHORE READ level`, `LONGSHORE TOKEN [token]`, `LONGSHORE AGE`.
     async fn longshore(&mut self, server: &CacheServer, arguments: &[Bytes]) -> Result<Reply, Reply> {
         match (arguments[0].to_ascii_lowercase().as_slice(), &arguments[1..]) {
             (b"ns", [name]) => {
-                self.select(server, namespace(name)?);
+                self.select(server, namespace(name)?)?;
             }
             (b"read", [level]) => {
                 self.scope.chosen = Some(match level.to_ascii_lowercase().as_slice() {
@@ -253,10 +305,12 @@ impl Session {
             (b"info", []) => Ok(Reply::text(self.record.describe() + "\n")),
             (b"list", [filter, ids @ ..]) if filter.eq_ignore_ascii_case(b"id") => {
                 let ids: BTreeSet<i64> = ids.iter().map(|id| integer(id)).collect::<Result<_, _>>()?;
-                Ok(Reply::text(server.list_clients(|id| ids.contains(&id.cast_signed()))))
+                Ok(Reply::text(server.list_clients(&self.record, |id| ids.contains(&id.cast_signed()))))
             }
-            (b"list", _) => Ok(Reply::text(server.list_clients(|_| true))),
-            (b"tracking", _) => Err(Reply::error("client tracking is not supported")),
+            (b"list", _) => Ok(Reply::text(server.list_clients(&self.record, |_| true))),
+            (b"tracking", _) => {
+                Err(Reply::error("client tracking is not supported; use a Redis container for that"))
+            }
             (b"setname" | b"getname" | b"setinfo" | b"no-evict" | b"no-touch" | b"id" | b"info", _) => {
                 let name = String::from_utf8_lossy(subcommand).to_lowercase();
                 Err(wrong_number(&format!("client|{name}")))

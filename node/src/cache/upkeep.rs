@@ -28,9 +28,13 @@ impl Runner {
                 let is_eventual = |(_, of): (_, &longshore_model::control::NamespaceSettings)| {
                     of.consistency == Consistency::Eventual
                 };
-                (state.namespaces.iter().next().is_some(), state.namespaces.iter().any(is_eventual))
+                (
+                    state.namespaces.iter().next().is_some() || !state.wholes.is_empty(),
+                    state.namespaces.iter().any(is_eventual),
+                )
             });
             Runtime::sleep(if has_settings { PAUSE } else { IDLE_PAUSE }).await;
+            self.wholes.keep_up().await;
             let replicas = self.router.all_replicas();
             let steps = replicas.iter().map(|(group, replica)| async {
                 // Reads without a quorum need a replica that was up to date once, and `eventual`

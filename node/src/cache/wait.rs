@@ -8,14 +8,15 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
+use longshore_model::control::WholeRecord;
 use longshore_raft::transport::{Lane, TransportError};
+use longshore_redis::arguments::integer;
+use longshore_redis::reply::Reply;
 
-use super::arguments::integer;
 use super::failure::failure;
 use super::near;
 use super::peers::Read;
 use super::reads::Need;
-use super::reply::Reply;
 use super::runner::Runner;
 use super::scope::Scope;
 use crate::fleet::membership::formats::until_agreed;
@@ -29,6 +30,14 @@ const ASK_PAUSE: Duration = Duration::from_millis(100);
 const DRIFT_MAX: Duration = Duration::from_millis(1);
 
 impl Runner {
+    /// WAIT and WAITAOF. Each reply has waited for a majority of disks, and every host shows the write.
+    pub(super) fn wait_in_whole(&self, record: &WholeRecord, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        arguments.iter().try_for_each(|it| integer(it).map(drop))?;
+        let group = self.router.groups().map_err(|error| failure(&error))?.group_of(record.partition);
+        let followers = Reply::count(self.router.members(group).len() / 2);
+        Ok(if arguments.len() == 2 { followers } else { Reply::List(vec![Reply::Int(1), followers]) })
+    }
+
     /// `WAIT replicas timeout`: the followers that have applied all writes of the connection.
     pub(super) async fn wait(&self, scope: &Scope, arguments: &[Bytes]) -> Result<Reply, Reply> {
         let (wanted, deadline) = parse(arguments)?;

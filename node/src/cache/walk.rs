@@ -11,12 +11,12 @@ use longshore_model::control::Consistency;
 use longshore_model::keys::limits::{BATCH_KEYS_MAX, SCAN_KEYS_MAX};
 use longshore_model::keys::{VersionPage, VersionScan};
 use longshore_model::partition::PartitionState;
+use longshore_redis::arguments::{ScanOptions, cursor, flush_mode};
+use longshore_redis::glob;
+use longshore_redis::reply::{OK, Reply};
 
-use super::arguments::{integer, syntax_error};
 use super::evictor::deletion;
 use super::failure::failure;
-use super::glob;
-use super::reply::{OK, Reply};
 use super::runner::Runner;
 use super::scope::Scope;
 use crate::fleet::ring::PartitionRouterError;
@@ -24,8 +24,6 @@ use crate::fleet::ring::PartitionRouterError;
 /// Bits of the version in a cursor.
 const VERSION_BITS: u32 = 45;
 const PARTITIONS: u64 = 256;
-/// Most keys in the reply to KEYS.
-const KEYS_MAX: usize = 100_000;
 
 /// The position of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,50 +44,21 @@ impl Place {
     }
 }
 
-struct ScanOptions {
-    pattern: Option<Bytes>,
-    count: u32,
-    /// There are only strings.
-    finds_strings: bool,
-}
-
-impl ScanOptions {
-    fn parse(options: &[Bytes]) -> Result<Self, Reply> {
-        let mut parsed = Self { pattern: None, count: 10, finds_strings: true };
-        for option in options.chunks(2) {
-            let [name, value] = option else { return Err(syntax_error()) };
-            match name.to_ascii_lowercase().as_slice() {
-                b"match" => parsed.pattern = Some(value.clone()),
-                b"count" => match integer(value)? {
-                    ..1 => return Err(syntax_error()),
-                    count => parsed.count = count.min(SCAN_KEYS_MAX as i64) as u32,
-                },
-                b"type" => parsed.finds_strings = value.eq_ignore_ascii_case(b"string"),
-                _ => return Err(syntax_error()),
-            }
-        }
-        Ok(parsed)
-    }
-}
-
 impl Runner {
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
     pub(super) async fn scan(&self, scope: &Scope, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let cursor = std::str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok());
-        let place = cursor.and_then(Place::of_cursor).ok_or_else(|| Reply::error("invalid cursor"))?;
-        let options = ScanOptions::parse(&arguments[1..])?;
+        let place = Place::of_cursor(cursor(&arguments[0])?).ok_or_else(|| Reply::error("invalid cursor"))?;
+        let options = ScanOptions::parse(&arguments[1..], true)?;
+        let count = options.count.min(SCAN_KEYS_MAX) as u32;
         let (mut place, mut found, mut examined) = (place, Vec::new(), 0);
-        while examined < options.count && place.partition < PARTITIONS {
-            let page = self.page(scope, place, options.count - examined).await.map_err(|e| failure(&e))?;
+        while examined < count && place.partition < PARTITIONS {
+            let page = self.page(scope, place, count - examined).await.map_err(|e| failure(&e))?;
             examined += page.keys.len() as u32;
             found.extend(page.keys.into_iter().map(|(_, key)| Bytes::from_owner(key)));
             place = next(place, page.next);
         }
-        let is_match =
-            |key: &Bytes| options.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key));
-        found.retain(|key| options.finds_strings && is_match(key));
-        let cursor = Reply::text(place.cursor().to_string());
-        Ok(Reply::List(vec![cursor, Reply::List(found.into_iter().map(Reply::Text).collect())]))
+        found.retain(|key| options.finds(key, "string"));
+        Ok(Reply::page(place.cursor(), found.into_iter().map(Reply::Text).collect()))
     }
 
     /// `KEYS pattern`.
@@ -100,9 +69,8 @@ impl Runner {
             place = next(place, page.next);
             let keys = page.keys.into_iter().map(|(_, key)| Bytes::from_owner(key));
             found.extend(keys.filter(|key| glob::matches(pattern, key)).map(Reply::Text));
-            if found.len() > KEYS_MAX {
-                return Err(Reply::error(format!("more than {KEYS_MAX} keys match: use SCAN")));
-            }
+            // A namespace can have millions of keys.
+            longshore_core::Runtime::let_others_run().await;
         }
         Ok(Reply::List(found))
     }
@@ -123,7 +91,8 @@ impl Runner {
 
     /// `FLUSHDB`. Deletes the keys that exist when their partition is visited, unless they are
     /// written at that moment.
-    pub(super) async fn flush(&self, scope: &Scope) -> Result<Reply, Reply> {
+    pub(super) async fn flush(&self, scope: &Scope, options: &[Bytes]) -> Result<Reply, Reply> {
+        flush_mode(options)?;
         // Also those that were just written through other hosts.
         let scope = &Scope { chosen: Some(Consistency::Strong), slots: None, ..scope.clone() };
         let mut place = Place { partition: 0, after: 0 };
@@ -191,10 +160,12 @@ mod tests {
         let parse = |line: &str| {
             let words: Vec<Bytes> =
                 line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-            ScanOptions::parse(&words).map(|options| (options.pattern, options.count, options.finds_strings))
+            let finds =
+                |it: &ScanOptions| [it.finds(b"a", "hash"), it.finds(b"b", "hash"), it.finds(b"a", "string")];
+            ScanOptions::parse(&words, true).map(|options| (options.count, finds(&options)))
         };
-        assert_eq!(parse("count 50 MATCH a* type hash"), Ok((Some(Bytes::from("a*")), 50, false)));
-        assert_eq!(parse("count 99999"), Ok((None, 1_000, true)));
+        assert_eq!(parse("count 50 MATCH a* type hash"), Ok((50, [true, false, false])));
+        assert_eq!(parse("count 99999"), Ok((99_999, [true; 3])));
         for wrong in ["count 0", "count", "what 1", "count x"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

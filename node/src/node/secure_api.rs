@@ -90,7 +90,8 @@ impl SecureApiServer {
         let (authority, certificate) = issued.map_err(closed)?;
         let acceptor =
             ApiAcceptor::new(&authority, &certificate).map_err(|error| closed(error.to_string()))?;
-        let acceptor = Arc::new(acceptor);
+        let acceptor =
+            Arc::new(if matches!(self.served, Served::Cache(..)) { acceptor.for_redis() } else { acceptor });
         let gate = Arc::clone(&self.gate);
         let on_refused = Arc::new(move |ip| gate.count_refused(ip));
         let listener = self.port.open(Arc::clone(&acceptor), on_refused).await.map_err(|error| {

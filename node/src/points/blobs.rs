@@ -25,7 +25,7 @@ use crate::containers::layers::SavedImage;
 const ARCHIVES: &str = "archives";
 const LAYERS: &str = "layers";
 /// Chunks of a blob that are read at a time: about 4 MiB.
-const CHUNKS: usize = 256;
+pub(super) const CHUNKS: usize = 256;
 
 /// What goes into the hidden volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +38,16 @@ pub(super) enum Scope {
 
 fn name_of(folder: &str, digest: [u8; 32]) -> String {
     format!("{folder}/{}", BlobDigest(digest))
+}
+
+impl Reading<'_> {
+    pub(super) async fn feed_blob(&mut self, piece: bytes::Bytes) -> Result<(), Failure> {
+        self.scan(AHEAD, move |scanner| {
+            scanner.feed_blob(&piece);
+            Ok(())
+        })
+        .await
+    }
 }
 
 /// Stores each blob once.
@@ -67,12 +77,7 @@ impl Saver<'_, '_> {
             let reader = reader.clone();
             let piece = blocking(move || reader.piece(offset, FEED_BYTES)).await?;
             self.reading.progress.add(piece.len() as u64);
-            self.reading
-                .scan(AHEAD, move |scanner| {
-                    scanner.feed_blob(&piece);
-                    Ok(())
-                })
-                .await?;
+            self.reading.feed_blob(piece).await?;
         }
         self.reading.scanner()?.end_blob();
         self.saved.insert(name);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all, try_join};
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::partition::CatalogEntry;
@@ -13,6 +13,7 @@ use longshore_model::sessions::*;
 use longshore_volumes::{PackInfo, Pending, Round, SETTLED_AFTER, Scanner};
 
 use super::blobs::Scope;
+use super::caches::SavedCache;
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
@@ -48,6 +49,8 @@ struct Capture<'a> {
     base: Option<&'a Point>,
     /// Of the last round on all cores.
     bytes_per_s: Option<f64>,
+    /// The namespaces of its project.
+    caches: Vec<String>,
 }
 
 /// The moment that a point shows.
@@ -55,6 +58,7 @@ struct Moment {
     info: SessionInfo,
     unix_ms: u64,
     paused: Duration,
+    caches: Vec<SavedCache>,
     /// For a move: they stay stopped.
     _stopped: Option<Stopped>,
 }
@@ -82,7 +86,8 @@ impl Attempt {
             }
             _ if !Box::pin(capture.take_tars()).await? => {
                 capture.while_running(1).await?;
-                Moment::of(self.reread(true).await?, Instant::now())
+                let caches = self.fetch_caches(self.freeze(&capture.caches).await).await;
+                Moment { caches, ..Moment::of(self.reread(true).await?, Instant::now()) }
             }
             _ => {
                 let clones = consistency == Consistency::Clone;
@@ -211,7 +216,13 @@ fn named(largest: Option<(String, String, u64)>) -> String {
 
 impl Moment {
     fn of(info: SessionInfo, paused_since: Instant) -> Self {
-        Self { info, unix_ms: Runtime::unix_time_ms(), paused: paused_since.elapsed(), _stopped: None }
+        Self {
+            info,
+            unix_ms: Runtime::unix_time_ms(),
+            paused: paused_since.elapsed(),
+            caches: Vec::new(),
+            _stopped: None,
+        }
     }
 }
 
@@ -245,7 +256,7 @@ impl<'a> Capture<'a> {
         Runtime::entropy(&mut nonce);
         let scanner = blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, previous))).await?;
         let reading = Reading::new(scanner, uploader, &attempt.progress);
-        Ok(Self { attempt, reading, volumes, base, bytes_per_s: None })
+        Ok(Self { attempt, reading, volumes, base, bytes_per_s: None, caches: attempt.caches().await? })
     }
 
     fn pause_max(&self) -> Duration {
@@ -363,6 +374,7 @@ impl<'a> Capture<'a> {
 
     async fn while_paused(&mut self, clones: bool) -> Result<Moment, Failure> {
         let (attempt, writers, limit) = (self.attempt, self.writers().await?, self.pause_max());
+        let caches = self.caches.clone();
         let pause = attempt.points.host()?.0.pause(&writers, limit).await?;
         let (began, round) = (Instant::now(), Round::AtRest { mapped: pause.mapped() });
         let read = async {
@@ -388,13 +400,14 @@ impl<'a> Capture<'a> {
                 .await
                 .map_err(|_| late)?
         };
-        let read = futures_util::future::try_join(Box::pin(read), state).await;
+        let (read, caches) = join(try_join(Box::pin(read), state), attempt.freeze(&caches)).await;
         let has_held = pause.end().await;
         let moment = Moment::of(read?.1, began);
         if !has_held {
             return Err(Failure::passing("the containers went on before their changes were read"));
         }
         self.check_writers(&writers).await?;
+        let moment = Moment { caches: attempt.fetch_caches(caches).await, ..moment };
         self.reading.read(Pace { hurries: false, deadline: None }).await.map(|_| moment)
     }
 
@@ -405,13 +418,18 @@ impl<'a> Capture<'a> {
         let paused = self.writers().await?;
         self.begin(Round::AtRest { mapped: BTreeSet::new() }).await?;
         self.reading.read(Pace { hurries: true, deadline: None }).await?;
-        let info = attempt.reread(true).await?;
+        let (info, caches) = (attempt.reread(true).await?, attempt.freeze(&self.caches).await);
         self.check_writers(&paused).await?;
         if is_move {
-            return Ok(Moment { _stopped: Some(stopped), ..Moment::of(info, began) });
+            return Ok(Moment {
+                _stopped: Some(stopped),
+                caches: attempt.fetch_caches(caches).await,
+                ..Moment::of(info, began)
+            });
         }
         attempt.start_again(stopped).await?;
-        Ok(Moment::of(info, began))
+        let moment = Moment::of(info, began);
+        Ok(Moment { caches: attempt.fetch_caches(caches).await, ..moment })
     }
 
     /// Returns once the holders have the whole point.
@@ -431,9 +449,10 @@ impl<'a> Capture<'a> {
                 // The next deploy may have begun.
                 *revision = if project.phase.is_rolling() { 0 } else { project.revision };
             }
-            let application =
+            let mut application =
                 attempt.points.save_blobs(&mut self.reading, (entry, &payload.runs), scope).await?;
             let is_whole = application.lacks.is_empty();
+            application.lacks.extend(attempt.save_caches(&mut self.reading, &moment.caches).await?);
             has_images =
                 scope == Scope::FilesAndImages && reason.has_data() || scope != Scope::Files && is_whole;
             bytes.extend(codec::encode(&application).map_err(Failure::lasting)?);

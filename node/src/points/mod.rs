@@ -13,6 +13,7 @@
 
 mod blobs;
 mod browsing;
+mod caches;
 mod calls;
 mod capture;
 mod catalog;
@@ -67,6 +68,7 @@ pub(crate) use payload::copy_name;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use validate::Restoration;
 
+use crate::cache::Wholes;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};
 use crate::containers::leases::Leases;
 use crate::core::Core;
@@ -96,6 +98,7 @@ pub(crate) struct PointsOptions {
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) offsite: Offsite,
+    pub(crate) wholes: Arc<Wholes>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) floor: MinFreeSpace,
     pub(crate) timings: PointTimings,
@@ -111,6 +114,7 @@ pub(crate) struct Points {
     volumes: Option<Arc<dyn VolumeHost>>,
     leases: Arc<Leases>,
     lifecycle: Arc<Lifecycle>,
+    wholes: Arc<Wholes>,
     offsite: Offsite,
     timings: PointTimings,
     stop: CancellationToken,
@@ -141,6 +145,7 @@ impl Points {
             volumes,
             leases,
             lifecycle,
+            wholes,
             offsite,
             disk,
             floor,
@@ -155,6 +160,7 @@ impl Points {
             volumes,
             leases,
             lifecycle,
+            wholes,
             offsite,
             timings,
             stop,

@@ -123,12 +123,16 @@ impl Attempt {
     /// Switches back if the containers do not become healthy, and after a test. A failover stays
     /// once a container has run: that may have accepted writes, and the old host is lost.
     pub(super) async fn verify(&self) -> Result<Report, Failure> {
+        let of_caches = if self.job.holds_runs { Ok(()) } else { Box::pin(self.switch_caches(false)).await };
         let (began, mut seen) = (Instant::now(), BTreeMap::new());
         let mut why = String::new();
         // An earlier attempt that holds the runs was about to switch back.
         let error = loop {
             if self.job.holds_runs {
                 break Some("the node was interrupted while it switched back".to_owned());
+            }
+            if let Err(failure) = &of_caches {
+                break Some(failure.to_string());
             }
             match self.unready(&mut seen, began.elapsed() > SLOW_AFTER).await {
                 Ok(None) => break None,
@@ -152,7 +156,12 @@ impl Attempt {
             return Ok(Report::Done);
         }
         let _stopped = self.stop_runs(true).await?;
-        Ok(Report::SwitchBack { error: error.map(|error| format!("{error}; switched back")) })
+        let stuck = Box::pin(self.switch_caches(true))
+            .await
+            .err()
+            .map(|it| format!(", but {it}"))
+            .unwrap_or_default();
+        Ok(Report::SwitchBack { error: error.map(|error| format!("{error}; switched back{stuck}")) })
     }
 
     /// Why a container is not ready. `seen`: the process of each, and since when it is known.

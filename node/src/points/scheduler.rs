@@ -88,7 +88,7 @@ impl Scheduler {
                         let failover = self.fail_over(session, state.operations(), &mut room, now, pass == 0);
                         let change = failover.or_else(|| match &session.job {
                             Some(job) => self.supervise(session, job, state.operations(), &nodes),
-                            None => self.due(session, state.operations(), &nodes, now),
+                            None => self.due(session, state, &nodes, now),
                         });
                         let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
                         let others = self.tend(session, state, now);
@@ -235,7 +235,7 @@ impl Scheduler {
     fn due(
         &self,
         session: &Session,
-        operations: &Operations,
+        state: &PartitionState,
         nodes: &Nodes,
         now: LogTime,
     ) -> Option<SessionChange> {
@@ -243,7 +243,7 @@ impl Scheduler {
             return Some(SessionChange::Expire);
         }
         let policy = session.policy?;
-        let stateful: Vec<&Kept> = operations.stateful(&session.name).collect();
+        let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
         let needs_images =
             |point: &Point| !*point.has_images && self.points.target_of(session, false).is_some();
         let is_incomplete =
@@ -262,7 +262,9 @@ impl Scheduler {
             return None;
         }
         let runs = || stateful.iter().copied();
-        let home = runs().next()?.copies[0].node;
+        let of_volumes = runs().next().map(|run| run.copies[0].node);
+        let home =
+            of_volumes.or_else(|| state.projects().get(&session.name).filter(|it| it.has_cache())?.home)?;
         let is_ready = runs().all(
             |run| matches!(&run.copies[..], [copy] if copy.node == home && copy.state != CopyState::Starting),
         );
@@ -272,7 +274,8 @@ impl Scheduler {
         let has_failed = |ended: &EndedJob| {
             ended.task == Task::Move && ended.error.is_some() && now.0 < ended.ended.0 + MOVE_RETRY_MS
         };
-        let target = (nodes.draining.contains(&home) && !session.ended.iter().any(has_failed)).then(|| {
+        let must_move = of_volumes.is_some() && nodes.draining.contains(&home);
+        let target = (must_move && !session.ended.iter().any(has_failed)).then(|| {
             let runs: Vec<RunPlan> = runs().map(RunPlan::of).collect();
             self.points.targets_of(session, &runs, session.newest(), Some(home)).ok()?.first().copied()
         });
@@ -281,7 +284,8 @@ impl Scheduler {
             Some(_) => Task::Move,
             None => is_due.then_some(Task::Point { reason: PointReason::Policy, label, consistency })?,
         };
-        let checked = Some((Some(home), session.version));
+        let (checked, target) =
+            (Some((of_volumes, session.version)), if of_volumes.is_some() { target } else { Some(home) });
         Some(SessionChange::Begin(Box::new(JobRequest {
             task,
             source: None,

@@ -108,7 +108,8 @@ impl Points {
         let (Payload { session, unix_ms, runs, .. }, application) =
             (Payload::of(root)?, Application::of(root)?);
         let kept = self.store.expect(root.packs.values().chain([&stored]).map(|pack| pack.digest).collect());
-        let project = application.and_then(|it| it.entry.project).filter(|_| runs.is_empty());
+        let project =
+            application.and_then(|it| it.entry.project).filter(|it| runs.is_empty() && !it.has_cache());
         let point = Point {
             id: PointId(longshore_model::sessions::JobId {
                 index: 0,

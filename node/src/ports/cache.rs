@@ -20,3 +20,9 @@ pub trait CachePort: Send + Sync {
     /// If the address cannot be bound, such as because the port is taken.
     fn open(&self) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
 }
+
+/// Opens the socket through which the proxy brings the containers of projects.
+pub type OpenListener = Box<dyn FnOnce() -> io::Result<Box<dyn Listener>> + Send>;
+
+/// Makes what runs the scripts of one namespace.
+pub type NewInterpreter = fn() -> Box<dyn longshore_redis::lua::Interpreter>;

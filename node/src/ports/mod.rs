@@ -30,7 +30,7 @@ use longshore_storage::Disk;
 use longshore_storage::log::Committer;
 use longshore_storage::tables::{Opened, Tables, TablesResult};
 
-pub use cache::CachePort;
+pub use cache::{CachePort, NewInterpreter, OpenListener};
 pub use edge::{Edge, EdgeProgram, certificates};
 #[cfg(any(test, feature = "testing"))]
 pub use fixed_host::{FixedHost, probe_conforms};
@@ -101,6 +101,9 @@ pub struct Ports {
     pub secure_api: Option<Arc<dyn SecureApi>>,
     /// Empty with `--cache none` and `--cache-cluster none`, and in the simulator.
     pub cache: Vec<Arc<dyn CachePort>>,
+    /// None in the simulator.
+    pub project_caches: Option<OpenListener>,
+    pub scripts: NewInterpreter,
     /// None if no sockets speak Docker's API, as without an engine.
     pub gateway: Option<Arc<dyn GatewayHost>>,
     /// None without `[traces] endpoint`.

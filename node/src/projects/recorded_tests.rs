@@ -21,6 +21,7 @@ fn part() -> SubOperationId {
 fn routes() -> GroupRoutes {
     let service = ServiceRoutes {
         web: Default::default(),
+        cache: Default::default(),
         name: "web".into(),
         aliases: ["www".to_owned()].into(),
         site: Default::default(),
@@ -119,6 +120,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
     let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
     let walled = vec![("routes-with-walls", ServiceRoutes { walls, ..with_site(Hold::Data) })];
     records.check(walled, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let cache = Some(CacheRoute { password: None }).into();
+    records.check_stored(vec![("routes-with-cache", ServiceRoutes { cache, ..with_site(Hold::Nothing) })]);
     let aged =
         SeenContainer { created_unix_s: 825.into(), restarts: 826.into(), ..seen().containers.remove(0) };
     records.check(

@@ -204,6 +204,7 @@ impl Service {
                 change(&self.core.group.with_state(|state| name_of(state, *node)))
             }
             Command::Namespace(command) => change(&format!("namespace/{}", command.name())),
+            Command::Reserve(reservation) => change(&format!("namespace/{}", reservation.name)),
             Command::Cache(command) => change(&format!("namespace/{}", command.namespace()?)),
             Command::Secret(command) => change(&format!("secret/{}", command.name)),
             Command::Ring(_) => change("ring"),

@@ -1,13 +1,13 @@
-//! The port of the cache.
+//! The ports of the cache.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use longshore_api::listener::{BoxFuture, Listener, TcpApiListener};
+use longshore_api::listener::{BoxFuture, Listener, TcpApiListener, UnixApiListener};
 
 use super::secure_api::TlsPort;
-use crate::ports::{CachePort, SecureApi};
+use crate::ports::{CachePort, OpenListener, SecureApi, proxy};
 
 /// See the module's docs.
 pub(super) struct TcpCachePort {
@@ -34,4 +34,9 @@ impl CachePort for TcpCachePort {
             Ok(Box::new(listener) as _)
         })
     }
+}
+
+pub(super) fn socket_for_proxy(data_dir: &std::path::Path) -> OpenListener {
+    let path = data_dir.join(proxy::CACHE_SOCKET);
+    Box::new(move || Ok(Box::new(UnixApiListener::bind(&path).map_err(io::Error::other)?)))
 }

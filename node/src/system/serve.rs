@@ -20,7 +20,7 @@ use longshore_storage::log::{Committer, spawn_committer};
 use longshore_storage::tables::{SledTables, Tables};
 use tokio_util::sync::CancellationToken;
 
-use super::cache::TcpCachePort;
+use super::cache::{TcpCachePort, socket_for_proxy};
 use super::collector::HttpCollector;
 use super::gateway::UnixGatewayHost;
 use super::host::ProcHost;
@@ -155,6 +155,8 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         doors,
         secure_api: config.host.api_tls.map(|address| Arc::new(TlsPort(address)) as _),
         cache: cache_ports(&config),
+        project_caches: Some(socket_for_proxy(&config.host.data_dir)),
+        scripts: || Box::new(longshore_redis::lua::Process::default()),
         gateway: engine_socket.as_ref().map(|engine| {
             Arc::new(UnixGatewayHost::new(&config.host.data_dir, engine)) as Arc<dyn GatewayHost>
         }),

@@ -71,10 +71,12 @@ pub(crate) enum Kind {
     NumberedEngine = 0xE7,
     /// A request about an image or its layers. Since release 0.20.0.
     Layers = 0xE8,
+    /// An order for the leader of a whole namespace. Since release 0.22.0.
+    Whole = 0xE9,
 }
 
 impl Kind {
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 25] = [
         Self::Offers,
         Self::Recall,
         Self::Engine,
@@ -99,6 +101,7 @@ impl Kind {
         Self::Problems,
         Self::NumberedEngine,
         Self::Layers,
+        Self::Whole,
     ];
 
     /// `None` for any other byte, such as those of consensus.
@@ -224,7 +227,7 @@ pub(crate) mod tests {
         for kind in Kind::ALL {
             assert_eq!(Kind::of(&[kind as u8, 1]), Some(kind));
         }
-        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xE9]] {
+        for other in [&[][..], &[0xC0], &[0xCF], &[0xD0], &[0xEA]] {
             assert_eq!(Kind::of(other), None);
         }
     }

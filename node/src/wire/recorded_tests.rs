@@ -30,6 +30,7 @@ fn first_bytes_are_as_recorded() {
         ("problems", Kind::Problems),
         ("numbered-engine", Kind::NumberedEngine),
         ("layers", Kind::Layers),
+        ("whole", Kind::Whole),
     ];
     let mut records = Records::beside(file!());
     records.check(kinds, |kind| vec![*kind as u8], |message| Kind::of(message).ok_or("unknown kind"));

@@ -63,6 +63,8 @@ pub enum HandshakeError {
 pub struct ApiAcceptor {
     /// With the CA of users.
     config: RwLock<(CertificateDer<'static>, Arc<rustls::ServerConfig>)>,
+    /// The reply to a request without TLS.
+    refusal: &'static str,
 }
 
 impl fmt::Debug for ApiAcceptor {
@@ -72,11 +74,17 @@ impl fmt::Debug for ApiAcceptor {
 }
 
 impl ApiAcceptor {
+    /// For a port whose clients speak Redis's protocol.
+    #[must_use]
+    pub fn for_redis(self) -> Self {
+        Self { refusal: "-ERR this port needs TLS\r\n", ..self }
+    }
+
     /// Accepts clients with certificates of `authority`, and clients without a certificate.
     pub fn new(authority: &UserAuthority, server: &ServerCertificate) -> Result<Self, TlsError> {
         let authority = CertificateDer::from(authority.certificate().to_vec());
         let config = server_config(&authority, server)?;
-        Ok(Self { config: RwLock::new((authority, config)) })
+        Ok(Self { refusal: USE_HTTPS, config: RwLock::new((authority, config)) })
     }
 
     /// Uses this authority and another server certificate for new connections.
@@ -97,9 +105,9 @@ impl ApiAcceptor {
         stream: TcpStream,
     ) -> BoxFuture<Result<(ApiStream, Option<UserCertificate>), HandshakeError>> {
         let (authority, config) = self.config.read().clone();
-        let acceptor = TlsAcceptor::from(config);
+        let (acceptor, refusal) = (TlsAcceptor::from(config), self.refusal);
         Box::pin(async move {
-            let handshake = Runtime::timeout(HANDSHAKE_TIMEOUT, handshake(acceptor, stream));
+            let handshake = Runtime::timeout(HANDSHAKE_TIMEOUT, handshake(acceptor, stream, refusal));
             let stream = match handshake.await {
                 Ok(Ok(stream)) => stream,
                 Ok(Err((error, stream))) => {
@@ -145,13 +153,14 @@ fn server_config(
 async fn handshake(
     acceptor: TlsAcceptor,
     mut stream: TcpStream,
+    refusal: &str,
 ) -> Result<ApiStream, (HandshakeError, TcpStream)> {
     let mut first = [0];
     match stream.peek(&mut first).await {
-        // A TLS client begins with the byte 22, an HTTP client with a method such as GET.
-        Ok(_) if first[0].is_ascii_uppercase() => {
+        // A TLS client begins with the byte 22, and clients of HTTP and Redis with text.
+        Ok(_) if first[0].is_ascii_graphic() => {
             // The client may be gone.
-            let _ = stream.write_all(USE_HTTPS.as_bytes()).await;
+            let _ = stream.write_all(refusal.as_bytes()).await;
             return Err((HandshakeError::PlainHttp, stream));
         }
         Ok(_) => {}

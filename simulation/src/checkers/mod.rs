@@ -33,6 +33,7 @@
 //! | [`rotation`] | old keys are locked out, and no member lacks the key in use |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
+//! | [`transactions`] | transactions and scripts are strictly serializable |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;
@@ -66,6 +67,7 @@ pub mod terms;
 mod testing;
 #[cfg(test)]
 mod tests;
+pub mod transactions;
 pub mod validation;
 pub mod versions;
 
@@ -120,6 +122,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     all.extend(plan.load.validates.then(|| Box::new(validation::Validations::default()) as _));
     all.extend(plan.load.deploys.then(|| Box::new(projects::Projects::default()) as _));
     all.extend(plan.load.rotates.then(|| Box::new(rotation::Rotations::default()) as _));
+    all.extend(plan.load.transactions.map(|_| Box::new(transactions::Transactions::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));
     all

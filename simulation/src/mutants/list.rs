@@ -1,7 +1,7 @@
 //! The list of mutants.
 
 use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
-use super::{applications, images, ingress, offsite};
+use super::{applications, images, ingress, offsite, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -593,4 +593,8 @@ pub const MUTANTS: &[Mutant] = &[
     images::EVICT_HELD_LAYERS,
     offsite::PRUNE_A_PACK_IN_USE,
     offsite::SKIP_THE_WARM_DIFFERENCE,
+    transactions::APPLY_EFFECTS_OF_AN_OLD_STATE,
+    transactions::RUN_A_REPEATED_CALL_AGAIN,
+    transactions::IGNORE_WATCHED_KEYS,
+    transactions::READ_A_WHOLE_NAMESPACE_UNCONFIRMED,
 ];

@@ -15,6 +15,7 @@ mod list;
 mod offsite;
 mod projects;
 mod rotation;
+mod transactions;
 
 use crate::disk::{DiskMutant, HostDisk};
 use crate::network::{Fabric, NetworkMutant};
@@ -207,6 +208,7 @@ mod tests {
         let mut dirs: Vec<_> = [
             "storage/src",
             "storage/offsite/src",
+            "node/redis/src",
             "raft/core/src",
             "raft/src",
             "node/model/src",

@@ -112,3 +112,28 @@ impl std::fmt::Display for CacheCall {
         write!(f, "{op:?} of {}/{key} at host {host} ({from:.3} to {to:.3} s): {answer:?}", space.name())
     }
 }
+
+/// A transaction or a script on the chain of `workload/transactions.rs`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ChainCall {
+    pub host: HostId,
+    /// `None`: it only reads.
+    pub appends: Option<Serial>,
+    pub outcome: ChainOutcome,
+    /// Places among the events of all calls.
+    pub began: u64,
+    pub ended: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum ChainOutcome {
+    /// The chain before the call's own write. `last` is 0 if that is empty.
+    Found {
+        count: u64,
+        last: Serial,
+        members: u64,
+    },
+    NoEffect,
+    Unknown,
+    Wrong(String),
+}

@@ -383,6 +383,7 @@ pub enum Seen {
     },
     /// A Redis client has got a reply, or has given up.
     Cache(cache::CacheCall),
+    Chain(cache::ChainCall),
     Points(points::PointEvent),
     Scaling(scaling::ScaleEvent),
     Validation(validation::ValidationEvent),

@@ -4,7 +4,7 @@
 //! them the only fault is one long partition. Then the checker can predict which write wins.
 
 use super::dice::Dice;
-use super::{CacheLoad, Calm, Fault, HostId, Latency, Plan, ScheduledFault, episodes};
+use super::{CacheLoad, Calm, Fault, HostId, Latency, Plan, ScheduledFault, TransactionLoad, episodes};
 
 /// Default duration of the fault phase.
 pub(super) const FAULT_MS: u64 = 20_000;
@@ -37,6 +37,14 @@ pub(super) fn draw(plan: &mut Plan) {
     } else if dice.percent(20) {
         plan.faults = one_partition(dice, plan, true);
     }
+}
+
+/// The `transactions` profile: the same fleet and faults, with clients of a whole namespace.
+pub(super) fn draw_transactions(plan: &mut Plan) {
+    draw(plan);
+    plan.load.transactions =
+        plan.load.cache.take().map(|it| TransactionLoad { clients: it.clients, think: it.think });
+    plan.fleet.segment_bytes = plan.fleet.segment_bytes.max(128 << 10);
 }
 
 /// Cuts one host off until the faults end. It may lose power while only it has some writes.

@@ -136,6 +136,12 @@ impl Plan {
                 format!("load: images: grace_ms must be from 1000 to {PHASE_MAX_MS}")
             })?;
         }
+        if let Some(chain) = &load.transactions {
+            ensure(chain.clients <= CLIENTS_MAX, || {
+                format!("load: transactions: clients must be at most {CLIENTS_MAX}")
+            })?;
+            check_latency(&chain.think).map_err(|what| format!("load: transactions: think: {what}"))?;
+        }
         if let Some(cache) = &load.cache {
             ensure(cache.clients <= CLIENTS_MAX, || {
                 format!("load: cache: clients must be at most {CLIENTS_MAX}")

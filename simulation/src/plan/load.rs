@@ -38,6 +38,8 @@ pub struct Load {
     /// Redis clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheLoad>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<TransactionLoad>,
     /// Applications with recovery points, and their operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub points: Option<PointLoad>,
@@ -117,6 +119,15 @@ pub struct CacheLoad {
     pub fills: bool,
     /// The only fault is one partition. Then the later of two concurrent writes must win.
     pub has_one_partition: bool,
+}
+
+/// Clients that run transactions and scripts in a whole namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TransactionLoad {
+    pub clients: u32,
+    /// Pause between two calls of a client.
+    pub think: Latency,
 }
 
 /// The operator of applications with recovery points.

@@ -39,7 +39,9 @@ use crate::observation::{Key, STEADY, VOLATILE};
 pub(crate) use self::check::CLIENTS_MAX;
 pub use self::check::HOSTS_MAX;
 use self::hold::Hold;
-pub use self::load::{CacheLoad, Calm, Demand, ImageLoad, Load, PointLoad, Reporting, RingLoad, UserLoad};
+pub use self::load::{
+    CacheLoad, Calm, Demand, ImageLoad, Load, PointLoad, Reporting, RingLoad, TransactionLoad, UserLoad,
+};
 pub use crate::observation::HostId;
 pub use crate::random::Latency;
 

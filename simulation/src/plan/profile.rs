@@ -56,10 +56,12 @@ pub enum Profile {
     Images,
     /// As points, with warm standbys and a target that fails, while some 400 days pass
     Offsite,
+    /// As cache, with transactions and scripts in a whole namespace
+    Transactions,
 }
 
 impl Profile {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -83,6 +85,7 @@ impl Profile {
         Self::Rotation,
         Self::Images,
         Self::Offsite,
+        Self::Transactions,
     ];
 
     pub fn name(self) -> &'static str {

@@ -269,6 +269,11 @@ impl Profile {
                 finish: |plan, _| cache::draw(plan),
                 ..FEATURE
             },
+            Self::Transactions => Recipe {
+                name: "transactions",
+                finish: |plan, _| cache::draw_transactions(plan),
+                ..Self::Cache.recipe()
+            },
             Self::Points => Recipe {
                 name: "points",
                 fault_ms: points::FAULT_MS,

@@ -29,6 +29,9 @@ const BURSTS: u32 = 2;
 
 /// Gives the namespaces their settings, and waits until all hosts have them.
 pub async fn create_namespaces(world: &World) -> Result<(), String> {
+    if world.plan.load.transactions.is_some() {
+        super::transactions::create_namespace(world).await?;
+    }
     for space in Space::ALL.into_iter().filter(|_| world.plan.load.cache.is_some()) {
         let usual = NamespaceCreate { write_timeout_ms: Some(WRITE_TIMEOUT_MS), ..Default::default() };
         let usual = NamespaceCreate {
@@ -206,6 +209,7 @@ impl CacheClient {
         let answer = match self.send(space, words).await {
             Some(Reply::Status) => Answer::Ok,
             Some(Reply::Nil) => Answer::Nil,
+            Some(Reply::List(_)) => Answer::Wrong("a list".into()),
             Some(Reply::Int(number)) => Answer::Number(number),
             Some(Reply::Text(text)) => serial_of(space, &text),
             Some(Reply::Error(text)) if text.starts_with("CLUSTERDOWN") => Answer::Unavailable,

@@ -17,6 +17,7 @@ mod resp;
 mod rotation;
 mod runs;
 mod scaling;
+mod transactions;
 mod users;
 mod uses;
 mod validation;
@@ -94,6 +95,12 @@ impl Workload {
                 workload.add(world, 0, name, |_, stop| client.run(load, stop));
             }
         }
+        if let Some(load) = world.plan.load.transactions {
+            for name in (1..=load.clients).map(|number| format!("t{number}")) {
+                let client = transactions::ChainClient::new(world, &name);
+                workload.add(world, 0, name, |_, stop| client.run(load, stop));
+            }
+        }
         if let Some(load) = world.plan.load.points {
             workload.add(world, 0, "o1".to_owned(), |_, stop| {
                 points::Operator::run(Arc::clone(world), load, stop)
@@ -165,6 +172,7 @@ pub async fn read_everything(world: &Arc<World>) {
         client.read_everything_at(host).await;
     }
     cache::read_everything(world).await;
+    transactions::read_everywhere(world).await;
     points::read_everything(world).await;
     if let Some(host) = world.healthy().first().filter(|_| world.plan.load.users.is_some()) {
         client.export_events_at(*host).await;

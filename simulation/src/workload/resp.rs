@@ -4,13 +4,13 @@ use std::io;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
 
-/// A reply that is not a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reply {
     Status,
     Error(String),
     Int(u64),
     Text(Vec<u8>),
+    List(Vec<Reply>),
     Nil,
 }
 
@@ -59,7 +59,14 @@ impl Connection {
                 text.truncate(len as usize);
                 Reply::Text(text)
             }
-            ("$", Err(_)) => Reply::Nil,
+            ("*", Ok(len)) => {
+                let mut all = Vec::new();
+                for _ in 0..len {
+                    all.push(Box::pin(self.reply()).await?);
+                }
+                Reply::List(all)
+            }
+            ("$" | "*", Err(_)) => Reply::Nil,
             _ => Reply::Error(rest.to_owned()),
         })
     }

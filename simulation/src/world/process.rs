@@ -125,7 +125,8 @@ impl World {
         let context = Context::new(&name, Arc::clone(&host.clock), random::stream(self.plan.seed, &name));
         let (listener, dialer) = memory_listener();
         let (cache, cache_dialer) = memory_listener();
-        let cache = self.plan.load.cache.map(|_| Arc::new(MemoryCachePort(Some(cache).into())) as _);
+        let has_clients = self.plan.load.cache.is_some() || self.plan.load.transactions.is_some();
+        let cache = has_clients.then(|| Arc::new(MemoryCachePort(Some(cache).into())) as _);
         let process = Process {
             incarnation: host.incarnation,
             context: Arc::clone(&context),
@@ -157,6 +158,8 @@ impl World {
             doors: vec![ApiEndpoint { listener: Box::new(listener), access: Access::Full }],
             secure_api: None,
             cache: cache.into_iter().collect(),
+            project_caches: None,
+            scripts: || Box::new(longshore_redis::lua::Sandbox::default()),
             gateway: None,
             collector: None,
             git: self.servers.clone(),

@@ -66,6 +66,7 @@ mod redis;
 mod redis_clients;
 mod redis_hostile;
 mod redis_namespaces;
+mod redis_projects;
 mod rights;
 mod ring;
 mod ring_bad_input;

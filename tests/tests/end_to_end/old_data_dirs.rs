@@ -198,8 +198,14 @@ fn assert_cache(http: &Http, folder: &Path) {
     assert_eq!((pages.eviction, pages.max_bytes), (EvictionPolicy::Lru, 64 << 20));
     let (value, _) = http.get_key("pages", "home").expect("the node answers").expect("the key exists");
     assert_eq!(value, "welcome ".repeat(100));
+    let saved = std::fs::read_to_string(folder.join("namespaces")).expect("it is text");
+    // Since release 0.22.0.
+    if saved.contains("locks") {
+        assert_eq!(namespaces.iter().find(|one| one.name == "locks").and_then(|it| it.keys), Some(3));
+        assert_eq!(http.get_key("locks", "owner").expect("the node answers").expect("it exists").0, "birch");
+    }
     // Since release 0.9.0.
-    if std::fs::read_to_string(folder.join("namespaces")).expect("it is text").contains("carts") {
+    if saved.contains("carts") {
         let carts = namespaces.iter().find(|one| one.name == "carts").expect("it has settings");
         assert!(carts.encrypt && carts.has_dictionary && carts.keys == Some(1_001), "{carts:?}");
         for (key, customer) in [("cart-1", 1), ("last", 0)] {

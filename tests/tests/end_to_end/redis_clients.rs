@@ -251,7 +251,10 @@ fn ports_that_other_hosts_can_reach_need_tls_and_a_token() {
     assert!(!cli(&tls, "CLUSTER NODES").contains("0.0.0.0"));
     let seen = cli(&tls, &(0..20).map(|key| format!("SET k{key} v{key}\nGET k{key}\n")).collect::<String>());
     assert!(seen.contains("Redirected") && (0..20).all(|key| seen.contains(&format!("v{key}\n"))), "{seen}");
-    assert!(cli(&tls[..3], "GET k1").contains("NOAUTH") && !cli(&tls[3..], "GET k1").contains("v1"));
+    assert!(
+        cli(&tls[..3], "GET k1").contains("NOAUTH")
+            && cli(&tls[3..], "GET k1").contains("ERR this port needs TLS")
+    );
     let seen =
         talk(first, format!("AUTH shop x\r\nGET k1\r\nAUTH shop {token}\r\nWAIT 0 0\r\nQUIT\r\n").as_bytes());
     let words: Vec<&str> = seen.lines().filter_map(|line| line.split(' ').next()).collect();

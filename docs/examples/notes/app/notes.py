@@ -1,4 +1,4 @@
-"""Notes and uploaded files in PostgreSQL. A worker computes the files' checksums and keeps them in Redis.
+"""Notes and uploaded files in PostgreSQL. Redis has the sessions, the workers' locks, and the files' checksums.
 
 gunicorn notes:app         the web application
 python notes.py migrate    creates the tables
@@ -7,16 +7,18 @@ python notes.py work       the worker
 
 import hashlib
 import os
+import secrets
 import signal
 import sys
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import psycopg2
-from flask import Flask, Response, abort, request
+from flask import Flask, Response, abort, jsonify, request
 from redis import Redis
+from redis.exceptions import LockError
 
 app = Flask(__name__)
 app.config["MAX_CONTENT_LENGTH"] = 8 << 20
@@ -33,6 +35,19 @@ def query(statement: str, *values: object) -> list[Any]:
 @app.get("/")
 def summary() -> dict[str, object]:
     return {"version": os.environ.get("VERSION", "1"), "notes": query("SELECT count(*) FROM notes")[0]}
+
+
+@app.get("/visits")
+def count_visit() -> Response:
+    session = request.cookies.get("session", "")
+    if not redis.exists(f"session:{session}"):
+        session = secrets.token_hex(16)
+    with redis.pipeline() as transaction:
+        transaction.hincrby(f"session:{session}", "visits")
+        transaction.expire(f"session:{session}", 86400)
+        response = jsonify(visits=transaction.execute()[0])
+    response.set_cookie("session", session, httponly=True)
+    return response
 
 
 @app.get("/notes")
@@ -55,7 +70,7 @@ def add_file() -> tuple[dict[str, str], int]:
     file = request.files["file"]
     name = file.filename or abort(400)
     query("INSERT INTO files VALUES (%s, %s) ON CONFLICT (name) DO UPDATE SET body = excluded.body", name, file.read())
-    redis.rpush("uploaded", name)
+    redis.sadd("uploads", f"{secrets.token_hex(8)}/{name}")
     return {"name": name}, 201
 
 
@@ -90,14 +105,15 @@ def work() -> None:
     stopping = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopping.set())
     while not stopping.is_set():
-        # A name leaves the queue only when its checksum is stored, so a killed worker loses no job.
-        name = redis.lindex("uploaded", 0)
-        if not isinstance(name, str):
-            time.sleep(0.2)
-            continue
-        for body in query("SELECT body FROM files WHERE name = %s", name):
-            redis.hset("checksums", name, hashlib.sha256(body).hexdigest())
-        redis.lrem("uploaded", 1, name)
+        # An upload leaves the set only when its checksum is stored, so a killed worker loses no job.
+        for upload in redis.sscan_iter("uploads"):
+            name = upload.partition("/")[2]
+            # Otherwise a slow worker could overwrite the checksum of a newer upload.
+            with suppress(LockError), redis.lock(f"lock:{name}", timeout=5, blocking_timeout=0):
+                for body in query("SELECT body FROM files WHERE name = %s", name):
+                    redis.hset("checksums", name, hashlib.sha256(body).hexdigest())
+                redis.srem("uploads", upload)
+        time.sleep(0.2)
 
 
 if __name__ == "__main__":

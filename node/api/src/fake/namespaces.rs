@@ -38,6 +38,9 @@ impl NamespaceService for FakeFleet {
             write_timeout_ms: request.write_timeout_ms.unwrap_or(3_000),
             max_staleness_ms: request.max_staleness_ms,
             encrypt: request.encrypt,
+            whole: request.whole,
+            group: None,
+            project: None,
             compress: request.compress.unwrap_or(true),
             has_dictionary: false,
             keys: Some(3),
@@ -66,6 +69,11 @@ impl NamespaceService for FakeFleet {
     async fn cache_activity(&self) -> Result<CacheActivity, ApiError> {
         self.enter("cache_activity", "").await?;
         Ok(CacheActivity::default())
+    }
+
+    async fn delete_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {
+        self.enter("delete_namespace", &name).await?;
+        self.state.lock().namespaces.remove(&name).ok_or_else(|| unknown(&name))
     }
 
     async fn remove_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {

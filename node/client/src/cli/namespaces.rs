@@ -19,7 +19,7 @@ pub(super) enum NamespaceCommand {
 Examples:
   longshore cache ns create carts
   longshore cache ns create pages --eviction lru --max-bytes 512MiB --default-ttl 30m
-  longshore cache ns create locks --consistency strong
+  longshore cache ns create locks --whole
   longshore cache ns create views --consistency eventual --on-quorum-loss accept
   longshore cache ns create logins --encrypt --no-compress
 
@@ -34,7 +34,13 @@ Keys that the namespace has already stay. Redis clients select it with the name 
     Update(UpdateArgs),
     /// Remove the settings of a namespace; its keys stay
     #[command(alias = "remove")]
-    Rm(NameArgs),
+    Rm {
+        #[command(flatten)]
+        name: NameArgs,
+        /// Remove a whole namespace with all its keys
+        #[arg(long)]
+        delete_keys: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -50,13 +56,16 @@ pub(super) struct NameArgs {
 pub(super) struct CreateArgs {
     #[command(flatten)]
     name: NameArgs,
+    /// Keep all keys in one Raft group, for transactions, scripts, hashes and sets; reads are strong
+    #[arg(long)]
+    whole: bool,
     /// What a read sees; fixed from now on
     #[arg(long, value_enum, default_value_t = ReadConsistency::Session)]
     consistency: ReadConsistency,
     /// Which keys are removed when the namespace is full [default: lfu; noeviction if strong]
     #[arg(long, value_enum)]
     eviction: Option<EvictionPolicy>,
-    /// Memory for one copy of the keys [default: 1GiB]
+    /// Memory for one copy of the keys [default: 1GiB; 128MiB if whole]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<usize>,
     /// Life of keys that are written without one [default: 1h; none if strong]
@@ -129,6 +138,7 @@ pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceComma
                 write_timeout_ms: args.write_timeout.map(ms),
                 max_staleness_ms: args.max_staleness.map(ms),
                 encrypt: args.encrypt,
+                whole: args.whole,
                 compress: args.no_compress.then_some(false),
             };
             let view = session.client.create_namespace(&name.name, &request).await?;
@@ -152,10 +162,15 @@ pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceComma
             let view = session.client.update_namespace(&name.name, &update).await.map_err(or_list)?;
             session.show(name.format.format, &view, |view, _| describe(view))
         }
-        NamespaceCommand::Rm(NameArgs { name, format }) => {
-            let view = session.client.remove_namespace(&name).await.map_err(or_list)?;
-            session.show(format.format, &view, |view, _| {
-                format!("{} has no settings any more; its {} keys stay\n", view.name, count(view))
+        NamespaceCommand::Rm { name: NameArgs { name, format }, delete_keys } => {
+            let removed = match delete_keys {
+                true => session.client.delete_namespace(&name).await,
+                false => session.client.remove_namespace(&name).await,
+            };
+            let view = removed.map_err(or_list)?;
+            session.show(format.format, &view, |view, _| match view.whole {
+                true => format!("removed {} with {} keys\n", view.name, count(view)),
+                false => format!("{} has no settings any more; its {} keys stay\n", view.name, count(view)),
             })
         }
     }
@@ -187,7 +202,7 @@ async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError>
 }
 
 fn describe(view: &NamespaceView) -> String {
-    output::fields(&[
+    let mut fields = vec![
         ("namespace", view.name.clone()),
         ("consistency", word(&view.consistency)),
         ("eviction", word(&view.eviction)),
@@ -198,7 +213,10 @@ fn describe(view: &NamespaceView) -> String {
         ("values", values(view)),
         ("keys", count(view)),
         ("memory", memory(view)),
-    ])
+    ];
+    fields.extend(view.group.iter().map(|group| ("whole", format!("in group {group}"))));
+    fields.extend(view.project.clone().map(|project| ("project", project)));
+    output::fields(&fields)
 }
 
 fn values(view: &NamespaceView) -> String {

@@ -1,6 +1,7 @@
 //! Reads the services from the merged files.
 
 mod build;
+mod cache;
 mod deploy;
 mod devices;
 mod environment;
@@ -135,7 +136,7 @@ fn read(scope: &Scope<'_>, name: &str, node: &Node) -> Result<Service> {
     web::add(scope, node, &mut service)?;
     routine::add(scope, node, &mut service)?;
     service.options.retain(|_, values| !values.is_empty());
-    Ok(service)
+    cache::apply(node, service)
 }
 
 /// The volumes, networks, secrets or ports below a key, each with its place.

@@ -15,7 +15,7 @@ use super::reply::{Refusal, RefusalKind};
 /// How long a write waits for a quorum by default: shorter than most clients wait.
 pub const WRITE_TIMEOUT_MS: u64 = 3_000;
 /// Shortest and longest time that a write may wait. An election takes about 400 ms.
-const WRITE_TIMEOUTS_MS: std::ops::RangeInclusive<u64> = 100..=60_000;
+pub(super) const WRITE_TIMEOUTS_MS: std::ops::RangeInclusive<u64> = 100..=60_000;
 /// Largest dictionary. Larger ones save little more for values of some KiB.
 pub const DICTIONARY_BYTES_MAX: usize = 16 << 10;
 /// Most dictionaries, since every node holds all. Further namespaces compress without one.

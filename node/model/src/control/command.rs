@@ -121,4 +121,5 @@ pub enum Command {
     Ingress(Box<crate::ingress::IngressCommand>),
     Image(Box<crate::layers::ImageCommand>),
     Target(Box<crate::offsite::TargetCommand>),
+    Reserve(Box<super::whole::Reservation>),
 }

@@ -28,6 +28,7 @@ mod secrets;
 pub mod state;
 pub mod token;
 pub mod troubles;
+mod whole;
 
 #[cfg(test)]
 mod recorded_tests;
@@ -55,3 +56,4 @@ pub use rotation::{Rotation, RotationCommand, RotationStep, SealedItem, Stage};
 pub use secrets::{SECRET_BYTES_MAX, SecretCommand, SecretRecord, Secrets};
 pub use state::ControlState;
 pub use token::{TokenRecord, TokenState};
+pub use whole::{Reservation, WholeNamespaces, WholeRecord, WholeSettings};

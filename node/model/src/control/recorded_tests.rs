@@ -134,6 +134,14 @@ fn commands() -> Vec<(&'static str, Command)> {
                 change: crate::layers::ImageChange::Needed(true),
             }))
         ),
+        (
+            "command.reserve",
+            Command::Reserve(Box::new(Reservation {
+                name: "shop.redis".into(),
+                project: Some("shop".into()),
+                settings: Some(WholeSettings::default())
+            }))
+        ),
         ("command.target", Command::Target(Box::new(crate::offsite::TargetCommand::Remove("vault".into())))),
         ("command.notify", Command::Notify(Box::new(super::NotifyCommand::Remove("team".into())))),
     ]
@@ -275,6 +283,7 @@ fn state() -> ControlState {
         notifications: Default::default(),
         ingress: Default::default(),
         images: Default::default(),
+        wholes: Default::default(),
         targets: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,

@@ -26,6 +26,7 @@ use super::rotation::{Rotation, SealedItem};
 use super::secrets::{SecretCommand, Secrets};
 use super::token::Tokens;
 use super::troubles::Troubles;
+use super::whole::WholeNamespaces;
 use crate::access::check_patterns;
 use crate::audit::{AuditChain, WhenFull};
 use crate::codec;
@@ -82,6 +83,8 @@ pub struct ControlState {
     pub images: StoredImages,
     /// Encoded since release 0.21.0. Older releases leave it empty.
     pub targets: Targets,
+    /// Encoded since release 0.22.0. Older releases leave it empty.
+    pub wholes: WholeNamespaces,
 }
 
 /// The encoded fields of a state of this level.
@@ -277,12 +280,22 @@ impl ControlState {
                 self.mutes.apply(*command, now)?;
                 Ok(Reply::Done)
             }
+            Command::Reserve(reservation) => {
+                let groups = self
+                    .ring
+                    .as_ref()
+                    .ok_or_else(|| Refusal::new(RefusalKind::Busy, "the fleet has no ring yet"))?
+                    .groups();
+                self.wholes.reserve(*reservation, &self.namespaces, groups).map(|()| Reply::Done)
+            }
             Command::Namespace(command) => {
+                self.wholes.check_free(command.name())?;
                 self.namespaces.apply(*command, self.group_count())?;
                 self.tidy_cache();
                 Ok(Reply::Done)
             }
             Command::Cache(command) => {
+                command.namespace().map_or(Ok(()), |name| self.wholes.check_free(name))?;
                 let groups = self.group_count();
                 self.cache.apply(*command, &mut self.namespaces, groups)?;
                 self.tidy_cache();
@@ -407,6 +420,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_21 {
             codec::encode_into(&self.targets, &mut bytes);
         }
+        if level >= FormatLevel::V0_22 {
+            codec::encode_into(&self.wholes, &mut bytes);
+        }
         bytes
     }
 
@@ -441,6 +457,7 @@ impl StateMachine for ControlState {
             ingress: fields.since(FormatLevel::V0_19)?,
             images: fields.since(FormatLevel::V0_20)?,
             targets: fields.since(FormatLevel::V0_21)?,
+            wholes: fields.since(FormatLevel::V0_22)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -468,6 +485,7 @@ impl StateMachine for ControlState {
             Command::Ingress(_) => FormatLevel::V0_19,
             Command::Image(_) => FormatLevel::V0_20,
             Command::Target(_) => FormatLevel::V0_21,
+            Command::Reserve(_) => FormatLevel::V0_22,
             _ => FormatLevel::V0_1,
         }
     }

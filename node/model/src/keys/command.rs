@@ -7,6 +7,8 @@ use bincode::{Decode, Encode};
 
 use longshore_core::{Blob, FormatLevel};
 
+use super::limits::TTL_MAX_MS;
+
 /// A precondition, checked at the command's log time. An expired key counts as absent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Condition {
@@ -73,7 +75,8 @@ pub enum KeyCommand {
         key: Vec<u8>,
         by: i64,
     },
-    /// Like `Expire`, depending on the present expiry. Since release 0.8.0.
+    /// Like `Expire`, depending on the present expiry. Since release 0.8.0. Since 0.22.0, a life
+    /// of 0 deletes the key.
     Retime {
         namespace: String,
         key: Vec<u8>,
@@ -100,6 +103,8 @@ pub enum Expiring {
     Earlier,
     /// After the new one.
     Later,
+    /// `Later` and `AtSomeTime`. Since release 0.22.0.
+    AtALaterTime,
 }
 
 impl KeyCommand {
@@ -128,9 +133,22 @@ impl KeyCommand {
     /// The first format level that has the command.
     pub fn level(&self) -> FormatLevel {
         match self {
+            _ if self.key().is_empty() || self.ttl_ms() > Some(TTL_MAX_MS) => FormatLevel::V0_22,
+            Self::Retime { ttl_ms: Some(0), .. } | Self::Retime { when: Expiring::AtALaterTime, .. } => {
+                FormatLevel::V0_22
+            }
             Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } => FormatLevel::V0_1,
             Self::Add { .. } | Self::Retime { .. } => FormatLevel::V0_8,
             Self::SetPacked { .. } => FormatLevel::V0_9,
+        }
+    }
+
+    fn ttl_ms(&self) -> Option<u64> {
+        match self {
+            Self::Set { lifetime: Lifetime::ForMs(ms), .. }
+            | Self::SetPacked { lifetime: Lifetime::ForMs(ms), .. } => Some(*ms),
+            Self::Expire { ttl_ms, .. } | Self::Retime { ttl_ms, .. } => *ttl_ms,
+            _ => None,
         }
     }
 

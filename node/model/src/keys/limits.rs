@@ -165,6 +165,16 @@ pub fn check_key(key: &[u8]) -> Result<(), KeyError> {
     }
 }
 
+/// Like [`check_key`], for Redis clients, which may also use the empty key.
+pub fn check_stored_key(key: &[u8]) -> Result<(), KeyError> {
+    if key.is_empty() { Ok(()) } else { check_key(key) }
+}
+
+/// Like [`check_ttl`], for Redis clients, which may use all of 63 bits.
+pub(super) fn check_stored_ttl(ttl_ms: u64) -> Result<(), KeyError> {
+    if ttl_ms.cast_signed() > 0 { Ok(()) } else { check_ttl(ttl_ms) }
+}
+
 /// Like [`check_value`], for a value as it is stored.
 pub(super) fn check_stored(value: &[u8], is_packed: bool) -> Result<(), KeyError> {
     check_value(&value[if is_packed { PACKING_BYTES_MAX.min(value.len()) } else { 0 }..])

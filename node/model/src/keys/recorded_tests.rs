@@ -99,6 +99,7 @@ fn key_formats_match_the_records() {
         ("expiring.at-some-time", Expiring::AtSomeTime),
         ("expiring.earlier", Expiring::Earlier),
         ("expiring.later", Expiring::Later),
+        ("expiring.at-a-later-time", Expiring::AtALaterTime),
     ]);
     records.check_standard(each![
         ("lifetime.forever", Lifetime::Forever),

@@ -16,7 +16,8 @@ use longshore_core::ring::PartitionId;
 
 use super::entries::{KeyName, Range};
 use super::limits::{
-    KEY_BYTES_MAX, KeyError, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, SCAN_KEYS_MAX, check_key, check_namespace,
+    KEY_BYTES_MAX, KeyError, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, SCAN_KEYS_MAX, check_namespace,
+    check_stored_key,
 };
 use super::shard::{Entry, Namespace};
 use super::table::Keys;
@@ -175,7 +176,7 @@ impl Keys {
         if scan.prefix.len() > KEY_BYTES_MAX {
             return Err(KeyError::KeyLength { len: scan.prefix.len() as u64 });
         }
-        scan.after.as_deref().map_or(Ok(()), check_key)?;
+        scan.after.as_deref().map_or(Ok(()), check_stored_key)?;
         if !(1..=SCAN_KEYS_MAX).contains(&(scan.limit as usize)) {
             return Err(KeyError::PageLimit { limit: u64::from(scan.limit) });
         }

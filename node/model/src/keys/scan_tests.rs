@@ -63,7 +63,7 @@ fn reads_do_not_copy_values() {
     assert_eq!(page.entries[0].value.as_ref().unwrap().as_ptr(), value.as_ptr());
     assert_eq!(keys.get(NOW, "other", b"k0000"), Ok(None));
     assert_eq!(keys.get(NOW, "ns", b"k"), Ok(None));
-    assert!(matches!(keys.get(NOW, "ns", b""), Err(KeyError::KeyLength { len: 0 })));
+    assert!(matches!(keys.get(NOW, "ns", &[0; 1025]), Err(KeyError::KeyLength { len: 1025 })));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
 
 use super::eviction::Heat;
-use super::limits::{GROUP_BYTES_MAX, check_key, check_namespace, check_stored};
+use super::limits::{GROUP_BYTES_MAX, check_namespace, check_stored, check_stored_key};
 use super::shard::Entry;
 use super::table::Keys;
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
@@ -106,7 +106,7 @@ impl Keys {
 
     /// Adds an entry from a snapshot.
     fn load(&mut self, shard: usize, namespace: &str, key: &[u8], entry: Entry) -> Result<(), BlockError> {
-        check_key(key).map_err(invalid)?;
+        check_stored_key(key).map_err(invalid)?;
         check_stored(&entry.value, entry.is_packed).map_err(invalid)?;
         let partition = self.range.at(shard);
         if partition_of(key) != partition {

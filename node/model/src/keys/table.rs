@@ -14,7 +14,8 @@ use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
 use super::command::{Condition, Expiring, KeyCommand, KeyReply, Lifetime};
 use super::eviction::{Heat, Share};
 use super::limits::{
-    GROUP_BYTES_MAX, KeyError, SWEEP_KEYS_MAX, check_key, check_namespace, check_stored, check_ttl,
+    GROUP_BYTES_MAX, KeyError, SWEEP_KEYS_MAX, check_namespace, check_stored, check_stored_key,
+    check_stored_ttl,
 };
 use super::merge::Histories;
 use super::shard::{Entry, KeyLocation, Shard, entry_bytes};
@@ -140,7 +141,7 @@ impl Keys {
     /// The shard of a key. Fails unless `partition` is the key's own and one of this group's.
     fn index_of(&self, partition: PartitionId, namespace: &str, key: &[u8]) -> Result<usize, KeyError> {
         check_namespace(namespace)?;
-        check_key(key)?;
+        check_stored_key(key)?;
         let owner = partition_of(key);
         let index = self.range.index_of(owner).filter(|_| owner == partition);
         index.ok_or(KeyError::WrongPartition { addressed: partition, owner })
@@ -163,7 +164,7 @@ impl Keys {
         condition: Condition,
     ) -> Result<KeyReply, KeyError> {
         if let Lifetime::ForMs(ttl_ms) = lifetime {
-            check_ttl(ttl_ms)?;
+            check_stored_ttl(ttl_ms)?;
         }
         self.sweep_if_full(at, value.len());
         let stored = self.stored(at);
@@ -224,7 +225,7 @@ impl Keys {
         ttl_ms: Option<u64>,
         condition: Condition,
     ) -> Result<KeyReply, KeyError> {
-        ttl_ms.map_or(Ok(()), check_ttl)?;
+        ttl_ms.map_or(Ok(()), check_stored_ttl)?;
         let live = self.live(at);
         check_condition(condition, live.map(|e| e.version))?;
         let Some(live) = live else { return Err(KeyError::NotFound) };
@@ -249,7 +250,6 @@ impl Keys {
     }
 
     fn retime(&mut self, at: Target<'_>, ttl_ms: Option<u64>, when: Expiring) -> Result<KeyReply, KeyError> {
-        ttl_ms.map_or(Ok(()), check_ttl)?;
         let Some(live) = self.live(at) else { return Err(KeyError::NotFound) };
         let never = LogTime(u64::MAX);
         let before = live.expires.unwrap_or(never);
@@ -259,8 +259,13 @@ impl Keys {
             Expiring::AtSomeTime => live.expires.is_some(),
             Expiring::Earlier => before < after,
             Expiring::Later => before > after,
+            Expiring::AtALaterTime => before > after && live.expires.is_some(),
         };
-        if is_met { self.expire(at, ttl_ms, Condition::Always) } else { Ok(KeyReply::NotRetimed) }
+        match ttl_ms {
+            _ if !is_met => Ok(KeyReply::NotRetimed),
+            Some(0) => self.delete(at, Condition::Always),
+            _ => self.expire(at, ttl_ms, Condition::Always),
+        }
     }
 
     /// Removes keys that have expired by `now`, those with the earliest expiry first: at most

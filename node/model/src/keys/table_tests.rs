@@ -166,7 +166,6 @@ fn commands_over_a_limit_change_nothing() {
         command
     };
     let table = [
-        (put("", Lifetime::Forever), KeyError::KeyLength { len: 0 }),
         (delete(&long, Condition::Always), KeyError::KeyLength { len: 1025 }),
         (
             set("k", &large, Lifetime::Forever, Condition::Always),

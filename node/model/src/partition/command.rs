@@ -14,6 +14,7 @@ use crate::operations::{Client, OperationCommand, OperationReply, SessionId, Sub
 use crate::policy::LimitReached;
 use crate::projects::{ProjectCommand, ProjectReply};
 use crate::sessions::{SessionCommand, SessionError, SessionReply};
+use crate::whole::WholeCommand;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
@@ -74,6 +75,7 @@ pub enum PartitionCommand {
     Revive(Box<super::CatalogEntry>),
     /// Replaces an application whose hosts are lost by what one of its points has.
     Rebuild(Box<super::CatalogEntry>),
+    Whole(Box<WholeCommand>),
 }
 
 /// Commands on keys.
@@ -164,4 +166,6 @@ pub enum Reply {
     Session(Result<SessionReply, SessionError>),
     Project(ProjectReply),
     Revived,
+    /// False: another write has come first.
+    Whole(bool),
 }

@@ -15,6 +15,11 @@ impl PartitionState {
         &self.keys
     }
 
+    /// As of the last command.
+    pub fn wholes(&self) -> &crate::whole::WholeKeys {
+        &self.wholes
+    }
+
     /// Reads a key at `now`, or at the time of the last command if that is later. Otherwise a slow
     /// clock could show a key that was already seen to have expired.
     pub fn get(&self, now: LogTime, namespace: &str, key: &[u8]) -> Result<Option<StoredValue>, KeyError> {

@@ -18,6 +18,7 @@ use crate::operations::table::Finished;
 use crate::operations::{CopyId, OperationCommand, OperationId, OperationReply, Operations, Origin, Verdict};
 use crate::projects::Projects;
 use crate::sessions::Sessions;
+use crate::whole::WholeKeys;
 
 /// Version of the encoded state in release 0.1.0. Each format level increases it.
 const STATE_VERSION: u16 = 7;
@@ -48,6 +49,8 @@ pub struct PartitionState {
     pub(super) sessions: Sessions,
     /// Encoded since release 0.14.0.
     pub(super) projects: Projects,
+    /// Encoded since release 0.22.0.
+    pub(super) wholes: WholeKeys,
 }
 
 /// A summary of a group's state.
@@ -88,6 +91,7 @@ impl PartitionState {
             limits: LimitState::default(),
             sessions: Sessions::default(),
             projects: Projects::default(),
+            wholes: WholeKeys::default(),
         }
     }
 
@@ -231,6 +235,7 @@ impl PartitionState {
                 Reply::Session(self.change_session(at, request.partition, *command))
             }
             PartitionCommand::Rebuild(entry) => Reply::Session(self.rebuild(at, request.partition, *entry)),
+            PartitionCommand::Whole(command) => Reply::Whole(self.wholes.apply(request.partition, *command)),
             PartitionCommand::Revive(entry) => {
                 self.revive(request.partition, *entry);
                 Reply::Revived
@@ -366,11 +371,13 @@ impl StateMachine for PartitionState {
         match &envelope.command {
             PartitionCommand::Key(command) => command.level(),
             PartitionCommand::Keys(batch) => batch.level(),
-            PartitionCommand::StampedKeys(_) | PartitionCommand::Merge { .. } => FormatLevel::V0_9,
+            PartitionCommand::StampedKeys(batch) => batch.level().max(FormatLevel::V0_9),
+            PartitionCommand::Merge { .. } => FormatLevel::V0_9,
             PartitionCommand::Session(command) => command.change.level(),
             PartitionCommand::Project(command) => command.change.level(),
             PartitionCommand::Revive(_) => FormatLevel::V0_16,
             PartitionCommand::Rebuild(_) => FormatLevel::V0_21,
+            PartitionCommand::Whole(_) => FormatLevel::V0_22,
             PartitionCommand::Operation(command) => command.level(),
             PartitionCommand::Audit(_)
             | PartitionCommand::OpenSession(_)
@@ -418,6 +425,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_18 {
             self.projects.write_releases(&mut blocks);
+        }
+        if level >= FormatLevel::V0_22 {
+            self.wholes.write(&mut blocks);
         }
         blocks.finish()
     }
@@ -469,6 +479,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_18 {
             state.projects.read_releases(&mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_22 {
+            state.wholes = WholeKeys::read(range, &mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

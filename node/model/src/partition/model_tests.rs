@@ -83,7 +83,8 @@ fn condition() -> impl Strategy<Value = If> {
 }
 
 fn expiring() -> impl Strategy<Value = Expiring> {
-    let all = [Expiring::Never, Expiring::AtSomeTime, Expiring::Earlier, Expiring::Later];
+    let all =
+        [Expiring::Never, Expiring::AtSomeTime, Expiring::Earlier, Expiring::Later, Expiring::AtALaterTime];
     (0..all.len()).prop_map(move |at| all[at])
 }
 
@@ -221,9 +222,15 @@ impl Model {
                     Expiring::AtSomeTime => expires.is_some(),
                     Expiring::Earlier => old < new,
                     Expiring::Later => old > new,
+                    Expiring::AtALaterTime => old > new && expires.is_some(),
                 };
                 if !is_met {
                     return Ok(KeyReply::NotRetimed);
+                }
+                if ttl_ms.is_some_and(|ttl| ttl == 0) {
+                    self.record_version(&name, assigned);
+                    self.records.remove(&name);
+                    return Ok(KeyReply::Deleted { version: Some(assigned) });
                 }
                 self.writes += 1;
                 self.records.get_mut(&name).expect("it is live").expires = after;

@@ -16,6 +16,7 @@ use crate::projects::{ProjectChange, ProjectCommand, ProjectRead};
 use crate::recorded::{Records, each};
 use crate::sessions::recorded_tests::update;
 use crate::sessions::{SessionCommand, SessionRead, SessionReply};
+use crate::whole::{WholeChange, WholeCommand};
 
 const PARTITION: PartitionId = PartitionId(7);
 
@@ -71,6 +72,13 @@ fn partition_commands() -> Vec<(&'static str, PartitionCommand)> {
         ("partition-command.session", PartitionCommand::Session(session())),
         ("command.revive", PartitionCommand::Revive(entry())),
         ("command.rebuild", PartitionCommand::Rebuild(entry())),
+        (
+            "command.whole",
+            PartitionCommand::Whole(Box::new(WholeCommand {
+                namespace: "w".into(),
+                change: WholeChange::Remove
+            }))
+        ),
         (
             "partition-command.project",
             PartitionCommand::Project(Box::new(ProjectCommand {
@@ -157,6 +165,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("reply.session", Reply::Session(Ok(SessionReply::Done))),
         ("reply.project", Reply::Project(Ok(365))),
         ("reply.revived", Reply::Revived),
+        ("reply.whole", Reply::Whole(true)),
         ("reply.histories-forgotten", Reply::HistoriesForgotten),
         ("reply.keys", Reply::Keys { index: 351, replies: vec![Err(KeyError::NotFound)] }),
     ]

@@ -25,6 +25,7 @@ impl PartitionState {
             limits: self.limits.part(range),
             sessions: self.sessions.part(range),
             projects: self.projects.part(range),
+            wholes: self.wholes.part(range),
             ..Self::new(range)
         })
     }

@@ -121,6 +121,7 @@ impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
             Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,
             Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,
             Self::Daily(_) => FormatLevel::V0_18,

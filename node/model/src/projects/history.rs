@@ -95,7 +95,7 @@ fn hashes(services: &[Service]) -> BTreeMap<&String, u64> {
             Vec::from_iter(it.setup().data.sources.iter().filter_map(|it| Some(it.archive.as_ref()?.digest)));
         let policy: Added<_, 9> = it.elasticity.policy.into();
         let settings = (it.declared_copies(), &it.places, &it.needs, &it.published, &it.walls, &it.routine);
-        hash(&(it.version(), settings, files, &it.web, policy))
+        hash(&(it.version(), settings, files, &it.web, policy, it.cache))
     };
     services.iter().map(|service| (&service.name, of(service))).collect()
 }

@@ -45,7 +45,7 @@ pub use plan::{
     Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, plan,
 };
 pub use record::*;
-pub use routes::{ProjectRoutes, ServiceRoutes};
+pub use routes::{CacheRoute, ProjectRoutes, ServiceRoutes};
 pub use schedule::*;
 pub use service::*;
 pub use stores::{Handover, ProjectSpot, SpotReport, Stores, spot_of};

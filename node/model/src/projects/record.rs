@@ -200,6 +200,11 @@ impl Project {
         self.services.iter().find(|service| service.name == name)
     }
 
+    /// Whether a whole namespace answers for one of its services.
+    pub fn has_cache(&self) -> bool {
+        self.services.iter().any(|it| it.cache.is_some())
+    }
+
     /// The services that should run, and then those that a rollback would need.
     pub fn all_services(&self) -> impl Iterator<Item = &Service> {
         self.services.iter().chain(self.previous.iter().flatten())

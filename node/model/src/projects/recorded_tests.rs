@@ -315,6 +315,10 @@ fn projects_are_encoded_as_recorded() {
     served.scaled.insert("web".into(), Scaled { id: COPY.run, scaling: Default::default() });
     records.check_stored(vec![("project.web", served)]);
     let tar_hook = Some(TarHook { command: vec!["tar".into()], user: None, path: "/d".into() }).into();
+    records.check_stored(vec![(
+        "service.cache",
+        Service { cache: Some(Default::default()).into(), ..service() },
+    )]);
     records.check_stored(vec![("service.tar", Service { tar_hook, ..service() })]);
     let (daily, changes) = (daily_values::daily().into(), daily_values::changes());
     let mut job = Service { routine: daily_values::routine().into(), ..service() };

@@ -10,6 +10,7 @@ use super::neighbours::{Neighbour, Site};
 use super::record::{EXPOSED_MAX, Project};
 use super::service::{Published, Service, Walls};
 use crate::added::Added;
+use crate::container::SecretMount;
 use crate::operations::{CopyId, CopyState, Kept, Operations, SubOperationId};
 
 /// The range for benchmarks (RFC 2544), which no real host has. Each partition has 512 addresses.
@@ -38,11 +39,19 @@ pub struct ServiceRoutes {
     pub site: Added<Option<Site>, 5>,
     pub walls: Added<Walls, 6>,
     pub web: Added<super::WebRoutes, 7>,
+    /// Every node answers for it. Since release 0.22.0.
+    pub cache: Added<Option<CacheRoute>, 8>,
     pub address: Option<Ipv4Addr>,
     pub published: Vec<Published>,
     pub exposed: Vec<u16>,
     /// The parts whose containers may get connections once they are healthy, sorted by node.
     pub admitted: Vec<(NodeId, SubOperationId)>,
+}
+
+/// See [`Service::cache`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct CacheRoute {
+    pub password: Option<SecretMount>,
 }
 
 impl Project {
@@ -93,7 +102,9 @@ impl Project {
         // A listener on one address keeps sshd and the engine from listening on all.
         let of_engine =
             || self.all_services().flat_map(|it| &it.container.ports).filter_map(|it| it.host_port);
-        exposed.retain(|port| *port != SSH && of_engine().all(|taken| taken != *port));
+        exposed.retain(|port| {
+            service.cache.is_some() || *port != SSH && of_engine().all(|taken| taken != *port)
+        });
         let first = ADDRESSES.to_bits() + u32::from(self.name.partition().0) * 512;
         let aliases =
             service.setup().networks.iter().flat_map(|it| &it.aliases).filter(|alias| *alias != name);
@@ -105,6 +116,10 @@ impl Project {
             aliases: aliases.cloned().collect(),
             site: Some(site_of(service)).into(),
             web: self.web_routes(service, runs).into(),
+            cache: service
+                .cache
+                .map(|_| CacheRoute { password: service.setup().secrets.first().cloned() })
+                .into(),
             walls: service.walls.clone(),
             address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
             published: service
@@ -141,6 +156,7 @@ impl ProjectRoutes {
                 aliases: aliases.clone(),
                 site: site.clone(),
                 web: service.web.clone(),
+                cache: service.cache.clone(),
                 walls: service.walls.clone(),
                 address: *address,
                 published: published.clone(),

@@ -10,6 +10,7 @@ use super::daily::Routine;
 use crate::added::Added;
 use crate::codec;
 use crate::container::{ContainerSpec, MountSource, ServiceSetup, Spot, volume_folder};
+use crate::control::WholeSettings;
 use crate::operations::placement::PlacementConstraints;
 
 /// Paths that hold no data of an application, although people mount them writable.
@@ -36,6 +37,9 @@ pub struct Service {
     pub elasticity: Added<super::Elasticity, 9>,
     /// Since release 0.21.0.
     pub tar_hook: Added<Option<TarHook>, 10>,
+    /// A whole namespace answers in its place. It has no replicas, and its only secret is the
+    /// password. Since release 0.22.0.
+    pub cache: Added<Option<WholeSettings>, 11>,
     pub copies: Copies,
     pub places: PlacementConstraints,
     /// Services that come earlier in the project.
@@ -161,6 +165,11 @@ impl Published {
     pub fn collides_with(&self, other: &Self) -> bool {
         self.port == other.port && (self.ip.is_none() || other.ip.is_none() || self.ip == other.ip)
     }
+}
+
+/// The namespace of a service with a [`Service::cache`].
+pub fn cache_name(project: &str, service: &str) -> String {
+    format!("{project}.{service}").to_lowercase()
 }
 
 /// Whether an application can keep data at this path of a host.

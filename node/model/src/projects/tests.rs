@@ -31,6 +31,7 @@ pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
     Service {
         elasticity: Default::default(),
         tar_hook: Default::default(),
+        cache: Default::default(),
         web: Default::default(),
         name: name.into(),
         container,

@@ -45,7 +45,7 @@ impl Stored {
         }
         session.check_epoch(&request.task, home)?;
         let version = session.version.max(1);
-        let (source, target) = self.source_and_target(&request, home, now)?;
+        let (source, target) = self.source_and_target(&request, home, context)?;
         if matches!(request.task, Task::Point { .. }) {
             let error = self.session.last_attempt.take().and_then(|attempt| attempt.error);
             self.session.last_attempt = Some(PointAttempt { began: now, error });
@@ -80,8 +80,10 @@ impl Stored {
         &self,
         request: &JobRequest,
         home: Option<NodeId>,
-        now: LogTime,
+        &Context { now, level, .. }: &Context<'_>,
     ) -> Result<(Option<Point>, NodeId), SessionError> {
+        // A project whose only data is in a cache has no runs that would tell its host.
+        let stand_in = request.target.filter(|_| level >= FormatLevel::V0_22 && home.is_none());
         let session = &self.session;
         request.source.iter().try_for_each(check_point)?;
         // An older point shares packs with a damaged one, which may be the damaged ones.
@@ -100,7 +102,7 @@ impl Stored {
                 Err(SessionError::Changed)
             }
             Task::Point { reason: PointReason::Deploy(_), .. } => Ok((base(), named()?)),
-            Task::Point { .. } => Ok((base(), needed_home?)),
+            Task::Point { .. } => Ok((base(), stand_in.map_or(needed_home, Ok)?)),
             Task::Fetch(point) if point.target.len() + point.id.len() > NAME_BYTES_MAX => {
                 Err(invalid("the name of the point is too long"))
             }
@@ -114,7 +116,7 @@ impl Stored {
             Task::Restore => Ok((given()?, home.map_or_else(named, Ok)?)),
             Task::Undo => {
                 let previous = session.previous.as_ref().filter(|(_, until)| now < *until);
-                let node = previous.and_then(|(generation, _)| generation.home);
+                let node = previous.and_then(|(generation, _)| generation.home.or(stand_in));
                 Ok((None, node.ok_or(SessionError::NothingToUndo)?))
             }
         }

@@ -249,11 +249,12 @@ impl Hosting {
                 .iter()
                 .flat_map(|project| project.services.iter().map(move |service| (*project, service)))
         };
+        let neighbours = self.following_nodes();
         let nodes: BTreeSet<NodeId> = all()
             .flat_map(|(_, service)| &service.admitted)
             .map(|(node, _)| *node)
             .chain(all().filter_map(|(_, service)| Some(service.web.canary?.0)))
-            .chain(self.following_nodes())
+            .chain(neighbours.iter().copied())
             .collect();
         let own = self.parts.address;
         let (peers, removed) = core.group.with_state(|state| {
@@ -271,6 +272,9 @@ impl Hosting {
         let local = LocalProjects::new(projects, hosted);
         let services = all().map(|(project, service)| {
             let mut routes = self.service_routes(&project.name, service, hosted, &local);
+            if routes.is_cache {
+                routes.nodes = neighbours.iter().map(|node| node.0).collect();
+            }
             routes.nodes.retain(|node| peers.contains_key(node));
             routes.shares.retain(|node| peers.contains_key(node));
             routes.routes = self.site_routes(&project.name, &service.web.routes, projects);
@@ -352,6 +356,7 @@ impl Hosting {
         });
         proxy::ServiceRoutes {
             routes: Vec::new(),
+            is_cache: service.cache.is_some(),
             shares: service.admitted.iter().map(|(node, _)| node.0).collect(),
             canary,
             default_ip: own.find_map(|it| it.details.default_ip),

@@ -86,6 +86,12 @@ impl Hosting {
         setup.networks.first().into_iter().for_each(|first| attach(spec, first));
         let has_network = !setup.networks.is_empty() || spec.network.as_deref() == Some("bridge");
         if has_network && host.is_rootless().await? {
+            if setup.uses_names && self.services_of(&setup.project).await?.iter().any(|it| it.cache.is_some())
+            {
+                return Err(refused(
+                    "containers of rootless Docker cannot reach the project's cache".to_owned(),
+                ));
+            }
             self.publish_on_loopback(spec, setup).await?;
         } else if setup.uses_names {
             add(spec, "dns", proxy::DNS_ADDRESS);
@@ -121,6 +127,11 @@ impl Hosting {
             may_be_left = self.has_released(&own).await?;
             Runtime::sleep(PREDECESSOR_POLL).await;
         }
+    }
+
+    /// False if this host has no engine that answers.
+    pub(crate) async fn is_rootless(&self) -> bool {
+        self.parts.host.is_rootless().await.unwrap_or(false)
     }
 
     /// Gives the proxy a way to the container of a rootless engine. Such a container cannot reach

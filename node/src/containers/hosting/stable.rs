@@ -177,7 +177,9 @@ impl Hosting {
             return Ok(());
         }
         let (services, groups) = (self.services_of(&setup.project).await?, self.table.groups());
-        let is_spread = |name: &str| services.iter().any(|it| it.name == name && it.is_spread(&services));
+        let is_spread = |name: &str| {
+            services.iter().any(|it| it.name == name && (it.cache.is_some() || it.is_spread(&services)))
+        };
         let own = groups.iter().flat_map(|group| &group.projects).filter(|it| it.name == setup.project);
         let routes: Vec<&ServiceRoutes> = own.flat_map(|project| &project.services).collect();
         let far = open.into_iter().filter(|(name, _)| is_spread(name) || is_spread(&setup.service));
@@ -191,7 +193,7 @@ impl Hosting {
     }
 
     /// From the record, since the routes may lack a service of the present deploy.
-    async fn services_of(&self, project: &str) -> Result<Vec<Service>, EngineError> {
+    pub(super) async fn services_of(&self, project: &str) -> Result<Vec<Service>, EngineError> {
         let undecided = |error: &dyn std::fmt::Display| EngineError::Undecided {
             detail: format!("about the services of the project: {error}"),
         };
@@ -211,7 +213,9 @@ impl Hosting {
         let (mut serving, mut elsewhere) = (BTreeSet::new(), BTreeMap::new());
         for (service, routes) in services.take_while(|_| !addresses.is_empty()) {
             serving.extend(routes.backends.iter().map(|backend| &backend.id));
-            let Some(address) = routes.address.filter(|_| !routes.nodes.is_empty()) else { continue };
+            let Some(address) = routes.address.filter(|_| routes.is_cache || !routes.nodes.is_empty()) else {
+                continue;
+            };
             for (network, names) in service.site.0.iter().flat_map(|site| &site.names) {
                 elsewhere.extend(names.iter().map(|name| ((network.clone(), name.clone()), address)));
             }

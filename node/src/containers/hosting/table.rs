@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, Runtime};
-use longshore_model::projects::{Neighbour, ProjectRoutes};
+use longshore_model::projects::{CacheRoute, Neighbour, ProjectRoutes};
 use parking_lot::Mutex;
 
 use super::Hosting;
@@ -90,6 +90,15 @@ impl Hosting {
         let groups = self.table.groups();
         let routes = groups.iter().flat_map(|it| &it.projects).find(|it| it.name == project)?;
         routes.services.iter().find_map(|it| it.site.0.as_ref()?.standby)
+    }
+
+    /// The services of a project in whose place the cache answers.
+    pub(crate) fn caches_of(&self, project: &str) -> BTreeMap<String, CacheRoute> {
+        let groups = self.table.groups();
+        let own = groups.iter().flat_map(|it| &it.projects).filter(|it| it.name == project);
+        own.flat_map(|it| &it.services)
+            .filter_map(|it| Some((it.name.clone(), it.cache.0.clone()?)))
+            .collect()
     }
 
     /// The hosts of the containers in the routes.

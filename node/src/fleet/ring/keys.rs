@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use longshore_core::machine::GroupError;
 use longshore_core::{Blob, FormatLevel, GroupId, Instant};
-use longshore_model::control::{Consistency, Eviction, NamespaceOptions};
+use longshore_model::control::{Consistency, Eviction, NamespaceOptions, WholeRecord};
 use longshore_model::keys::{
     Evicts, KeyCommand, KeyError, KeyReply, LocalWrite, Page, Scan, Share, StoredValue, VersionPage,
     VersionScan,
@@ -13,6 +13,7 @@ use longshore_model::keys::{
 use longshore_model::partition::{
     Answer, KeyBatch, PartitionCommand, PartitionId, Read, Reply, partition_of,
 };
+use longshore_model::whole::{WholeChange, WholeCommand};
 
 use super::partition_router::{PartitionRouter, PartitionRouterError};
 use crate::core::packing::{Packer, UnpackError};
@@ -103,7 +104,7 @@ impl PartitionRouter {
     async fn send_batch(&self, batch: KeyBatch, is_stamped: bool, deadline: Option<Instant>) -> Changed {
         let Some(first) = batch.commands.first() else { return Ok((None, Vec::new())) };
         let (partition, count) = (partition_of(first.key()), batch.commands.len());
-        let level = if is_stamped { FormatLevel::V0_9 } else { batch.level() };
+        let level = if is_stamped { batch.level().max(FormatLevel::V0_9) } else { batch.level() };
         if !self.knows(level) {
             // A new fleet agrees within some seconds.
             until_agreed(&self.core, level).await?;
@@ -143,6 +144,22 @@ impl PartitionRouter {
         let (partition, share) = (partition_of(&first.key), self.rules(&first.namespace).share);
         match self.request(partition, PartitionCommand::Merge { writes, share }).await? {
             (_, Reply::Merged { index, refused }) => Ok((index, refused)),
+            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        }
+    }
+
+    /// Returns false if another write has come first.
+    pub(crate) async fn change_whole(
+        &self,
+        namespace: &str,
+        record: &WholeRecord,
+        change: WholeChange,
+    ) -> Result<bool, PartitionRouterError> {
+        let command =
+            PartitionCommand::Whole(Box::new(WholeCommand { namespace: namespace.to_owned(), change }));
+        let deadline = Instant::now() + std::time::Duration::from_millis(record.settings.write_timeout_ms);
+        match self.request_until(record.partition, command, Some(deadline)).await? {
+            (_, Reply::Whole(is_applied)) => Ok(is_applied),
             (group, _) => Err(PartitionRouterError::Nonsense { group }),
         }
     }

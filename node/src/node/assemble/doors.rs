@@ -13,12 +13,13 @@ use super::work::Work;
 use super::{Base, disk_floor, run_until_stopped};
 use crate::cache::{CacheRunner, CacheServer, Door};
 use crate::containers::engines::Engines;
+use crate::containers::hosting::Hosting;
 use crate::fleet::audit::{AuditClient, Saver};
 use crate::fleet::history::HistoryClient;
 use crate::gateway::{Gateway, NodeGuard};
 use crate::metrics::{MetricsClient, Sources};
 use crate::node::secure_api::{SecureApiServer, Served};
-use crate::ports::{ApiEndpoint, CachePort, GatewayHost, SecureApi, TraceCollector};
+use crate::ports::{ApiEndpoint, CachePort, GatewayHost, OpenListener, SecureApi, TraceCollector};
 use crate::service::{Exposure, LastHour, NodeGate, Notifier, Outside, Service, ServiceDependencies};
 use crate::telemetry::traces::{Exporter, Resource};
 
@@ -155,15 +156,33 @@ impl<'a> Doors<'a> {
         }
     }
 
-    pub(super) fn open_cache(&self, cache: Arc<CacheRunner>, ports: Vec<Arc<dyn CachePort>>) {
-        let cache = CacheServer::new(cache, self.gate.clone() as _);
+    pub(super) fn open_cache(
+        &self,
+        cache: Arc<CacheRunner>,
+        hosting: Arc<Hosting>,
+        ports: Vec<Arc<dyn CachePort>>,
+        of_proxy: Option<OpenListener>,
+    ) {
+        let cache = CacheServer::new(cache, self.gate.clone() as _, hosting);
+        if let Some(open) = of_proxy {
+            run_until_stopped(
+                "caches of projects",
+                &self.stop,
+                cache.clone().serve_projects(open, self.stop.clone()),
+            );
+        }
         run_until_stopped("cache announcer", &self.stop, cache.clone().announce());
         for port in ports {
             let Some(secure) = port.secure() else {
                 Runtime::run_loop("cache", cache.clone().run(port, self.stop.clone()));
                 continue;
             };
-            let door = Door { address: port.address(), is_cluster: port.is_cluster(), has_tls: true };
+            let door = Door {
+                address: port.address(),
+                is_cluster: port.is_cluster(),
+                has_tls: true,
+                is_of_proxy: false,
+            };
             Runtime::run_loop(
                 "cache over TLS",
                 self.secure(secure, Served::Cache(cache.clone(), door)).run(),

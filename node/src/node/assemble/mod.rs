@@ -81,7 +81,7 @@ pub(super) async fn assemble(
     run_until_stopped("rotation", &base.tasks, lead_rotations(Arc::clone(&base.core)));
     let last_hour = base.sample_load();
     base.keep_up_ring();
-    let cache = base.open_cache(!ports.cache.is_empty()).await?;
+    let cache = base.open_cache(!ports.cache.is_empty(), ports.scripts).await?;
     let audit = base.open_audit();
     let hosting = base.start_hosting(ports.projects, node.identity.clone());
     let (core, transport, of_keeper) =
@@ -90,7 +90,13 @@ pub(super) async fn assemble(
     let keeper =
         TrustKeeper { core, identity: node.identity.clone(), store: store.clone(), transport, tell_proxy };
     run_until_stopped("certificates", &base.tasks, keeper.run());
-    let work = base.start_work(Arc::clone(&hosting), ports.volumes, ports.fence, ports.targets);
+    let work = base.start_work(
+        Arc::clone(&hosting),
+        ports.volumes,
+        ports.fence,
+        ports.targets,
+        Arc::clone(&cache.wholes),
+    );
 
     let (api, left) = (CancellationToken::new(), Arc::new(Notify::new()));
     let outside = crate::service::Outside {
@@ -105,7 +111,7 @@ pub(super) async fn assemble(
     base.serve_metrics(work, &service);
     let doors = Doors::new(&base, &service, api.clone());
     doors.open_api(ports.doors, ports.secure_api);
-    doors.open_cache(cache, ports.cache);
+    doors.open_cache(cache, Arc::clone(&hosting), ports.cache, ports.project_caches);
     doors.open_gateway(ports.gateway);
 
     let Base { core, replicas, transport, intake, inventory, tasks, .. } = base;

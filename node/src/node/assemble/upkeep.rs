@@ -5,7 +5,7 @@ use std::sync::Arc;
 use longshore_core::Runtime;
 
 use super::{Base, disk_floor, run_until_stopped};
-use crate::cache::{CacheRunner, Evictor};
+use crate::cache::{CacheRunner, Evictor, Wholes};
 use crate::core::node_store::NodeStore;
 use crate::fleet::audit::{AuditClient, FleetGroups, Saver};
 use crate::fleet::membership::{
@@ -95,10 +95,22 @@ impl Base<'_> {
         );
     }
 
-    pub(super) async fn open_cache(&self, has_ports: bool) -> Result<Arc<CacheRunner>, NodeError> {
+    pub(super) async fn open_cache(
+        &self,
+        has_ports: bool,
+        scripts: crate::ports::NewInterpreter,
+    ) -> Result<Arc<CacheRunner>, NodeError> {
         let Self { core, transport, disk, tasks, .. } = self;
-        let cache =
-            CacheRunner::open(core.clone(), self.router(), transport.clone(), disk.clone(), tasks.clone());
+        let wholes = Wholes::new(core.clone(), self.router(), transport.clone(), scripts, tasks.clone());
+        self.intake.responders.open(&wholes);
+        let cache = CacheRunner::open(
+            core.clone(),
+            self.router(),
+            transport.clone(),
+            disk.clone(),
+            wholes,
+            tasks.clone(),
+        );
         let cache = cache
             .await
             .map_err(|error| NodeError::Fatal(format!("cannot read the writes without a quorum: {error}")))?;

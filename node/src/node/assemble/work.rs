@@ -8,6 +8,7 @@ use longshore_raft::transport::pki::Identity;
 use parking_lot::Mutex;
 
 use super::{Base, disk_floor, run_until_stopped};
+use crate::cache::Wholes;
 use crate::containers::builds::BuildRunner;
 use crate::containers::engines::{ContainerReconciler, Lifecycle};
 use crate::containers::hosting::{Hosting, HostingParts};
@@ -96,6 +97,7 @@ impl Base<'_> {
         volumes: Option<Arc<dyn VolumeHost>>,
         fence: Option<Arc<dyn Fence>>,
         targets: ConnectTarget,
+        wholes: Arc<Wholes>,
     ) -> Work {
         let Self { core, intake, tasks, .. } = self;
         let usage = self
@@ -133,7 +135,7 @@ impl Base<'_> {
             Runtime::run_loop("container reconciler", reconciler.run());
         }
         let (points, scaler) = (
-            self.start_points(volumes, leases.clone(), lifecycle.clone(), targets),
+            self.start_points(volumes, leases.clone(), lifecycle.clone(), targets, wholes),
             self.start_scaler(hosting.clone()),
         );
         self.keep_contexts(&points);
@@ -196,6 +198,7 @@ impl Base<'_> {
         leases: Arc<Leases>,
         lifecycle: Arc<Lifecycle>,
         targets: ConnectTarget,
+        wholes: Arc<Wholes>,
     ) -> Arc<Points> {
         let points = Points::new(PointsOptions {
             core: self.core.clone(),
@@ -205,6 +208,7 @@ impl Base<'_> {
             volumes,
             leases,
             lifecycle,
+            wholes,
             offsite: Offsite::new(self.core.clone(), targets),
             disk: self.disk.clone(),
             floor: disk_floor(self.options),

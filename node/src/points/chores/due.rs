@@ -80,6 +80,8 @@ impl Points {
         (project, runs): (Option<&Project>, &[&Kept]),
         now: LogTime,
     ) -> Option<SessionChange> {
+        // The scheduled points of its cache have all that one of a deploy has.
+        let project = project.filter(|it| !it.has_cache() || session.policy.is_none());
         let project = project.filter(|it| has_no_data(it, runs) && self.target_of(session, true).is_some());
         let last = session.last_deploy();
         let is_held = self.core.group.with_state(|state| state.targets.holds(&session.name));

@@ -55,6 +55,7 @@ codes! {
     ServiceRestarts "service-restarts" Work Warning "A container has failed 3 times within 10 minutes.";
     DeployFailed "deploy-failed" Work Warning "The last deploy of a project has failed, or is stuck.";
     JobFailed "job-failed" Work Warning "The last run of a job has failed.";
+    RedisNeeded "redis-needed" Work Warning "A project sends its cache a command that only Redis has.";
     PointFailed "point-failed" Work Warning "The last recovery point of a project has failed.";
     SourceFails "source-fails" Work Warning "Automatic deploys cannot use their repository or registry.";
     NotifyFails "notify-fails" Work Warning "A receiver has accepted no notification for an hour.";
@@ -93,7 +94,10 @@ impl Code {
 
     /// Whether each project has a problem of its own.
     pub(crate) fn is_of_a_project(self) -> bool {
-        matches!(self, Self::DeployFailed | Self::JobFailed | Self::PointFailed | Self::SourceFails)
+        matches!(
+            self,
+            Self::DeployFailed | Self::JobFailed | Self::PointFailed | Self::SourceFails | Self::RedisNeeded
+        )
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {

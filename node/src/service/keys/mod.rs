@@ -1,6 +1,7 @@
 //! Keys: validates requests, and converts results for the API.
 
 mod namespaces;
+mod whole;
 
 use bytes::Bytes;
 use longshore_api::service::KeyService;
@@ -9,6 +10,7 @@ use longshore_core::{Blob, Instant};
 use longshore_macros::service;
 use longshore_model::keys::limits::{check_key, check_namespace, check_ttl, check_value};
 use longshore_model::keys::{Condition, KeyCommand, KeyError, KeyReply, Lifetime, Scan};
+use longshore_redis::{KeyAnswer, KeyWork};
 
 use super::{Service, group_error};
 use crate::fleet::ring::PartitionRouterError;
@@ -23,8 +25,12 @@ impl KeyService for Service {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
         self.permit_namespace(&namespace).await?;
         let verb = counted(&namespace, KeyVerb::Get);
-        let found =
-            self.measured(verb, async { self.router.get(namespace, key).await.map_err(router_error) });
+        let found = self.measured(verb, async {
+            match self.key_work(&namespace, || KeyWork::Get(key.clone())).await? {
+                Some(KeyAnswer::Found(found)) => Ok(found),
+                _ => self.router.get(namespace, key).await.map_err(router_error),
+            }
+        });
         let found = found.await?;
         Ok(found.map(|found| KeyValue { value: found.value.0, version: found.version, ttl_ms: found.ttl_ms }))
     }
@@ -77,8 +83,12 @@ impl KeyService for Service {
         let KeyScanQuery { prefix, after, limit, values } = query;
         let limit = limit.unwrap_or(PAGE_DEFAULT);
         let scan = Scan { namespace, partition: None, prefix, after, limit, with_values: values };
-        let page =
-            self.measured(Some(KeyVerb::Scan), async { self.router.scan(scan).await.map_err(router_error) });
+        let page = self.measured(Some(KeyVerb::Scan), async {
+            match self.key_work(&scan.namespace, || KeyWork::Scan(scan.clone())).await? {
+                Some(KeyAnswer::Page(page)) => Ok(page),
+                _ => self.router.scan(scan).await.map_err(router_error),
+            }
+        });
         let page = page.await?;
         let entries = page.entries.iter().map(|entry| KeyEntryView {
             key: BytesView::new(&entry.key),
@@ -95,6 +105,11 @@ impl Service {
         let verb = if matches!(command, KeyCommand::Delete { .. }) { KeyVerb::Del } else { KeyVerb::Set };
         let verb = counted(command.namespace(), verb);
         let changed = async {
+            if let Some(KeyAnswer::Changed(reply)) =
+                self.key_work(command.namespace(), || KeyWork::Change(command.clone())).await?
+            {
+                return Ok(reply);
+            }
             self.router.change(command).await.map_err(|error| self.with_full_disks(router_error(error)))
         };
         self.measured(verb, changed).await

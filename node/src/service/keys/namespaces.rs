@@ -7,7 +7,7 @@ use longshore_core::{FormatLevel, Runtime};
 use longshore_macros::service;
 use longshore_model::control::{
     CacheCommand, Command, Consistency, Eviction, NamespaceChange, NamespaceCommand, NamespaceOptions,
-    NamespaceSettings, OptionsChange, WRITE_TIMEOUT_MS,
+    NamespaceSettings, OptionsChange, WRITE_TIMEOUT_MS, WholeSettings,
 };
 
 use crate::cache::{ACTIVITY_WINDOW, NamespaceActivity};
@@ -27,17 +27,9 @@ const MEASURED_AT_ONCE: usize = 25;
 impl NamespaceService for Service {
     async fn list_namespaces(&self) -> Result<Vec<NamespaceView>, ApiError> {
         self.linearize().await?;
-        let all: Vec<(String, NamespaceSettings)> = self.core.group.with_state(|state| {
-            state
-                .namespaces
-                .iter()
-                .filter(|(name, _)| self.caller.rights.covers_namespace(name))
-                .map(|(name, settings)| (name.to_owned(), settings.clone()))
-                .collect()
-        });
-        let mut views = Vec::with_capacity(all.len());
-        for (name, settings) in all {
-            views.push(self.namespace_view(name, settings).await);
+        let mut views = Vec::new();
+        for name in self.namespace_names().into_iter().filter(|it| self.caller.rights.covers_namespace(it)) {
+            views.extend(self.shown_namespace(name).await.ok());
         }
         Ok(views)
     }
@@ -53,6 +45,10 @@ impl NamespaceService for Service {
         name: String,
         request: NamespaceCreate,
     ) -> Result<NamespaceView, ApiError> {
+        if request.whole {
+            self.create_whole(name.clone(), request).await?;
+            return self.shown_namespace(name).await;
+        }
         let (settings, options) = stored(&request);
         // Without options, it can be created during an upgrade from release 0.8.0.
         let is_plain = settings.consistency != Consistency::Eventual
@@ -70,6 +66,10 @@ impl NamespaceService for Service {
         name: String,
         update: NamespaceUpdate,
     ) -> Result<NamespaceView, ApiError> {
+        if let Some(record) = self.whole(&name) {
+            self.update_whole(name.clone(), record, &update).await?;
+            return self.shown_namespace(name).await;
+        }
         let NamespaceUpdate { eviction, max_bytes, default_ttl_ms, .. } = update;
         let change = NamespaceChange {
             eviction: eviction.map(stored_eviction),
@@ -96,16 +96,31 @@ impl NamespaceService for Service {
     async fn remove_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {
         self.linearize().await?;
         let view = self.shown_namespace(name.clone()).await?;
-        self.change_namespace(Command::Namespace(Box::new(NamespaceCommand::Remove { name }))).await?;
+        match self.whole(&name) {
+            Some(record) => self.remove_whole(name, record, false).await?,
+            None => {
+                self.change_namespace(Command::Namespace(Box::new(NamespaceCommand::Remove { name }))).await?
+            }
+        }
         Ok(view)
+    }
+
+    async fn delete_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {
+        self.linearize().await?;
+        let view = self.shown_namespace(name.clone()).await?;
+        let spread = || {
+            ApiError::new(ErrorCode::Invalid, format!("namespace {name} is not whole"))
+                .hint("delete its keys with FLUSHDB")
+        };
+        let record = self.whole(&name).ok_or_else(spread)?;
+        self.remove_whole(name, record, true).await.map(|()| view)
     }
 
     async fn cache_activity(&self) -> Result<CacheActivity, ApiError> {
         let (mut all, silent) = self.work.cache.fleet_activity().await;
-        let missing_nodes = self.core.group.with_state(|state| {
-            state.namespaces.iter().for_each(|(name, _)| _ = all.entry(name.to_owned()).or_default());
-            silent.into_iter().map(|node| name_of(state, node)).collect()
-        });
+        self.namespace_names().into_iter().for_each(|name| _ = all.entry(name).or_default());
+        let missing_nodes =
+            self.core.group.with_state(|state| silent.into_iter().map(|node| name_of(state, node)).collect());
         let mut all: Vec<_> =
             all.into_iter().filter(|(name, _)| self.caller.rights.covers_namespace(name)).collect();
         all.sort_by_key(|(_, one)| {
@@ -126,6 +141,25 @@ impl Service {
         self.until_shown().await
     }
 
+    /// Those with settings.
+    fn namespace_names(&self) -> std::collections::BTreeSet<String> {
+        self.core.group.with_state(|state| {
+            state.namespaces.iter().map(|it| it.0.to_owned()).chain(state.wholes.keys().cloned()).collect()
+        })
+    }
+
+    fn settings_of(&self, name: &str) -> Option<NamespaceSettings> {
+        let of_whole = |WholeSettings { eviction, bytes_max, .. }| NamespaceSettings {
+            consistency: Consistency::Strong,
+            eviction,
+            bytes_max,
+            ttl_ms: None,
+        };
+        self.core.group.with_state(|state| {
+            state.namespaces.get(name).cloned().or(state.wholes.get(name).map(|it| of_whole(it.settings)))
+        })
+    }
+
     /// Whether some node runs release 0.8.0, which has namespaces without options.
     fn lacks_options(&self) -> bool {
         self.core.group.with_state(known_by_all) < FormatLevel::V0_9
@@ -133,7 +167,7 @@ impl Service {
 
     /// The keys of a namespace and their memory, if all groups answer in time.
     async fn size_of(&self, name: &str) -> (Option<u64>, Option<u64>) {
-        let size = Runtime::timeout(LISTING_TIMEOUT, self.router.namespace_size(name)).await;
+        let size = Runtime::timeout(LISTING_TIMEOUT, self.namespace_size(name)).await;
         size.ok().and_then(Result::ok).unzip()
     }
 
@@ -141,6 +175,8 @@ impl Service {
         let (NamespaceActivity { recent, total, hot }, (keys, bytes)) = (activity, self.size_of(&name).await);
         let (per_s, reads) =
             (|count: u64| count as f64 / ACTIVITY_WINDOW.as_secs_f64(), recent.hits + recent.misses);
+        // The key of a session is its secret.
+        let may_see_keys = self.whole(&name).is_none_or(|it| self.may_use_keys(&it));
         NamespaceActivityView {
             reads_per_s: per_s(reads),
             hit_rate: (reads > 0).then(|| recent.hits as f64 / reads as f64),
@@ -149,9 +185,10 @@ impl Service {
             evictions: total.evicted,
             keys,
             bytes,
-            max_bytes: self.core.group.with_state(|state| Some(state.namespaces.get(&name)?.bytes_max)),
+            max_bytes: self.settings_of(&name).map(|it| it.bytes_max),
             hot_keys: hot
                 .iter()
+                .filter(|_| may_see_keys)
                 .map(|(n, key)| HotKeyView { key: BytesView::new(key), per_s: per_s(*n) })
                 .collect(),
             name,
@@ -160,7 +197,7 @@ impl Service {
 
     /// The namespace according to this node's copy of the state.
     async fn shown_namespace(&self, name: String) -> Result<NamespaceView, ApiError> {
-        let settings = self.core.group.with_state(|state| state.namespaces.get(&name).cloned());
+        let settings = self.settings_of(&name);
         let unknown = || ApiError::new(ErrorCode::NotFound, format!("namespace {name} has no settings"));
         Ok(self.namespace_view(name.clone(), settings.ok_or_else(unknown)?).await)
     }
@@ -172,6 +209,7 @@ impl Service {
             .group
             .with_state(|state| (state.cache.options(&name), state.cache.dictionary(&name).is_some()));
         let NamespaceSettings { consistency, eviction, bytes_max, ttl_ms } = settings;
+        let whole = self.whole(&name);
         NamespaceView {
             name,
             consistency: match consistency {
@@ -188,10 +226,17 @@ impl Service {
             max_bytes: bytes_max,
             default_ttl_ms: ttl_ms,
             on_quorum_loss: if options.accepts_alone { OnQuorumLoss::Accept } else { OnQuorumLoss::Reject },
-            write_timeout_ms: options.write_timeout_ms,
+            write_timeout_ms: whole
+                .as_ref()
+                .map_or(options.write_timeout_ms, |it| it.settings.write_timeout_ms),
             max_staleness_ms: options.staleness_max_ms,
             encrypt: options.encrypts,
             compress: options.compresses,
+            whole: whole.is_some(),
+            group: whole
+                .as_ref()
+                .and_then(|it| Some(self.router.groups().ok()?.group_of(it.partition).to_string())),
+            project: whole.and_then(|it| it.project),
             has_dictionary,
             keys,
             bytes,
@@ -226,7 +271,7 @@ fn stored(request: &NamespaceCreate) -> (NamespaceSettings, NamespaceOptions) {
     (settings, options)
 }
 
-fn stored_eviction(eviction: EvictionPolicy) -> Eviction {
+pub(super) fn stored_eviction(eviction: EvictionPolicy) -> Eviction {
     match eviction {
         EvictionPolicy::Lru => Eviction::Lru,
         EvictionPolicy::Lfu => Eviction::Lfu,

@@ -20,6 +20,9 @@ use crate::service::keys::router_error;
 use crate::service::points::jobs::failed;
 use crate::service::points::sessions::{parse_session, session_error};
 
+/// No session reaches this number, so no undo brings back the cache of the snapshot.
+const NO_SWITCH: u64 = u32::MAX as u64;
+
 /// What the fleet has of an application.
 #[derive(Clone, Copy)]
 struct Known<'a> {
@@ -152,6 +155,9 @@ impl RebuildService for Service {
             true => Default::default(),
             false => self.work.points.application_in(point).await.map_err(failed)?,
         };
+        let has_volumes = entry.as_ref().is_none_or(|it| it.runs.iter().any(|run| !run.volumes().is_empty()));
+        let services = entry.iter().flat_map(|it| &it.project).flat_map(|it| it.services.clone());
+        self.reserve_caches(&name, &Vec::from_iter(services)).await?;
         // For a pinned point of an earlier release, the snapshot's records must do.
         if let Some(entry) = entry {
             self.router
@@ -161,7 +167,12 @@ impl RebuildService for Service {
                 .map_err(|error| session_error(&name, error))?;
         }
         self.note_networks().await?;
-        let plan = match point.reason.has_data() {
+        // The snapshot has the caches too. Beside volumes, those of the same moment count.
+        if has_volumes || point.unix_ms > rebuild.snapshot_ms {
+            let job = point.unix_ms ^ rebuild.began_ms;
+            self.work.points.restore_caches(&name, point, (job, NO_SWITCH)).await.map_err(failed)?;
+        }
+        let plan = match point.reason.has_data() && has_volumes {
             true => {
                 let (kind, point) = (JobKind::Failover, Some(point.id.to_string()));
                 self.submit_job(

@@ -78,11 +78,11 @@ impl Service {
             self.tend_project(&name).await;
         }
         let mut draft = match asked.kind {
-            JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked)?,
+            JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked).await?,
             JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,
             JobKind::Move => self.draft_move(self.known_session(&name, false).await?, &asked)?,
             JobKind::Failover => self.draft_failover(self.known_session(&name, true).await?, &asked).await?,
-            JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?)?,
+            JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?).await?,
             JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
         };
         self.check_project(&draft).await?;
@@ -151,7 +151,8 @@ impl Service {
 
     /// Containers of a project only run while the project is deployed.
     async fn check_project(&self, draft: &Draft) -> Result<(), ApiError> {
-        let is_of_a_project = draft.runs.iter().any(|run| run.spec.container.service.is_some());
+        let is_of_a_project =
+            draft.runs.is_empty() || draft.runs.iter().any(|run| run.spec.container.service.is_some());
         if !is_of_a_project || !matches!(draft.task, Task::Restore | Task::Undo) {
             return Ok(());
         }
@@ -175,7 +176,7 @@ impl Service {
     ) -> Result<String, ApiError> {
         let verb = request.task.name();
         let first = match request.task.steps()[0] {
-            Step::Capture => request.checked.and_then(|(home, _)| home),
+            Step::Capture => request.checked.and_then(|(home, _)| home).or(request.target),
             _ => request.target,
         };
         match self.change_session(name, verb, SessionChange::Begin(Box::new(request))).await? {
@@ -264,14 +265,24 @@ impl Service {
         self.work.points.responds(home).then_some(home).ok_or_else(silent)
     }
 
-    fn draft_point(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
+    /// The host of a project whose only data is in a cache.
+    async fn host_of_cache(&self, draft: &Draft) -> Result<Option<NodeId>, ApiError> {
+        if !draft.info.runs.is_empty() {
+            return Ok(None);
+        }
+        let info = self.router.project(draft.name()).await.map_err(router_error)?;
+        Ok(info.filter(|it| it.project.has_cache()).map(|it| it.project.home.unwrap_or(self.core.me)))
+    }
+
+    async fn draft_point(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
         let usual = info.session.policy.map(|policy| policy.consistency).unwrap_or_default();
         let consistency = asked.consistency.map_or(usual, consistency_of);
         let draft = Draft::new(
             info,
             Task::Point { reason: PointReason::Manual, label: asked.label.clone(), consistency },
         );
-        Ok(Draft { targets: vec![self.check_responds(&draft, draft.needed_home()?)?], ..draft })
+        let home = self.host_of_cache(&draft).await?.map_or_else(|| draft.needed_home(), Ok)?;
+        Ok(Draft { targets: vec![self.check_responds(&draft, home)?], ..draft })
     }
 
     fn draft_move(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
@@ -280,14 +291,16 @@ impl Service {
         Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
     }
 
-    fn draft_undo(&self, info: SessionInfo) -> Result<Draft, ApiError> {
+    async fn draft_undo(&self, info: SessionInfo) -> Result<Draft, ApiError> {
         let draft = Draft::new(info, Task::Undo);
         draft.home()?.map(|home| self.check_responds(&draft, home)).transpose()?;
         let previous = draft.info.session.previous.clone().filter(|(_, until)| draft.info.now < *until);
+        let stand_in = self.host_of_cache(&draft).await?;
         match previous {
             Some((Generation { home: Some(node), runs, .. }, _)) => {
                 Ok(Draft { targets: vec![node], runs, ..draft })
             }
+            Some(_) if let Some(node) = stand_in => Ok(Draft { targets: vec![node], ..draft }),
             _ => Err(session_error(draft.name(), SessionError::NothingToUndo)),
         }
     }
@@ -348,6 +361,12 @@ impl Service {
                 .hint("use --force to discard that, or --as NAME to restore a copy"));
         }
         let targets = match (draft.home()?, &asked.to) {
+            (None, _) if draft.runs.is_empty() && draft.task != Task::Restore => {
+                return Err(conflict("the point has only a cache, and a copy has none".to_owned()));
+            }
+            (None, _) if draft.runs.is_empty() => {
+                vec![self.host_of_cache(&draft).await?.unwrap_or(self.core.me)]
+            }
             (None, to) => self.targets_for(&draft, to.as_deref(), None)?,
             (Some(home), Some(to)) if self.resolve(to)? != self.check_responds(&draft, home)? => {
                 return Err(conflict(format!(

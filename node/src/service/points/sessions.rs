@@ -189,7 +189,18 @@ impl Service {
         name: &SessionId,
         with_values: bool,
     ) -> Result<SessionInfo, ApiError> {
-        self.session(name, with_values).await?.ok_or_else(|| session_error(name, SessionError::Unknown))
+        let found = self.session(name, with_values).await?;
+        // A project whose only data is in a cache has no record before its first point.
+        let unrecorded = || SessionInfo {
+            session: Session::named(name.clone()),
+            runs: Vec::new(),
+            values: Values::new(),
+            now: Default::default(),
+        };
+        let has_cache = || !self.work.projects.hosting().caches_of(name.as_str()).is_empty();
+        found
+            .or_else(|| has_cache().then(unrecorded))
+            .ok_or_else(|| session_error(name, SessionError::Unknown))
     }
 
     /// `verb`: what the audit log calls it.

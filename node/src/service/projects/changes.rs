@@ -43,7 +43,7 @@ pub(super) fn blindness(service: &Service) -> Option<&'static str> {
         (options.contains_key("dns"), "has name servers of its own in `dns`"),
         (has_ndots, "has `ndots` in `dns_opt`"),
     ];
-    reasons.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why)
+    reasons.into_iter().find(|(holds, _)| *holds && service.cache.is_none()).map(|(_, why)| why)
 }
 
 /// The texts of a service that may contain the name of another one.
@@ -86,9 +86,10 @@ fn needs_names(service: &Service, all: &[Service]) -> bool {
         !files.is_empty() || depends_on(service, other) || aliases(other).any(|it| mentions(it))
     };
     let is_far = service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(may_use);
+    let has_cache = all.iter().filter(|it| it.cache.is_some()).any(may_use);
     let can_ask = networks.iter().any(|it| !it.network.is_internal)
         && !service.container.more.options.contains_key("dns");
-    can_ask && (all.len() > 1 && is_far || mentions(".internal"))
+    can_ask && (all.len() > 1 && is_far || has_cache || mentions(".internal"))
 }
 
 pub(super) fn choose_name_servers(services: &mut [Service]) {
@@ -184,6 +185,7 @@ fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
         let parts = [
             ("schedule", old.job != routine.job),
             ("pre_start", old.pre_start != routine.pre_start),
+            ("cache", before.cache != new.cache),
             ("timeout", old.timeout_ms != routine.timeout_ms),
             ("updates", old.update != routine.update),
         ];
@@ -196,6 +198,10 @@ fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
         details.extend((before.places != new.places).then(|| "placement".to_owned()));
     }
     let change = match (before, outdated) {
+        (None, None) if new.cache.is_some() => {
+            details.push("cache".to_owned());
+            ServiceChange::Added
+        }
         (None, None) => {
             details.push(
                 new.setup()

@@ -220,6 +220,7 @@ impl Service {
             request.failover == ProjectFailover::Manual,
             &all,
         )?;
+        let notes = notes.chain(Box::pin(self.check_caches((name, request), &deployment, known)).await?);
         model::keep_replicas(known, &mut deployment.services);
         let notes =
             notes.chain(Box::pin(self.claim_names(name, &deployment.services, &all, request.dry_run)).await?);
@@ -303,7 +304,9 @@ impl Service {
     ) -> Result<(PolicyResult, BTreeSet<String>), ApiError> {
         let may_build = self.core.policy().is_ok_and(|policy| policy.sessions().may_build(name.as_str()));
         let (mut result, mut must_pin) = (PolicyResult::default(), BTreeSet::new());
-        for service in services {
+        // The image of a cache never runs. But the client's limits come with the decision on an image.
+        let has_only_caches = services.iter().all(|it| it.cache.is_some());
+        for service in services.iter().filter(|it| it.cache.is_none() || has_only_caches) {
             for mut build in service.setup().builds().cloned().collect::<Vec<_>>() {
                 build.tags.retain(|tag| !(may_build && is_built_name(tag, name, services)));
                 self.authorize(&OperationKind::Build(Box::new(build)), name).await?;
@@ -311,7 +314,10 @@ impl Service {
             let run =
                 RunSpec { container: service.container.clone(), name: None, copies: 1, upkeep: Upkeep::Keep };
             result = self.authorize(&OperationKind::Run(Box::new(run)), name).await?;
-            if !std::mem::take(&mut result.pins).is_empty() && service.setup().build.is_none() {
+            if !std::mem::take(&mut result.pins).is_empty()
+                && service.setup().build.is_none()
+                && !has_only_caches
+            {
                 must_pin.insert(service.name.clone());
             }
         }

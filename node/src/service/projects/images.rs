@@ -71,7 +71,8 @@ fn lookup(
             id: before.and_then(|it| it.setup().image_id.clone()),
         },
     };
-    (container.image.digest().is_none() && setup.build.is_none()).then(|| (container.image.clone(), lookup))
+    (container.image.digest().is_none() && setup.build.is_none() && service.cache.is_none())
+        .then(|| (container.image.clone(), lookup))
 }
 
 impl Service {

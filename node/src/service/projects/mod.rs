@@ -5,6 +5,7 @@
 mod activity;
 mod automation;
 mod builds;
+mod caches;
 mod changes;
 mod compose;
 mod confining;
@@ -145,6 +146,9 @@ impl Service {
         };
         let by = self.requester(policy);
         self.open_session(name, &by).await?;
+        if let ProjectChange::Deploy(new) = &change {
+            Box::pin(self.reserve_caches(name, &new.services)).await?;
+        }
         self.router.change_project(name, change, by).await.map_err(|error| {
             match self.with_full_disks(router_error(error)) {
                 error if error.code == ErrorCode::OutcomeUnknown => error.hint(hint),

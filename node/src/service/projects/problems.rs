@@ -113,7 +113,8 @@ impl Service {
             .chain(of_firewall)
             .chain(others)
             .chain(writers)
-            .chain(self.container_problems());
+            .chain(self.container_problems())
+            .chain(self.cache_problems());
         own.map(|problem| problem.of([self.core.me])).collect()
     }
 
@@ -170,10 +171,10 @@ impl Service {
                     .sessions()
                     .all()
                     .filter(|it| it.last_attempt.as_ref().is_some_and(|last| last.error.is_some()));
-                for name in failed
-                    .map(|session| &session.name)
-                    .filter(|name| state.operations().stateful(name).next().is_some())
-                {
+                for name in failed.map(|session| &session.name).filter(|name| {
+                    state.operations().stateful(name).next().is_some()
+                        || state.projects().get(name).is_some_and(Project::has_cache)
+                }) {
                     let what = format!("the last recovery point of {name} has failed");
                     all.push(
                         Problem::new(

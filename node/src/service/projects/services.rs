@@ -261,6 +261,7 @@ impl Service {
             web: Default::default(),
             elasticity: Default::default(),
             tar_hook: request.point.clone().map(tar_hook).transpose()?.into(),
+            cache: super::caches::settings(request)?.into(),
             routine: super::routines::read(request)?.into(),
             ties: ties(request)?.into(),
             copies: if request.global {

@@ -117,9 +117,13 @@ endpoints! {
         PATCH "/v1/namespaces/{namespace}", ADMIN;
         fn update_namespace(name: Path, update: Json<NamespaceUpdate>) -> Json<NamespaceView>;
 
-        /// Removes the settings of a namespace. Its keys stay.
+        /// Removes the settings of a namespace. Its keys stay, so a whole one must be empty.
         DELETE "/v1/namespaces/{namespace}", ADMIN;
         fn remove_namespace(name: Path) -> Json<NamespaceView>;
+
+        /// Removes a whole namespace, and deletes its keys.
+        DELETE "/v1/namespaces/{namespace}/keys", ADMIN;
+        fn delete_namespace(name: Path) -> Json<NamespaceView>;
 
         /// Returns what the Redis clients do on all nodes: rates, sizes and hot keys of each
         /// namespace.

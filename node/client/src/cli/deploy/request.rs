@@ -31,6 +31,7 @@ pub(super) async fn services(
         };
         let mut request = plain(project, name, service);
         request.secrets = secrets(project, service).map_err(at)?;
+        service.cache.iter().for_each(|cache| add_cache(project, cache, &mut request));
         request.web = super::web::web(project, &service.web).map_err(at)?;
         builds.add(session, &mut packer, service, &mut request).await.map_err(at)?;
         packer.mount(session, service, &mut request).await.map_err(at)?;
@@ -126,6 +127,39 @@ fn plain(project: &Project, name: &str, service: &compose::Service) -> ServiceRe
     };
     connect(project, service, &mut request);
     request
+}
+
+fn add_cache(project: &Project, given: &compose::Cache, request: &mut ServiceRequest) {
+    let mut cache = ServiceCache {
+        max_bytes: given.max_bytes,
+        policy: given.policy.clone(),
+        start_empty: given.starts_empty,
+        ..ServiceCache::default()
+    };
+    // A folder that only Redis's user can read has been used by it.
+    let has_files =
+        |path: &std::path::Path| path.is_dir() && !path.read_dir().is_ok_and(|mut all| all.next().is_none());
+    for mount in given.mounts.iter().filter(|it| !it.read_only) {
+        match &mount.source {
+            compose::Source::Volume { key, .. } => {
+                cache.volumes.extend(project.volumes.get(key).map(|it| it.name.clone()))
+            }
+            compose::Source::Local { path, written, .. } if has_files(path) => {
+                cache.folders.push(written.clone())
+            }
+            compose::Source::Host(path) if longshore_model::projects::can_have_data(path) => {
+                cache.folders.push(path.clone())
+            }
+            _ => {}
+        }
+    }
+    request.secrets.extend(given.password.iter().map(|it| ServiceSecret {
+        name: "requirepass".to_owned(),
+        value: Some(data_encoding::BASE64.encode(it.as_bytes())),
+        target: "/run/secrets/requirepass".to_owned(),
+        ..ServiceSecret::default()
+    }));
+    request.cache = Some(cache);
 }
 
 fn hook(hook: &compose::Hook) -> ServiceHook {

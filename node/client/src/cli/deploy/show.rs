@@ -124,7 +124,9 @@ pub(super) fn readiness(view: &ProjectView, colour: bool) -> String {
             it.containers.iter().map(|it| it.node.as_str()).collect();
         let hosts =
             if nodes.len() > 5 { format!("{} hosts", nodes.len()) } else { Vec::from_iter(nodes).join(", ") };
-        let ready = Text(format!("{}/{}", it.ready, it.wanted), (it.ready < it.wanted).then_some(Color::Red));
+        let ready =
+            if it.cache.is_some() { "cache".to_owned() } else { format!("{}/{}", it.ready, it.wanted) };
+        let ready = Text(ready, (it.ready < it.wanted).then_some(Color::Red));
         vec![
             it.name.as_str().into(),
             if it.stopped { "stopped".into() } else { ready },

@@ -66,6 +66,10 @@ pub struct NamespaceCreate {
     pub encrypt: bool,
     /// By default true.
     pub compress: Option<bool>,
+    /// All keys are in one Raft group, which gives them transactions, scripts, hashes and sets. Reads
+    /// are `strong`, and `max_bytes` is reserved: by default 128 MiB.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole: bool,
 }
 
 /// Changes of a namespace. Absent fields stay as they are.
@@ -103,6 +107,13 @@ pub struct NamespaceView {
     /// Whether small values are compressed with a dictionary, which is made from the first 1,000.
     #[serde(default)]
     pub has_dictionary: bool,
+    #[serde(default)]
+    pub whole: bool,
+    /// The Raft group of a whole namespace, and the project whose service it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Absent if some group cannot be reached.
     pub keys: Option<u64>,
     /// Memory of one copy of the keys.

@@ -142,6 +142,8 @@ pub struct ServiceRequest {
     /// Names or patterns of the projects that may reach it without a shared network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache: Option<ServiceCache>,
     pub update: ServiceUpdate,
     /// Its containers only run on this node; on nodes with these labels; on this architecture.
     pub node: Option<String>,
@@ -311,6 +313,22 @@ impl fmt::Debug for ServiceSecret {
     }
 }
 
+/// The fleet answers in place of a service's Redis, on its `exposed` ports. The service must have 0
+/// replicas. Its first secret is the password.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ServiceCache {
+    /// By default 128 MiB.
+    pub max_bytes: Option<u64>,
+    /// Redis's `maxmemory-policy`.
+    pub policy: Option<String>,
+    /// The volumes that its Redis would mount, and those of its folders that have files.
+    pub volumes: Vec<String>,
+    pub folders: Vec<String>,
+    /// It may begin without their data.
+    pub start_empty: bool,
+}
+
 /// A TCP port that every host serves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -457,6 +475,9 @@ pub struct ServiceView {
     /// Those of its routes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
+    /// The namespace that answers in its place. It has no containers then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<String>,
 }
 
 /// A container of a service.

@@ -3,7 +3,7 @@
 /// Whether `text` matches `pattern`: `*` is any text, `?` any byte, `[a-z]` and `[^a-z]` a byte
 /// that is or is not in the set, and `\` takes the next byte literally. Takes time in proportion to
 /// the product of both lengths at worst.
-pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut from) = (0, 0);
     // Where to go on if the text after the last `*` does not match.
     let mut last_star: Option<(usize, usize)> = None;

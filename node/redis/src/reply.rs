@@ -1,9 +1,19 @@
 //! Replies in Redis's protocol, version 2 or 3 (RESP2, RESP3).
 
 use bytes::{BufMut, Bytes, BytesMut};
+use longshore_model::whole::Text;
+
+/// Most bytes of one reply of a whole namespace.
+pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+/// A shorter text is copied, which is cheaper than sharing it.
+const SHARED_BYTES_MIN: usize = 64;
+
+pub(crate) fn shared(text: &Text) -> Bytes {
+    if text.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(text) } else { Bytes::from_owner(text.clone()) }
+}
 
 /// Appends a line with a number.
-fn numbered(out: &mut BytesMut, kind: u8, number: i64) {
+pub(crate) fn numbered(out: &mut BytesMut, kind: u8, number: i64) {
     out.put_u8(kind);
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
     out.put_slice(b"\r\n");
@@ -11,7 +21,7 @@ fn numbered(out: &mut BytesMut, kind: u8, number: i64) {
 
 /// A reply to a command.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Reply {
+pub enum Reply {
     /// A short text without line ends: `OK`.
     Status(&'static str),
     /// Begins with a word in capitals, such as `ERR`.
@@ -20,6 +30,12 @@ pub(super) enum Reply {
     Text(Bytes),
     Nothing,
     List(Vec<Reply>),
+    /// In RESP2 a list.
+    Set(Vec<Reply>),
+    /// The reply of a transaction whose watched keys have changed.
+    NoList,
+    /// In the client's version of the protocol.
+    Encoded(Bytes),
     /// In RESP2 a list in which keys and values alternate.
     Map(Vec<(Reply, Reply)>),
     /// A message that is not the reply to a command, such as the confirmation of a subscription. In
@@ -29,29 +45,63 @@ pub(super) enum Reply {
     Several(Vec<Reply>),
 }
 
-pub(super) const OK: Reply = Reply::Status("OK");
+pub const OK: Reply = Reply::Status("OK");
 
 impl Reply {
-    pub(super) fn text(text: impl Into<Vec<u8>>) -> Self {
+    pub fn text(text: impl Into<Vec<u8>>) -> Self {
         Self::Text(Bytes::from(text.into()))
     }
 
     /// An error without a code of its own.
-    pub(super) fn error(message: impl std::fmt::Display) -> Self {
+    pub fn error(message: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {message}"))
     }
 
-    pub(super) fn bool(value: bool) -> Self {
+    pub fn bool(value: bool) -> Self {
         Self::Int(value.into())
     }
 
+    pub fn count(count: usize) -> Self {
+        Self::Int(count as i64)
+    }
+
+    pub(crate) fn stored(text: &Text) -> Self {
+        Self::Text(shared(text))
+    }
+
+    /// The reply to a scan.
+    pub fn page(cursor: u64, found: Vec<Self>) -> Self {
+        Self::List(vec![Self::text(cursor.to_string()), Self::List(found)])
+    }
+
+    /// About its encoded size.
+    pub(crate) fn bytes(&self) -> usize {
+        const FRAMING_BYTES: usize = 8;
+        let inner = match self {
+            Self::Text(text) | Self::Encoded(text) => text.len(),
+            Self::List(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
+                all.iter().map(Self::bytes).sum()
+            }
+            Self::Map(pairs) => pairs.iter().map(|(key, value)| key.bytes() + value.bytes()).sum(),
+            Self::Error(text) => text.len(),
+            Self::Status(_) | Self::Int(_) | Self::Nothing | Self::NoList => 0,
+        };
+        FRAMING_BYTES + inner
+    }
+
+    pub fn encode(&self, is_resp3: bool) -> Bytes {
+        let mut out = BytesMut::with_capacity(self.bytes());
+        self.write(is_resp3, &mut out);
+        out.freeze()
+    }
+
     /// Appends the beginning of a list, whose items follow.
-    pub(super) fn write_length(items: usize, out: &mut BytesMut) {
+    pub fn write_length(items: usize, out: &mut BytesMut) {
         numbered(out, b'*', items as i64);
     }
 
     /// Appends the encoded reply.
-    pub(super) fn write(&self, is_resp3: bool, out: &mut BytesMut) {
+    pub fn write(&self, is_resp3: bool, out: &mut BytesMut) {
         match self {
             Self::Status(text) => {
                 out.put_u8(b'+');
@@ -75,6 +125,12 @@ impl Reply {
                 numbered(out, b'*', items.len() as i64);
                 items.iter().for_each(|item| item.write(is_resp3, out));
             }
+            Self::Set(items) => {
+                numbered(out, if is_resp3 { b'~' } else { b'*' }, items.len() as i64);
+                items.iter().for_each(|item| item.write(is_resp3, out));
+            }
+            Self::NoList => out.put_slice(if is_resp3 { b"_\r\n" } else { b"*-1\r\n" }),
+            Self::Encoded(bytes) => out.put_slice(bytes),
             Self::Map(pairs) => {
                 match is_resp3 {
                     true => numbered(out, b'%', pairs.len() as i64),

@@ -1,0 +1,158 @@
+//! The caches of a project in its points. Each is a file of the hidden volume. Since release 0.22.0.
+//!
+//! A cache is in another Raft group than its project's session, so it follows a switch, in a step
+//! that can be repeated. Moves and failovers leave it alone: it is newer than any point.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::{Blob, Runtime};
+use longshore_model::operations::SessionId;
+use longshore_model::operations::placement::lot;
+use longshore_model::projects::cache_name;
+use longshore_model::sessions::{PAUSE_USUAL_MS, Point, Task};
+
+use super::Points;
+use super::blobs::CHUNKS;
+use super::failure::Failure;
+use super::reading::{FEED_BYTES, Reading};
+use super::runner::Attempt;
+use crate::cache::{WholeError, WholeRequest};
+
+/// Containers may be paused meanwhile.
+const FREEZE_TIMEOUT: Duration = Duration::from_millis(PAUSE_USUAL_MS / 2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A cache on its way into a point.
+pub(super) struct SavedCache {
+    namespace: String,
+    id: u64,
+    /// Empty until it is fetched.
+    dump: Result<Blob, WholeError>,
+}
+
+fn file_of(namespace: &str) -> String {
+    format!("caches/{namespace}")
+}
+
+impl Attempt {
+    /// The namespaces that the project uses.
+    pub(super) async fn caches(&self) -> Result<Vec<String>, Failure> {
+        self.points.caches_of(&self.info.session.name).await
+    }
+
+    /// Fixes the moment that the point shows of them.
+    pub(super) async fn freeze(&self, namespaces: &[String]) -> Vec<SavedCache> {
+        let freeze = |namespace: String| async move {
+            let id = Runtime::random_u64();
+            let frozen = self.points.wholes.ask(&namespace, WholeRequest::Freeze(id), FREEZE_TIMEOUT).await;
+            SavedCache { namespace, id, dump: frozen.map(|_| Blob::default()) }
+        };
+        futures_util::future::join_all(namespaces.iter().cloned().map(freeze)).await
+    }
+
+    /// A leader keeps frozen keys only for a minute.
+    pub(super) async fn fetch_caches(&self, mut caches: Vec<SavedCache>) -> Vec<SavedCache> {
+        for cache in caches.iter_mut().filter(|it| it.dump.is_ok()) {
+            self.progress.begin(format!("reading the cache {}", cache.namespace), 0);
+            let answer = self
+                .points
+                .wholes
+                .ask(&cache.namespace, WholeRequest::Dump(cache.id), TRANSFER_TIMEOUT)
+                .await;
+            cache.dump = answer.map(|mut all| all.pop().unwrap_or_default());
+        }
+        caches
+    }
+
+    /// Returns those that the point lacks. A cache without a quorum must not cost a database its
+    /// backups, so the last attempt goes on without it.
+    pub(super) async fn save_caches(
+        &self,
+        reading: &mut Reading<'_>,
+        caches: &[SavedCache],
+    ) -> Result<Vec<String>, Failure> {
+        let (may_lack, mut lacks) = (
+            !self.info.runs.is_empty() && (self.job.failures >= 2 || self.job.task == Task::Move),
+            Vec::new(),
+        );
+        for SavedCache { namespace, dump, .. } in caches {
+            match dump {
+                Ok(dump) => {
+                    reading.scanner()?.begin_blob(&file_of(namespace));
+                    for piece in dump.chunks(FEED_BYTES) {
+                        reading.feed_blob(dump.slice_ref(piece)).await?;
+                    }
+                    reading.scanner()?.end_blob();
+                }
+                Err(error) if may_lack => {
+                    tracing::warn!(namespace, %error, "a recovery point lacks a cache");
+                    lacks.push(format!("the cache {namespace}"));
+                }
+                Err(error) => {
+                    return Err(Failure::passing(format!("cannot read the cache {namespace}: {error}")));
+                }
+            }
+        }
+        Ok(lacks)
+    }
+
+    /// Lets the caches follow the job's switch, or go back with it.
+    pub(super) async fn switch_caches(&self, goes_back: bool) -> Result<(), Failure> {
+        let (session, job) =
+            (&self.info.session, lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]));
+        let switch = u64::from(session.switches) + u64::from(goes_back);
+        match self.job.task {
+            Task::Restore if !goes_back => {
+                self.progress.begin("restoring the caches", 0);
+                self.points.restore_caches(&session.name, self.source_point()?, (job, switch)).await
+            }
+            Task::Restore | Task::Undo => {
+                for namespace in self.caches().await? {
+                    self.points.change_cache(&namespace, WholeRequest::Undo { job, switch }).await?;
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Points {
+    async fn caches_of(&self, name: &SessionId) -> Result<Vec<String>, Failure> {
+        let is_own =
+            |it: &longshore_model::control::WholeRecord| it.project.as_deref() == Some(name.as_str());
+        if !self.core.group.with_state(|state| state.wholes.values().any(is_own)) {
+            return Ok(Vec::new());
+        }
+        let services = self.router.project(name).await?.into_iter().flat_map(|it| it.project.services);
+        Ok(services.filter(|it| it.cache.is_some()).map(|it| cache_name(name.as_str(), &it.name)).collect())
+    }
+
+    async fn change_cache(&self, namespace: &str, request: WholeRequest) -> Result<(), Failure> {
+        let changed = self.wholes.ask(namespace, request, TRANSFER_TIMEOUT).await;
+        changed
+            .map(drop)
+            .map_err(|error| Failure::lasting(format!("cannot restore the cache {namespace}: {error}")))
+    }
+
+    /// A cache that the point does not have stays as it is.
+    pub(crate) async fn restore_caches(
+        self: &Arc<Self>,
+        name: &SessionId,
+        point: &Point,
+        (job, switch): (u64, u64),
+    ) -> Result<(), Failure> {
+        for namespace in self.caches_of(name).await? {
+            let source = self.source(point).await?;
+            let (_, tree) = source.root.split_trees(source.trees().await?);
+            let Some(entry) = tree.find(file_of(&namespace).as_bytes()) else { continue };
+            let mut dump = Vec::with_capacity(entry.stat.size as usize);
+            for parts in Vec::from_iter(longshore_volumes::archive::contents(entry)).chunks(CHUNKS) {
+                dump.extend_from_slice(&source.read_parts(parts.to_vec()).await?);
+            }
+            self.change_cache(&namespace, WholeRequest::Restore { job, switch, dump: dump.into() }).await?;
+        }
+        Ok(())
+    }
+}
