@@ -26,6 +26,7 @@ pub mod request;
 pub mod result;
 pub mod runtime;
 pub mod simulate;
+pub mod story;
 pub mod trace;
 pub mod users;
 pub mod workload;

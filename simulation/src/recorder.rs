@@ -14,6 +14,7 @@ use crate::observation::{
     Call, CallId, DurableLog, Observation, Outcome, RunShape, Seen, Serial, Verified, Violation,
 };
 use crate::runtime;
+use crate::story::Story;
 
 /// Shared by everything that reports observations in a run. Invariant: observations reach the
 /// checkers in the order of global time.
@@ -31,6 +32,7 @@ pub struct Recorder {
     flipped: AtomicBool,
     has_kept_runs: AtomicBool,
     leaders: Mutex<Leaders>,
+    pub(crate) story: Mutex<Story>,
 }
 
 /// Number of events by name.
@@ -69,6 +71,7 @@ impl Recorder {
             flipped: AtomicBool::new(false),
             has_kept_runs: AtomicBool::new(false),
             leaders: Mutex::default(),
+            story: Mutex::default(),
         })
     }
 
@@ -111,6 +114,7 @@ impl Recorder {
             return;
         }
         let observation = Observation { at_ns: runtime::global_ns(), seen };
+        self.story.lock().see(&observation);
         if matches!(observation.seen, Seen::Completed { outcome: Outcome::Written, .. }) {
             let mut outage = self.outage.lock();
             if let Some(last) = outage.last_ns.replace(observation.at_ns) {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::observation::{Property, Verified, Violation};
 use crate::plan::Plan;
+use crate::story::{Fate, Story};
 use crate::trace::TraceSummary;
 
 /// The name under which violated conditions of the plan are reported as a checker.
@@ -46,6 +47,11 @@ pub struct RunResult {
     pub calls: BTreeMap<String, BTreeMap<String, u64>>,
     pub network: BTreeMap<String, u64>,
     pub disk: BTreeMap<String, u64>,
+    #[serde(default)]
+    pub projects: Vec<Fate>,
+    /// Only in the process of the run.
+    #[serde(skip)]
+    pub story: Box<Story>,
     pub verified: Vec<Verified>,
     pub violation: Option<Violation>,
     /// An error of the simulator itself. The run says nothing about the product then.
@@ -71,6 +77,8 @@ impl RunResult {
             calls: BTreeMap::new(),
             network: BTreeMap::new(),
             disk: BTreeMap::new(),
+            projects: Vec::new(),
+            story: Box::default(),
             verified: Vec::new(),
             violation: None,
             harness_error: None,

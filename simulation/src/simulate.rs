@@ -33,6 +33,8 @@ const KEPT_SETTLE_LIMIT: Duration = Duration::from_secs(180);
 /// Time in which every node checks all its containers at least once, even if it missed events.
 const RECHECK_TIME: Duration = Duration::from_secs(35);
 
+const CUT_SHORT: &str = "the run has reached `until_ms`";
+
 /// Runs a plan on the current thread. A process must not run a second plan, since the random
 /// numbers of tokio's scheduler are not seeded. With `trace_to`, the trace is written there.
 pub fn simulate(plan: &Plan, trace_to: Option<File>) -> RunResult {
@@ -58,7 +60,10 @@ pub fn simulate(plan: &Plan, trace_to: Option<File>) -> RunResult {
     result.operators = recorder.counts("operator");
     result.calls = recorder.calls();
     (result.network, result.disk) = counts;
-    match recorder.finish() {
+    *result.story = std::mem::take(&mut recorder.story.lock());
+    result.projects = result.story.fates(virtual_ms as i64);
+    let is_cut_short = failed.as_deref() == Some(CUT_SHORT);
+    match if is_cut_short { Ok(Vec::new()) } else { recorder.finish() } {
         Ok(verified) => result.verified = verified,
         Err(violation) => result.violation = Some(violation),
     }
@@ -74,9 +79,16 @@ pub fn simulate(plan: &Plan, trace_to: Option<File>) -> RunResult {
 /// Returns the error of the simulator, if any, and the counters of network and disks.
 async fn run_world(plan: &Plan, recorder: &Arc<Recorder>) -> (Option<String>, (Counts, Counts)) {
     let world = World::new(plan, Arc::clone(recorder));
+    let horizon = async {
+        match plan.until_ms {
+            Some(ms) => runtime::sleep_global(Duration::from_millis(ms)).await,
+            None => std::future::pending().await,
+        }
+    };
     let failed = tokio::select! {
         biased;
         () = recorder.until_violation() => None,
+        () = horizon => Some(CUT_SHORT.to_owned()),
         failed = phases(plan, &world, recorder) => failed,
     };
     (failed, (world.network_counts(), world.disk_counts()))

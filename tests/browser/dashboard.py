@@ -31,6 +31,8 @@ def main(url, hosts, folder, name, document=None):
             "hosts => document.querySelectorAll('.host').length == hosts && performance.now()", arg=int(hosts), timeout=30000
         ).json_value()
         seen = {"first_view_ms": shown, "summary": page.inner_text("#summary"), "to_do": page.inner_text("#problems")}
+        if not document:
+            seen["cost"] = page.locator(".cost:visible").first.inner_text()
         for suffix, (width, height, scheme) in PICTURES.items():
             page.set_viewport_size({"width": width, "height": height})
             page.emulate_media(color_scheme=scheme)

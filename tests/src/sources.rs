@@ -143,6 +143,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("redis", &["core", "model"]),
     ("macros", &[]),
     ("api", &["core", "model"]),
+    ("forecast", &["core", "model", "api"]),
     ("client", &["core", "model", "compose", "api"]),
     ("certificates", &["core"]),
     ("proxy", &["core", "raft", "certificates"]),
@@ -162,6 +163,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "proxy",
             "macros",
             "redis",
+            "forecast",
         ],
     ),
     (

@@ -32,6 +32,7 @@ mod snapshot;
 mod status;
 mod tokens;
 mod validation;
+mod what_if;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

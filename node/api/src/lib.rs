@@ -28,6 +28,7 @@ pub mod timer;
 mod tls;
 pub mod uri;
 pub mod validation;
+pub mod what_if;
 
 pub use endpoints::table::openapi;
 pub use endpoints::types;

@@ -1,4 +1,4 @@
-//! Automatic failover as a job: when the leader of a session's group begins and ends it, and how
+//! Automatic failover as a job: what this node knows when it begins or ends one, and how
 //! its target waits for the end of the old home's lease.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
 use longshore_core::{NodeId, Runtime};
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{Kept, RunPlan};
+use longshore_model::operations::RunPlan;
 
 use longshore_model::sessions::*;
 
@@ -17,10 +17,6 @@ use super::failure::Failure;
 use super::runner::Attempt;
 use super::uncovered::in_words;
 
-/// Pause after a failover has failed, or was cancelled.
-const RETRY_MS: u64 = 15_000;
-/// Why a failover is called off. It is no failure.
-const NOT_NEEDED: &str = "not needed: the host has responded in time";
 /// How often the target looks at the lease if the control state does not change.
 const LEASE_POLL: Duration = Duration::from_secs(1);
 
@@ -29,61 +25,53 @@ pub(super) fn is_copying(job: &Job) -> bool {
     matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
 }
 
-/// The node of all these runs, if they have one.
-pub(super) fn home_of(runs: &[&Kept]) -> Option<NodeId> {
-    let home = runs.first()?.copies[0].node;
-    runs.iter().flat_map(|run| &run.copies).all(|copy| copy.node == home).then_some(home)
-}
-
 impl Points {
     /// The epoch with which a session is armed at `home`, and what this node knows of it.
     pub(crate) fn lease_of(&self, session: &Session, home: NodeId) -> Option<(u64, LeaseState)> {
         let epoch = session.epoch_at(home)?;
-        Some((epoch, self.core.group.with_state(|state| state.leases.state(home, epoch))))
+        Some((epoch, self.lease(home, epoch)))
+    }
+
+    /// See [`Leases::closing_time`](crate::containers::leases::Leases::closing_time).
+    pub(crate) fn closing_time(&self, node: NodeId) -> Duration {
+        self.leases.closing_time(node)
     }
 
     /// See [`Leases::can_fail_over`](crate::containers::leases::Leases::can_fail_over).
     pub(crate) fn can_fail_over(&self) -> bool {
         self.leases.can_fail_over()
     }
+}
 
-    /// What begins an automatic failover, makes way for it, or calls it off.
-    pub(super) fn failover_change(
+impl Vantage for Points {
+    fn lease(&self, node: NodeId, epoch: u64) -> LeaseState {
+        self.core.group.with_state(|state| state.leases.state(node, epoch))
+    }
+
+    fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime {
+        self.latest_write(session, home, point, now)
+    }
+
+    fn targets_from(
         &self,
         session: &Session,
-        runs: &[&Kept],
-        now: LogTime,
-    ) -> Option<SessionChange> {
-        let home = home_of(runs);
-        let lease = home.and_then(|home| self.lease_of(session, home));
-        let lease = lease.filter(|(_, state)| *state != LeaseState::Open);
-        if let Some(job @ Job { task: Task::AutoFailover { epoch }, .. }) = &session.job {
-            let is_needed = job.step == Step::Verify || lease.is_some_and(|(armed, _)| armed == *epoch);
-            return (!is_needed).then(|| SessionChange::Cancel { job: job.id, why: NOT_NEEDED.to_owned() });
-        }
-        let (home, (epoch, state), point) =
-            (home?, lease?, self.failover_point(session, runs, home?, now).ok()?);
-        let (task, runs) = (Task::AutoFailover { epoch }, runs.iter().map(|run| RunPlan::of(run)));
-        let runs: Vec<RunPlan> = runs.collect();
-        let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
-        let failed: Vec<&EndedJob> = session.ended.iter().filter(has_failed).collect();
-        let are_stopped = runs.iter().all(|run| run.stopped && !run.is_shelved());
-        if are_stopped || failed.iter().any(|last| now.0 < last.ended.0 + RETRY_MS) {
-            return None;
-        }
-        let targets = self.targets_of(session, &runs, Some(point), Some(home)).ok()?;
-        // The node that has not failed at it, or else the longest ago.
-        let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
-        let target = Some(targets.into_iter().min_by_key(last_try)?);
-        let Some(job) = &session.job else {
-            let (source, checked) = (Some(point.clone()), Some((Some(home), session.version)));
-            let is_bounded = (self.core.formats.agreed() >= FormatLevel::V0_16).into();
-            let request = JobRequest { task, source, target, is_bounded, may_retarget: true, checked };
-            return Some(SessionChange::Begin(Box::new(request)));
-        };
-        let is_dead = state == LeaseState::Closed || self.core.peer_state(home) == PeerState::Failed;
-        let why = format!("{} does not respond", self.name(home));
-        (is_dead && job.node() == home).then_some(SessionChange::Cancel { job: job.id, why })
+        runs: &[RunPlan],
+        point: Option<&Point>,
+        home: NodeId,
+    ) -> Vec<NodeId> {
+        self.targets_of(session, runs, point, Some(home)).unwrap_or_default()
+    }
+
+    fn has_failed(&self, node: NodeId) -> bool {
+        self.core.peer_state(node) == PeerState::Failed
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.name(node)
+    }
+
+    fn level(&self) -> FormatLevel {
+        self.core.formats.agreed()
     }
 }
 

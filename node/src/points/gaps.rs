@@ -197,7 +197,7 @@ impl Points {
     /// Why a session with `--failover auto` cannot have one at present.
     fn why_it_stays(&self, session: &Session, runs: &[&Kept], home: NodeId, now: LogTime) -> Option<String> {
         session.failover.as_ref()?;
-        Some(match (session.epoch_at(home), self.failover_point(session, runs, home, now)) {
+        Some(match (session.epoch_at(home), session.failover_point_from(self, runs, home, now)) {
             (None, _) if !self.can_fail_over() => {
                 "that needs three hosts, and three replicas of each group".to_owned()
             }

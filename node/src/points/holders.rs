@@ -13,18 +13,13 @@ use longshore_core::membership::{MemberStatus, NodeRecord};
 use longshore_core::runtime::JoinHandle;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
-use longshore_model::operations::placement::lot;
-use longshore_model::sessions::{JobId, PointId};
+use longshore_model::sessions::{HOLDERS, JobId, PointId, Shelf, rank_holders};
 use longshore_volumes::{Pack, PackInfo};
 
 use super::Points;
 use super::calls::PACKS_MAX;
 use super::failure::Failure;
 
-/// Holders of a point, if the fleet has that many other nodes.
-pub(super) const HOLDERS: usize = 2;
-/// Most nodes that are tried for one point.
-const CANDIDATES_MAX: usize = 12;
 /// Packs in memory that wait for their holders; and the same while containers are paused.
 pub(super) const AHEAD: usize = 3;
 pub(super) const AHEAD_AT_REST: usize = 12;
@@ -49,9 +44,7 @@ pub(super) struct Uploader {
 }
 
 impl Points {
-    /// The nodes that could hold points of a session whose volumes are on `home`, the best first:
-    /// the `preferred` ones, then those in zones that have no copy yet. In a fleet of one, that is
-    /// the home itself.
+    /// See [`rank_holders`].
     pub(super) fn holder_candidates(
         &self,
         session: &SessionId,
@@ -59,31 +52,13 @@ impl Points {
         preferred: &[NodeId],
     ) -> Vec<NodeId> {
         self.core.group.with_state(|state| {
-            let is_alone = state.membership.members().count() == 1;
-            let is_able = |node: &&NodeRecord| {
-                let is_up = node.standing == MemberStatus::Active
-                    && self.core.peer_state(node.id) == PeerState::Alive;
-                is_up && (is_alone || Some(node.id) != home)
-            };
-            let mut left: Vec<&NodeRecord> = state.membership.members().filter(is_able).collect();
-            let mut zones: Vec<Option<&str>> =
-                home.iter().filter_map(|home| Some(state.membership.get(*home)?.zone())).collect();
-            let mut chosen = Vec::new();
-            while chosen.len() < CANDIDATES_MAX && !left.is_empty() {
-                let rank = |node: &NodeRecord| {
-                    let place = preferred.iter().position(|other| *other == node.id).unwrap_or(usize::MAX);
-                    let drawn = lot(&[session.as_str().as_bytes(), &node.id.0.to_le_bytes()]);
-                    // One of the holders is in another zone, also if the earlier ones were not.
-                    let is_last =
-                        chosen.len() + 1 == HOLDERS && zones.iter().all(|zone| *zone == node.zone());
-                    (is_last, place, node.is_draining(), zones.contains(&node.zone()), drawn)
-                };
-                let best = (0..left.len()).min_by_key(|at| rank(left[*at])).expect("one is left");
-                let node = left.swap_remove(best);
-                zones.push(node.zone());
-                chosen.push(node.id);
-            }
-            chosen
+            let members = state.membership.members().map(|it| Shelf {
+                node: it.id,
+                zone: it.zone(),
+                is_up: it.standing == MemberStatus::Active && self.core.peer_state(it.id) == PeerState::Alive,
+                is_draining: it.is_draining(),
+            });
+            rank_holders(members.collect(), session, home, preferred).collect()
         })
     }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use longshore_core::machine::LogTime;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{Kept, SessionId};
-use longshore_model::sessions::{Point, PointId, Session, Stays};
+use longshore_model::operations::SessionId;
+use longshore_model::sessions::{Point, PointId, Session};
 
 use super::Points;
 use crate::fleet::ring::Replicas;
@@ -59,7 +59,13 @@ impl Points {
     }
 
     /// The latest time at which the containers on `home` can have written, if they fail over now.
-    pub(super) fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime {
+    pub(super) fn latest_write(
+        &self,
+        session: &Session,
+        home: NodeId,
+        point: &Point,
+        now: LogTime,
+    ) -> LogTime {
         let seen = self.sightings.lock().get(&session.name).copied();
         let since = |at: Instant| at.elapsed().as_millis() as u64;
         let age = match seen {
@@ -74,17 +80,5 @@ impl Points {
             }
             _ => now + self.leases.closing_time(home).as_millis() as u64,
         })
-    }
-
-    /// See [`Session::failover_point`].
-    pub(super) fn failover_point<'a>(
-        &self,
-        session: &'a Session,
-        runs: &[&Kept],
-        home: NodeId,
-        now: LogTime,
-    ) -> Result<&'a Point, Stays> {
-        let newest = session.newest().ok_or(Stays::NoPoint)?;
-        session.failover_point(runs, now, self.last_write(session, home, newest, now))
     }
 }

@@ -19,8 +19,7 @@ use parking_lot::Mutex;
 
 use super::Points;
 use super::calls::Duty;
-use super::failover::{home_of, is_copying};
-use super::holders::HOLDERS;
+use super::failover::is_copying;
 use crate::fleet::ring::Replicas;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,9 +28,8 @@ const KEEP_EVERY: u32 = 10;
 /// How long the node of a step may be silent; and the same while the application is down for it.
 const SILENT_MAX: Duration = Duration::from_secs(20);
 const SILENT_MAX_WHILE_DOWN: Duration = Duration::from_secs(5);
-/// Longest pause after a point has failed, and the pause after a move for a drain has.
+/// Longest pause after a point has failed.
 const POINT_RETRY_MS: u64 = 300_000;
-const MOVE_RETRY_MS: u64 = 60_000;
 /// How long the packs of a point that has given up wait for the next attempt.
 const DRAFT_KEPT_MS: u64 = 24 * 3_600_000;
 /// Automatic failovers that copy at the same time in the fleet. Each group has its share of them,
@@ -184,12 +182,12 @@ impl Scheduler {
             return None;
         }
         let runs: Vec<&Kept> = operations.stateful(&session.name).collect();
-        if let Some(home) = home_of(&runs).filter(|home| !self.silent.contains_key(home))
+        if let Some(home) = common_home(&runs).filter(|home| !self.silent.contains_key(home))
             && self.must_cover(session, home, reminds)
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
-        let change = self.points.failover_change(session, &runs, now)?;
+        let change = session.failover_change(&*self.points, &runs, now)?;
         if matches!(change, SessionChange::Begin(_)) {
             *room = room.checked_sub(1)?;
         }
@@ -271,14 +269,8 @@ impl Scheduler {
         if !is_ready || self.silent.contains_key(&home) || !nodes.members.contains(&home) {
             return None;
         }
-        let has_failed = |ended: &EndedJob| {
-            ended.task == Task::Move && ended.error.is_some() && now.0 < ended.ended.0 + MOVE_RETRY_MS
-        };
-        let must_move = of_volumes.is_some() && nodes.draining.contains(&home);
-        let target = (must_move && !session.ended.iter().any(has_failed)).then(|| {
-            let runs: Vec<RunPlan> = runs().map(RunPlan::of).collect();
-            self.points.targets_of(session, &runs, session.newest(), Some(home)).ok()?.first().copied()
-        });
+        let target =
+            nodes.draining.contains(&home).then(|| session.drain_target(&*self.points, &stateful, now));
         let (target, label, consistency) = (target.flatten(), None, policy.consistency);
         let task = match target {
             Some(_) => Task::Move,

@@ -1,8 +1,8 @@
 //! The data of projects that no recovery point can have, in words for `longshore status`.
 
 use bincode::{Decode, Encode};
-use longshore_model::container::Spot;
-use longshore_model::projects::{Copies, Project, spot_of};
+pub(super) use longshore_api::overview::words::in_words;
+use longshore_model::projects::Project;
 
 /// A session whose data could be lost.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -12,16 +12,6 @@ pub(crate) struct Gap {
     pub(crate) hint: String,
     /// The session's policy is not met. Otherwise it has none, or only lacks a second holder.
     pub(crate) is_failure: bool,
-}
-
-/// A duration in its largest unit that is at least 2.
-pub(super) fn in_words(ms: u64) -> String {
-    match ms / 1_000 {
-        s @ ..120 => format!("{s} s"),
-        s @ ..7_200 => format!("{} min", s / 60),
-        s @ ..172_800 => format!("{} h", s / 3_600),
-        s => format!("{} days", s / 86_400),
-    }
 }
 
 /// One gap for each kind of data of a service.
@@ -40,15 +30,8 @@ pub(super) fn uncovered(project: &Project) -> Vec<Gap> {
             " of its host",
             "give the mount `x-longshore: {backup: true}`, or `false` if it needs no backup",
         );
-        let is_local = |spot: &&Spot| {
-            let key = spot_of(name, spot);
-            let is_written = project.stores.local.contains(&key) || project.stores.written.contains_key(&key);
-            is_written && setup.data.volume_at(spot).is_none() && setup.writes_to(spot)
-        };
-        let local = setup.data.exclusive.iter().filter(is_local).map(ToString::to_string);
-        let own = setup.loose_volumes.iter().filter(|_| service.copies == Copies::Global);
         add(
-            local.chain(own.map(|volume| format!("the volume {volume}"))).collect(),
+            project.local_data(service),
             ", of which each container or host has its own",
             "keep data in a service with one container; `x-longshore: {scratch: true}` makes anonymous volumes \
              disposable",

@@ -8,7 +8,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::partition::CatalogEntry;
-use longshore_model::sessions::{Point, Session, SessionInfo, Task, Values};
+use longshore_model::sessions::{Point, SPARE_BYTES, Session, SessionInfo, Task, Values};
 
 use super::Points;
 use super::failure::Failure;
@@ -19,9 +19,6 @@ use super::stopping::check_strangers;
 use crate::containers::layers::{Pull, Sharing};
 use crate::core::credentials::allowed;
 use crate::docker::EngineError;
-
-/// What must stay free on the engine's disk, for the containers and their logs.
-pub(super) const SPARE_BYTES: u64 = 64 << 20;
 
 /// What a job is to bring to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -86,9 +83,8 @@ impl Points {
         let source = self.source(point).await?;
         let (bytes, free) = (source.root.bytes(), host.free_bytes().await?);
         present.iter().try_for_each(|info| check_quota(&info.session, bytes))?;
-        let warm =
-            present.iter().flat_map(|info| &info.session.backup.warm).filter(|it| it.node == self.core.me);
-        let bytes = bytes.saturating_sub(warm.flat_map(|it| &it.at).map(|at| at.bytes).sum());
+        let bytes =
+            bytes.saturating_sub(present.as_ref().map_or(0, |it| it.session.warm_bytes(self.core.me)));
         if bytes + SPARE_BYTES > free {
             return Err(Failure::lasting(format!(
                 "the volumes need {}, and only {} are free",

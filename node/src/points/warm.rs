@@ -11,12 +11,10 @@ use longshore_volumes::{Filler, Tree};
 
 use super::Points;
 use super::calls::Duty;
-use super::failover::home_of;
 use super::failure::{Failure, blocking};
 use super::filling::fill_volume;
 use super::progress::Progress;
 use super::runner::Attempt;
-use super::validate::SPARE_BYTES;
 
 /// After a failure, each attempt would fill the volumes anew.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
@@ -27,7 +25,7 @@ pub(super) type Trees = BTreeMap<String, Tree>;
 impl Points {
     /// On the leader: reminds the node that should be the standby, or gives up volumes of no use.
     pub(super) fn tend_standby(self: &Arc<Self>, session: &Session, runs: &[&Kept]) -> Option<SessionChange> {
-        let (warm, home) = (session.backup.warm.as_ref(), home_of(runs));
+        let (warm, home) = (session.backup.warm.as_ref(), common_home(runs));
         let is_wanted = session.backup.settings.is_warm && home.is_some();
         if warm.is_some_and(|it| !is_wanted || Some(it.node) == home || !self.is_member(it.node)) {
             return Some(SessionChange::Backup(BackupChange::DropWarm));

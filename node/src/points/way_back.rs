@@ -8,14 +8,13 @@ impl Points {
     /// The point that a restore or a failover takes unless a user names one: the newest that a
     /// member has. An import counts if there is no other.
     pub(crate) fn usual_point<'a>(&self, session: &'a Session) -> Option<&'a Point> {
-        let is_held = |point: &&Point| point.complete().any(|node| self.is_member(node));
-        session.restorable().find(is_held).or(session.restorable().next())
+        session.point_on(|node| self.is_member(node)).or(session.restorable().next())
     }
 
     /// The command that brings a session up on another host. `None`: no node that responds has
     /// a point of it.
     pub(crate) fn way_back(&self, session: &Session) -> Option<String> {
-        let point = session.restorable().find(|point| point.complete().any(|node| self.responds(node)))?;
+        let point = session.point_on(|node| self.responds(node))?;
         let name = &session.name;
         Some(match self.usual_point(session) {
             _ if self.router.lacks_quorum_for(name) => "longshore recover apply --failover".to_owned(),

@@ -51,7 +51,7 @@ use crate::fleet::ring::{PartitionRouter, Replicas};
 
 /// How long a host must be suspect before its projects move. It is suspect half a second after it
 /// was last heard.
-const MOVE_AFTER: Duration = Duration::from_millis(1_500);
+pub(crate) const MOVE_AFTER: Duration = Duration::from_millis(1_500);
 /// Hosts that are asked at a time.
 const LOOKS_AT_ONCE: usize = 32;
 /// The answers of some hosts can let a plan ask others.
@@ -142,10 +142,10 @@ impl Projects {
     fn state_of(&self, node: &NodeRecord, outages: &Outages) -> HostState {
         use longshore_core::detector::PeerState;
         match outages.get(&node.id) {
-            Some(NodeOutage::Gone | NodeOutage::EngineLost) => HostState::Lost,
-            Some(NodeOutage::Silent | NodeOutage::Engineless) => HostState::Silent,
-            _ if self.parts.core.peer_state(node.id) != PeerState::Alive => HostState::Silent,
-            Some(NodeOutage::Leaves) => HostState::Leaving,
+            None | Some(NodeOutage::Leaves) if self.parts.core.peer_state(node.id) != PeerState::Alive => {
+                HostState::Silent
+            }
+            Some(outage) => outage.host_state(),
             None if unable(PeerState::Alive, node, false).is_some() => HostState::Closed,
             None => HostState::Ready,
         }

@@ -48,6 +48,11 @@ impl Scaler {
         self.ask(node, Call::Usage(containers)).await
     }
 
+    /// The bytes of memory that these containers use. `None`: it is unknown.
+    pub(crate) async fn memory_at(&self, node: NodeId, containers: Vec<String>) -> Option<Vec<Option<u64>>> {
+        Some(self.usage_at(node, containers).await?.used.into_iter().map(|it| Some(it?.1)).collect())
+    }
+
     pub(super) async fn requests_at(&self, node: NodeId, containers: Vec<String>) -> Option<Vec<u32>> {
         self.ask(node, Call::Requests(containers)).await
     }

@@ -23,6 +23,7 @@ mod rotation;
 mod scaling;
 mod validation;
 mod views;
+mod what_if;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,6 +128,8 @@ pub(crate) struct Service {
     warning_reports: Arc<Semaphore>,
     /// Allows one snapshot at a time, since each holds a group's state in memory.
     snapshots: Arc<Semaphore>,
+    /// Allows one forecast at a time, since each holds all projects in memory.
+    forecasts: Arc<Semaphore>,
     /// Limits the loads of validations that this node sends at once.
     loads: Arc<Semaphore>,
     /// Notified when this node has left, so that the process ends.
@@ -161,6 +164,7 @@ impl Service {
             ended: Arc::default(),
             warning_reports: Arc::new(Semaphore::new(WARNING_REPORTS_MAX)),
             snapshots: Arc::new(Semaphore::new(1)),
+            forecasts: Arc::new(Semaphore::new(1)),
             loads: Arc::new(Semaphore::new(validation::loading::LOADS_MAX)),
             left,
         }

@@ -9,6 +9,7 @@ pub mod determinism;
 pub mod hunt;
 pub mod results;
 pub mod shrink;
+mod simpler;
 pub mod sweep;
 
 #[cfg(test)]

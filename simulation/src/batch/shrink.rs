@@ -1,110 +1,145 @@
-//! Reduces a failing plan: removes faults, then simplifies load and environment, as long as the
-//! same checker still reports a violation.
+//! Reduces a failing plan: removes faults and commands, then simplifies the rest, as long as the
+//! same rule is still broken for the same project.
 //!
 //! Faults are removed in halves, quarters and so on, and finally one by one (delta debugging:
 //! Zeller and Hildebrandt, 2002). Since random streams are independent, the rest of the run changes
 //! as little as possible.
 
-use crate::plan::fair::check_fairness;
-use crate::plan::{Latency, Plan};
-use crate::result::RunResult;
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
 
-/// The reduced plan.
+use super::simpler::{self, Change};
+use crate::observation::Violation;
+use crate::plan::Plan;
+use crate::plan::fair::check_fairness;
+
+/// With more faults left, each removal is also tried with other seeds: it changes who leads.
+const FEW_FAULTS: usize = 5;
+const OTHER_SEEDS: u64 = 2;
+/// So many words of a violation tell its rule. Those about registers go on with a history.
+const RULE_WORDS: usize = 4;
+const RULE_WORDS_FOR_A_PROJECT: usize = 10;
+
+/// What makes two violations the same.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ShrinkResult {
-    pub plan: Plan,
-    /// Number of plans that were tried.
-    pub tried: u64,
+pub struct Signature {
+    checker: String,
+    project: Option<String>,
+    rule: Vec<String>,
 }
 
-/// Reduces the plan of a failed run. `fails` runs a plan and returns whether it fails in the same
-/// way.
+impl Signature {
+    pub fn of(Violation { checker, what, .. }: &Violation, plan: &Plan) -> Self {
+        let names = simpler::names(plan);
+        let project = what
+            .split([' ', '/', ':', ',', '`'])
+            .find(|word| names.iter().any(|it| it == word))
+            .map(str::to_owned);
+        let words = what
+            .split_whitespace()
+            .filter(|word| !word.contains(|it: char| it.is_ascii_digit() || it == '/'));
+        let rule = words
+            .take(if project.is_some() { RULE_WORDS_FOR_A_PROJECT } else { RULE_WORDS })
+            .map(str::to_owned)
+            .collect();
+        Self { checker: checker.clone(), project, rule }
+    }
+}
+
+/// Runs plans.
+pub trait FailureTest {
+    /// Whether it fails as before. Several may be under way.
+    fn fails<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, bool>;
+    /// This one is the smallest so far.
+    fn keep(&self, plan: &Plan);
+}
+
+/// Reduces the plan of a failed run. The result does not depend on `jobs`.
 ///
 /// A fair plan stays fair, since an unfair one would fail for another reason.
-pub async fn shrink(failed: &RunResult, fails: &mut dyn FailureTest) -> ShrinkResult {
+pub async fn shrink(plan: &Plan, violation: Option<&Violation>, test: &dyn FailureTest, jobs: usize) -> Plan {
     let mut search =
-        Search { best: failed.plan.clone(), was_fair: check_fairness(&failed.plan).is_ok(), tried: 0 };
-    search.remove_later_faults(failed, fails).await;
-    search.remove_faults(fails).await;
-    for simplify in SIMPLIFICATIONS {
-        let mut plan = search.best.clone();
-        simplify(&mut plan);
-        search.attempt(plan, fails).await;
+        Search { best: plan.clone(), was_fair: check_fairness(plan).is_ok(), passed: Vec::new(), test, jobs };
+    if let Some(violation) = violation {
+        // Faults count from the formation of the fleet, and violations from the start of the run.
+        let (seen_ms, project) = (violation.at_ns / 1_000_000, Signature::of(violation, plan).project);
+        let earlier: Change = Box::new(move |plan| plan.faults.retain(|it| it.at_ms <= seen_ms));
+        let alone: Change = Box::new(move |plan| {
+            simpler::keep_projects(plan, |name| project.as_ref().is_none_or(|it| it == name))
+        });
+        search.apply(vec![earlier, alone]).await;
     }
-    ShrinkResult { plan: search.best, tried: search.tried }
+    search.remove_faults().await;
+    search.apply(simpler::changes(&search.best)).await;
+    search.best
 }
 
-/// Runs a plan and returns whether it fails as before.
-pub trait FailureTest {
-    fn fails<'a>(&'a mut self, plan: &'a Plan) -> std::pin::Pin<Box<dyn Future<Output = bool> + 'a>>;
-}
-
-/// Changes that make a run easier to understand. Each is kept if the run still fails.
-const SIMPLIFICATIONS: &[fn(&mut Plan)] = &[
-    |plan| plan.load.pulls = 0,
-    |plan| plan.load.others = 0,
-    |plan| plan.load.clients = 1,
-    |plan| plan.load.clients = plan.load.clients.min(2),
-    |plan| plan.load.keys = 1,
-    |plan| plan.fleet.network.loss_ppm = 0,
-    |plan| plan.fleet.network.duplicate_ppm = 0,
-    |plan| plan.fleet.network.reorder_ppm = 0,
-    |plan| plan.fleet.hosts.iter_mut().for_each(|host| (host.drift_ppm, host.wall_ahead_ms) = (0, 0)),
-    |plan| plan.fleet.hosts.iter_mut().for_each(|host| host.zone = None),
-    |plan| plan.fleet.hosts.iter_mut().for_each(|host| host.disk.sync = Latency::even(100, 400)),
-];
-
-struct Search {
+struct Search<'a> {
     best: Plan,
     was_fair: bool,
-    tried: u64,
+    /// No plan runs twice.
+    passed: Vec<Plan>,
+    test: &'a dyn FailureTest,
+    jobs: usize,
 }
 
-impl Search {
-    /// Keeps `plan` if it still fails.
-    async fn attempt(&mut self, plan: Plan, fails: &mut dyn FailureTest) -> bool {
-        if plan == self.best || plan.check().is_err() || (self.was_fair && check_fairness(&plan).is_err()) {
-            return false;
+impl Search<'_> {
+    /// Keeps each change, in their order, after which the plan still fails. Returns whether any.
+    async fn apply(&mut self, changes: Vec<Change>) -> bool {
+        let mut from = 0;
+        while let Some((at, plan)) = self.first_failing(&changes[from..]).await {
+            self.test.keep(&plan);
+            (self.best, from) = (plan, from + at + 1);
         }
-        self.tried += 1;
-        let kept = fails.fails(&plan).await;
-        if kept {
-            self.best = plan;
-        }
-        kept
+        from > 0
     }
 
-    /// Removes all faults after the violation, since they cannot have caused it. Fault times are
-    /// relative to the formation of the fleet, and violations to the start of the run. So this
-    /// keeps a few faults too many, but never removes one too early.
-    async fn remove_later_faults(&mut self, failed: &RunResult, fails: &mut dyn FailureTest) {
-        let Some(violation) = &failed.violation else { return };
-        let seen_ms = violation.at_ns / 1_000_000;
-        let mut plan = self.best.clone();
-        plan.faults.retain(|scheduled| scheduled.at_ms <= seen_ms);
-        self.attempt(plan, fails).await;
+    async fn first_failing(&mut self, changes: &[Change]) -> Option<(usize, Plan)> {
+        let mut plans = Vec::from_iter(changes.iter().enumerate().map(|(at, change)| {
+            let mut plan = self.best.clone();
+            change(&mut plan);
+            (at, plan)
+        }));
+        plans.dedup_by(|a, b| a.1 == b.1);
+        plans.retain(|(_, it)| *it != self.best && !self.passed.contains(it));
+        plans.retain(|(_, it)| it.check().is_ok() && (!self.was_fair || check_fairness(it).is_ok()));
+        let test = self.test;
+        let mut runs = futures_util::stream::iter(plans)
+            .map(|it| async move { (test.fails(&it.1).await, it) })
+            .buffered(self.jobs);
+        loop {
+            match runs.next().await? {
+                (true, found) => return Some(found),
+                (false, (_, plan)) => self.passed.push(plan),
+            }
+        }
     }
 
-    async fn remove_faults(&mut self, fails: &mut dyn FailureTest) {
-        let mut size = self.best.faults.len();
-        while size > 0 {
-            let mut removed = false;
-            let mut at = 0;
-            while at < self.best.faults.len() {
-                let mut plan = self.best.clone();
-                let end = (at + size).min(plan.faults.len());
-                plan.faults.drain(at..end);
-                if self.attempt(plan, fails).await {
-                    removed = true;
-                } else {
-                    at += size;
+    /// The last ones first: that leaves the run as it was until then.
+    async fn remove_chunks(&mut self, size: usize, seeds: std::ops::RangeInclusive<u64>) -> bool {
+        let mut changes: Vec<Change> = Vec::new();
+        for (chunk, seed) in
+            self.best.faults.rchunks(size).flat_map(|it| seeds.clone().map(|seed| (it.to_vec(), seed)))
+        {
+            changes.push(Box::new(move |plan| {
+                if plan.faults.extract_if(.., |it| chunk.contains(it)).count() > 0 {
+                    plan.seed = plan.seed.wrapping_add(seed);
                 }
-            }
-            // Repeat single removals until none succeeds: one removal may make another possible.
-            if size > 1 || !removed {
-                size /= 2;
-            }
+            }));
         }
+        self.apply(changes).await
+    }
+
+    async fn remove_faults(&mut self) {
+        let mut size = self.best.faults.len();
+        while size > 1 {
+            self.remove_chunks(size, 0..=0).await;
+            size = size.min(self.best.faults.len()).div_ceil(2);
+        }
+        // One removal may make another possible.
+        while self.remove_chunks(1, 0..=0).await
+            || self.best.faults.len() > FEW_FAULTS && self.remove_chunks(1, 1..=OTHER_SEEDS).await
+        {}
     }
 }
 
@@ -112,19 +147,28 @@ impl Search {
 mod tests {
     use super::*;
     use crate::batch::fake::block_on;
-    use crate::observation::{Property, Violation};
+    use crate::observation::Property;
     use crate::plan::expand::{Options, expand};
     use crate::plan::profile::Profile;
     use crate::plan::{Fault, ScheduledFault};
+    use crate::result::RunResult;
 
-    struct Rule(fn(&Plan) -> bool, u64);
+    struct Rule(fn(&Plan) -> bool, std::cell::Cell<u64>);
 
     impl FailureTest for Rule {
-        fn fails<'a>(&'a mut self, plan: &'a Plan) -> std::pin::Pin<Box<dyn Future<Output = bool> + 'a>> {
-            self.1 += 1;
+        fn fails<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, bool> {
+            self.1.update(|it| it + 1);
             assert_eq!(check_fairness(plan), Ok(()));
             Box::pin(std::future::ready((self.0)(plan)))
         }
+
+        fn keep(&self, _: &Plan) {}
+    }
+
+    /// With the number of runs.
+    fn shrunk(result: &RunResult, fails: fn(&Plan) -> bool) -> (Plan, u64) {
+        let rule = Rule(fails, 0.into());
+        (block_on(shrink(&result.plan, result.violation.as_ref(), &rule, 1)), rule.1.get())
     }
 
     fn failed(seed: u64, at_ns: u64) -> RunResult {
@@ -142,32 +186,47 @@ mod tests {
             let extra = |at_ms, fault| ScheduledFault { at_ms, fault };
             result.plan.faults.insert(0, extra(0, Fault::EngineForgets { host: 3 }));
             result.plan.faults.push(extra(result.plan.fault_ms, Fault::PowerLossAll));
-            let mut rule = Rule(
-                |plan| {
-                    let has = |name| plan.faults.iter().any(|s| s.fault.name() == name);
-                    has("power_loss_all") && has("engine_forgets") && plan.load.clients >= 2
-                },
-                0,
-            );
-            let shrunk = block_on(shrink(&result, &mut rule));
-            assert_eq!(shrunk.plan.faults.len(), 2, "seed {seed}: {:?}", shrunk.plan.faults);
-            assert_eq!((shrunk.plan.load.clients, shrunk.plan.load.keys, shrunk.tried), (2, 1, rule.1));
-            assert!(rule.1 < 150, "seed {seed}: {} tries", rule.1);
+            let (plan, tries) = shrunk(&result, |plan| {
+                let has = |name| plan.faults.iter().any(|s| s.fault.name() == name);
+                has("power_loss_all") && has("engine_forgets") && plan.load.clients >= 2
+            });
+            assert_eq!((plan.faults.len(), plan.load.clients, plan.load.keys), (2, 2, 1), "seed {seed}");
+            assert!(tries < 150, "seed {seed}: {tries} tries");
         }
     }
 
     #[test]
     fn faults_after_the_failure_are_removed_first() {
-        let result = failed(1, 50_000_000_000);
-        let mut rule = Rule(|plan| plan.faults.iter().all(|s| s.at_ms <= 50_000), 0);
-        let shrunk = block_on(shrink(&result, &mut rule));
-        assert_eq!(shrunk.plan.faults, []);
+        assert_eq!(
+            shrunk(&failed(1, 50_000_000_000), |plan| plan.faults.iter().all(|s| s.at_ms <= 50_000)).0.faults,
+            []
+        );
     }
 
     #[test]
     fn plan_that_no_longer_fails_is_unchanged() {
         let result = failed(2, u64::MAX);
-        let shrunk = block_on(shrink(&result, &mut Rule(|_| false, 0)));
-        assert_eq!(shrunk.plan, result.plan);
+        assert_eq!(shrunk(&result, |_| false).0, result.plan);
+    }
+
+    #[test]
+    fn projects_services_hosts_and_time_go_too() {
+        let plan = crate::plan::scenario::Scenario::find("host-dies").unwrap().plan(1);
+        let (plan, _) =
+            shrunk(&RunResult::empty(plan), |it| it.load.project("wiki").is_some() && it.faults.len() == 2);
+        assert_eq!(
+            (simpler::names(&plan), plan.fleet.hosts.len(), plan.fault_ms),
+            (vec!["wiki".into()], 1, 28_500)
+        );
+    }
+
+    #[test]
+    fn another_rule_or_project_is_another_failure() {
+        let plan = crate::plan::scenario::Scenario::find("host-dies").unwrap().plan(1);
+        let of = |what: &str| Signature::of(&crate::checkers::unsafe_at("data", 0, what), &plan);
+        let first = of("shop/db has lost 3 writes: it has started on an empty volume");
+        assert_eq!(first, of("shop/db has lost 40 writes: it has started on an empty volume"));
+        assert_ne!(first, of("wiki/db has lost 3 writes: it has started on an empty volume"));
+        assert_ne!(first, of("shop/db has lost 3 writes: no command allows that"));
     }
 }

@@ -29,6 +29,7 @@
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`applications`] | the six promises of `docs/guarantees.md` |
+//! | [`forecast`] | what `what-if` says happens |
 //! | [`images`] | a needed image is never without a copy; the others are deleted |
 //! | [`rotation`] | old keys are locked out, and no member lacks the key in use |
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
@@ -46,6 +47,7 @@ mod calls;
 pub mod containers;
 pub mod deaths;
 pub mod exactly_once;
+pub mod forecast;
 pub mod images;
 pub mod limits;
 pub mod linearizability;
@@ -80,6 +82,9 @@ use crate::plan::{Fault, HostId, Plan};
 
 /// Creates one checker of each kind.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
+    if plan.load.applications.as_ref().is_some_and(|it| it.question.is_some()) {
+        return vec![Box::new(forecast::Forecasts::default()), Box::new(tasks::Tasks::default())];
+    }
     if plan.load.applications.is_some() {
         // The others need clients of their own, and fleets that lose no group.
         return applications::all(plan).into_iter().chain([Box::new(tasks::Tasks::default()) as _]).collect();

@@ -86,6 +86,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         unhealed: vec![],
         mutant: None,
         flip_payload: None,
+        until_ms: None,
         hold: Hold::default(),
     }
 }

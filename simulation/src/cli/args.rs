@@ -46,6 +46,7 @@ pub(super) enum Command {
     #[command(after_help = "\
 Examples:
   longshore-sim run --seed 42 --profile network --nodes 5 --minutes 2 --transport quic
+  longshore-sim run --seed 1 --scenario host-dies --html run.html
   longshore-sim run --seed 42 --format json
   longshore-sim run --plan plan.json --trace trace.txt")]
     Run(RunArgs),
@@ -96,6 +97,17 @@ pub(super) struct FormatArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub(super) format: Format,
+}
+
+/// What is shown of a run.
+#[derive(Debug, Clone, Args)]
+pub(super) struct ShowArgs {
+    /// Write a page with the timeline to this file
+    #[arg(long, value_name = "FILE")]
+    pub(super) html: Option<PathBuf>,
+    /// Also show elections, calls, counters, and what each checker has verified
+    #[arg(long)]
+    pub(super) details: bool,
 }
 
 /// The options of a run except its seed and profile.
@@ -240,6 +252,8 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "FILE|none")]
     pub(super) capsule: Option<PathBuf>,
     #[command(flatten)]
+    pub(super) show: ShowArgs,
+    #[command(flatten)]
     pub(super) format: FormatArgs,
 }
 
@@ -289,16 +303,20 @@ pub(super) struct ReplayArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
     /// Remove what the failure does not need, and write a smaller capsule
-    #[arg(long, conflicts_with = "trace")]
+    #[arg(long, conflicts_with_all = ["trace", "html"])]
     pub(super) shrink: bool,
     /// File for the smaller capsule [default: CAPSULE with the extension .small.json]
     #[arg(long, value_name = "FILE", requires = "shrink")]
     pub(super) output: Option<PathBuf>,
-    /// Time limit for one run while shrinking, in real time
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
-    pub(super) timeout: Duration,
+    /// Shrink for this long at most, in real time
+    #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = humantime::parse_duration)]
+    pub(super) limit: Duration,
+    #[command(flatten)]
+    pub(super) show: ShowArgs,
     #[command(flatten)]
     pub(super) format: FormatArgs,
+    #[command(flatten)]
+    pub(super) children: ChildArgs,
 }
 
 #[derive(Debug, Args)]

@@ -5,6 +5,7 @@ use std::fs::{File, OpenOptions};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
+use super::args::ShowArgs;
 use super::error::CliError;
 use crate::plan::Plan;
 use crate::result::{RunResult, Runner};
@@ -42,4 +43,16 @@ pub(super) fn can_be_written(path: &Path) -> Result<(), CliError> {
         std::fs::remove_file(path).map_err(|error| CliError::unwritable(path, &error))?;
     }
     Ok(())
+}
+
+impl ShowArgs {
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        self.html.iter().try_for_each(|path| can_be_written(path))
+    }
+
+    pub(super) fn draw(&self, result: &RunResult, reproduce: &str) -> Result<(), CliError> {
+        let Some(path) = &self.html else { return Ok(()) };
+        std::fs::write(path, super::page::page(result, reproduce).to_string())
+            .map_err(|error| CliError::unwritable(path, &error))
+    }
 }

@@ -10,11 +10,13 @@ mod error;
 mod execute;
 mod mutants;
 mod output;
+mod page;
 mod plans;
 mod progress;
 mod replay;
 mod report;
 mod run;
+mod shrink;
 mod sweep;
 #[cfg(test)]
 mod tests;

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use super::output::{count, counts, fields, number, time};
+use longshore_api::what_if::words::Table;
+
+use super::output::{count, counts, fields, number, table, time};
 use crate::batch::child::Report;
 use crate::observation::{Property, Violation};
 use crate::plan::Plan;
 use crate::result::RunResult;
+use crate::story::fates_table;
 
 /// The complete report. After a failure it includes the command that repeats the run.
-pub(super) fn report(report: &Report, build: Option<&str>) -> String {
+pub(super) fn report(report: &Report, build: Option<&str>, has_details: bool) -> String {
     let result = &report.result;
     let mut text = format!("seed {}, {}: {}\n", result.plan.seed, fleet(&result.plan), report.verdict.name());
-    let mut lines = details(result);
+    let mut lines = overview(result);
+    lines.extend(if has_details { details(result) } else { Vec::new() });
     if let Some(description) = &result.plan.description {
         lines.insert(0, ("situation", description.clone()));
     }
@@ -45,6 +49,17 @@ fn fleet(plan: &Plan) -> String {
     format!("{}, {hosts}, {}{mutant}", plan.profile, plan.transport.name())
 }
 
+fn overview(result: &RunResult) -> Vec<(&'static str, String)> {
+    let Table { head, rows } = fates_table(&result.projects);
+    let first = match (rows.is_empty(), result.longest_outage_ms) {
+        (false, _) => Some(("projects", table(&head, &rows).trim_end().to_owned())),
+        (true, 0) => None,
+        (true, ms) => Some(("outage", format!("at most {} without an acknowledged write", time(ms)))),
+    };
+    let open = result.verified.iter().filter(|it| it.undecided > 0).map(|it| ("undecided", it.claim.clone()));
+    first.into_iter().chain([("faults", counts(&result.faults))]).chain(open).collect()
+}
+
 fn details(result: &RunResult) -> Vec<(&'static str, String)> {
     let wall = time(result.wall_ms);
     let speed = format!(
@@ -57,11 +72,9 @@ fn details(result: &RunResult) -> Vec<(&'static str, String)> {
     vec![
         ("time", speed),
         ("elections", elections),
-        ("faults", counts(&result.faults)),
         ("ends", counts(&result.ends)),
         ("operators", counts(&result.operators)),
         ("operations", calls(&result.calls)),
-        ("outage", format!("at most {} without an acknowledged write", time(result.longest_outage_ms))),
         ("network", counts(&result.network)),
         ("disks", counts(&result.disk)),
         ("verified", verified(result)),

@@ -29,9 +29,11 @@ pub(super) fn run(harness: &Harness, args: &RunArgs, console: &mut Console<'_>) 
         }
         None => Some(PathBuf::from(format!("longshore-sim-{}.json", plan.seed))),
     };
+    args.show.check()?;
     let trace = execute::create(args.trace.as_deref())?;
     let result = execute::execute(harness.simulate, &plan, trace);
-    report_result(result, capsule, reproduce, args.format.format, console)
+    args.show.draw(&result, &reproduce)?;
+    report_result(result, capsule, reproduce, args, console)
 }
 
 fn plan(args: &RunArgs) -> Result<(Plan, String), CliError> {
@@ -54,7 +56,7 @@ pub(super) fn report_result(
     result: RunResult,
     capsule: Option<PathBuf>,
     reproduce: String,
-    format: Format,
+    args: &RunArgs,
     console: &mut Console<'_>,
 ) -> Result<Verdict, CliError> {
     let verdict = result.verdict();
@@ -67,9 +69,9 @@ pub(super) fn report_result(
         build = Some(digest);
     }
     let report = Report { verdict, capsule, reproduce, result };
-    console.print(&match format {
+    console.print(&match args.format.format {
         Format::Json => output::json(&report),
-        Format::Text => report::report(&report, build.as_deref()),
+        Format::Text => report::report(&report, build.as_deref(), args.show.details),
     })?;
     Ok(verdict)
 }

@@ -19,6 +19,7 @@ pub(super) fn sweep(
     console: &mut Console<'_>,
 ) -> Result<Verdict, CliError> {
     let requests = args.what.requests(args.profile, args.transport)?;
+    requests[0].plan(0).description.iter().for_each(|it| console.report(&format!("{it}\n")));
     let quic_percent = args.quic_percent;
     // Options depend on the seed only, so each part of a range gives the same results as the whole.
     let request = |seed: u64| {

@@ -105,7 +105,8 @@ fn all_commands_and_arguments_have_help() {
 
 #[test]
 fn passing_run_prints_a_report() {
-    let ran = command(&["run", "--seed", "42", "--nodes", "4", "--capsule", "none"]);
+    assert!(!command(&["run", "--seed", "42", "--capsule", "none"]).stdout.contains("elections"));
+    let ran = command(&["run", "--seed", "42", "--nodes", "4", "--capsule", "none", "--details"]);
     ran.is(
         0,
         &[
@@ -291,9 +292,8 @@ fn shrinking_removes_unneeded_faults() {
     Capsule::of(&failed, "b").write(&file).unwrap();
     let shrink = || command_with(fake.path(), &["replay", &file.display().to_string(), "--shrink"]);
     let ran = shrink();
-    ran.is(1, &["1 of ", "PowerLossAll", "safety, by oracle", "capsule.small.json"]);
+    ran.is(1, &["1 of ", "all hosts lose power", "safety, by oracle", "capsule.small.json"]);
     assert!(ran.stderr.contains("still fails with 1 fault"), "{ran:?}");
-    assert!(!fake.dir().join("capsule.small.plan.json").exists());
     // The fake reports a plan of its own. Only check that the last failing run is kept.
     assert_eq!(Capsule::read(&fake.dir().join("capsule.small.json")).unwrap().violation, failed.violation);
     fake.reports("default", |_| {});

@@ -1,7 +1,7 @@
 //! The list of mutants.
 
 use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
-use super::{applications, images, ingress, offsite, transactions};
+use super::{applications, images, ingress, offsite, points, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -433,62 +433,13 @@ pub const MUTANTS: &[Mutant] = &[
         exposed_by: "A read on a host whose clock is ahead.",
         profiles: &[Profile::Cache],
     },
-    Mutant {
-        name: "skip-second-pass",
-        description: "a point lacks what was written between its first pass and the pause",
-        class: BugClass::SilentCorruption,
-        plant: InjectionPoint::Hook(&["node/src/points/capture.rs"]),
-        exposed_by: "A write during a point.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "collect-without-asking",
-        description: "a holder deletes packs without asking the groups for their points",
-        class: BugClass::SilentCorruption,
-        plant: InjectionPoint::Hook(&["node/src/points/collector.rs"]),
-        exposed_by: "A point that is older than the grace period.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "commit-before-holders-have-it",
-        description: "a point is listed although a holder lacks the packs that it shares",
-        class: BugClass::AcknowledgedTooEarly,
-        plant: InjectionPoint::Hook(&["node/src/points/holders.rs"]),
-        exposed_by: "A new holder.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "move-without-the-last-changes",
-        description: "a move starts the application on the copy from before its stop",
-        class: BugClass::AcknowledgedTooEarly,
-        plant: InjectionPoint::Hook(&["node/src/points/restore.rs"]),
-        exposed_by: "Any move.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "count-lease-from-grant",
-        description: "a node counts its lease from the fleet's answer, not from its own question",
-        class: BugClass::LeaseOutlived,
-        plant: InjectionPoint::Hook(&["node/src/containers/leases/renewal.rs"]),
-        exposed_by: "A slow renewal, just before the node is cut off.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "close-before-the-lease-ends",
-        description: "the fleet fails a session over while the lease of its host still holds",
-        class: BugClass::LeaseOutlived,
-        plant: InjectionPoint::Hook(&["node/src/containers/leases/watch.rs"]),
-        exposed_by: "A node that is killed, paused or cut off, while its containers run.",
-        profiles: &[Profile::Points],
-    },
-    Mutant {
-        name: "trust-an-incomplete-guard",
-        description: "a node closes its lease although its guard does not know all containers",
-        class: BugClass::LeaseOutlived,
-        plant: InjectionPoint::Hook(&["node/src/containers/leases/renewal.rs"]),
-        exposed_by: "A guard that loses its note while the engine is away.",
-        profiles: &[Profile::Points],
-    },
+    points::SKIP_SECOND_PASS,
+    points::COLLECT_WITHOUT_ASKING,
+    points::COMMIT_BEFORE_HOLDERS_HAVE_IT,
+    points::MOVE_WITHOUT_THE_LAST_CHANGES,
+    points::COUNT_LEASE_FROM_GRANT,
+    points::CLOSE_BEFORE_THE_LEASE_ENDS,
+    points::TRUST_AN_INCOMPLETE_GUARD,
     Mutant {
         name: "ignore-the-maximum",
         description: "a policy adds copies beyond its maximum",
@@ -597,4 +548,5 @@ pub const MUTANTS: &[Mutant] = &[
     transactions::RUN_A_REPEATED_CALL_AGAIN,
     transactions::IGNORE_WATCHED_KEYS,
     transactions::READ_A_WHOLE_NAMESPACE_UNCONFIRMED,
+    applications::COUNT_A_DEAD_HOLDER,
 ];

@@ -13,6 +13,7 @@ mod images;
 mod ingress;
 mod list;
 mod offsite;
+mod points;
 mod projects;
 mod rotation;
 mod transactions;

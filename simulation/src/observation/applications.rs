@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use longshore_api::types::OneOffView;
+use longshore_api::types::{Forecast, OneOffView};
 use longshore_model::projects::is_one_off_name;
 use serde::{Deserialize, Serialize};
 
@@ -184,6 +184,12 @@ pub enum AppEvent {
     /// The operator is about to recover groups that have lost their majority.
     Recovering,
     Ingress(IngressEvent),
+    /// Its event happens at this moment.
+    Foretold(Box<Forecast>),
+    /// All that the fleet does by itself after that event has happened.
+    Watched,
+    /// The groups that give no answer then.
+    Unreadable(Vec<u32>),
 }
 
 /// What happens to a project's database, or else to its worker, wherever that runs.

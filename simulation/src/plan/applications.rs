@@ -18,7 +18,7 @@ pub(crate) const POINT_INTERVAL_MS: u64 = 10_000;
 const DEPLOY_MS: std::ops::RangeInclusive<u64> = 2_600..=3_600;
 
 /// The projects of a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApplicationLoad {
     pub projects: Vec<ProjectShape>,
@@ -29,6 +29,9 @@ pub struct ApplicationLoad {
     /// The fleet has a receiver of notifications.
     #[serde(default)]
     pub notifies: bool,
+    /// Then the run has this event, and no other fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub question: Option<super::what_if::Question>,
 }
 
 /// What a project consists of.
@@ -40,12 +43,16 @@ pub struct ProjectShape {
     /// The host of its first deploy.
     pub on: HostId,
     pub database: Option<VolumeKind>,
+    #[serde(default)]
     pub protection: Protection,
     /// One container without data, which should not run twice.
+    #[serde(default)]
     pub worker: bool,
     /// Two replicas behind a published port.
+    #[serde(default)]
     pub web: bool,
     /// A container in the network of the database.
+    #[serde(default)]
     pub sidecar: bool,
     /// How long a job takes that the others wait for.
     pub job_ms: Option<u64>,
@@ -75,6 +82,18 @@ pub struct Routine {
 }
 
 impl ProjectShape {
+    /// From the number in its name.
+    pub fn port(&self) -> u16 {
+        let number = self.name.split(|it: char| !it.is_ascii_digit()).find_map(|it| it.parse::<u8>().ok());
+        number.map_or_else(
+            || {
+                10_000
+                    + (longshore_model::operations::placement::lot(&[self.name.as_bytes()]) % 20_000) as u16
+            },
+            |it| 8_048 + u16::from(it),
+        )
+    }
+
     /// Its web service runs beside its old version during an update.
     pub fn has_canary(&self) -> bool {
         self.has_names && !self.is_exclusive
@@ -97,9 +116,10 @@ pub enum VolumeKind {
 }
 
 /// What the operator has set for a project's data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
+    #[default]
     None,
     Points,
     /// With automatic failover, if the fleet accepts that.
@@ -209,22 +229,34 @@ pub(super) fn draw(plan: &mut Plan) -> Vec<Episode> {
     let mut projects: Vec<_> = (1..=dice.within(2..=4)).map(|number| project(dice, number, &early)).collect();
     plan.fleet.ring = Some(RingPlan { groups: dice.pick(&[2, 2, 8]), replication: 3 });
     plan.fleet.hosts.iter_mut().for_each(|host| host.engine.present = true);
+    add_commands(plan, dice, &projects);
+    let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
+    let mut episodes = episodes(plan, &projects);
+    episodes.extend(badly_timed_failover(plan, &mut projects));
+    add_names(plan, &mut projects);
+    let notifies = add_routines(plan, &mut projects);
+    plan.load.applications =
+        Some(ApplicationLoad { projects, asks, has_real_timings, notifies, question: None });
+    plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
+    episodes
+}
+
+fn add_commands(plan: &mut Plan, dice: &mut Dice, projects: &[ProjectShape]) {
     for _ in 0..dice.within(0..=4) {
-        let (project, mut at_ms) = (dice.pick(&projects).name, dice.within(0..=plan.fault_ms * 3 / 4));
+        let (project, mut at_ms) = (dice.pick(projects).name, dice.within(0..=plan.fault_ms * 3 / 4));
         for &order in dice.pick(&ORDERS) {
             let fault = Fault::Order { project: project.clone(), order };
             plan.faults.extend((at_ms <= plan.fault_ms).then_some(ScheduledFault { at_ms, fault }));
             at_ms += dice.within(3_000..=20_000);
         }
     }
-    let (asks, has_real_timings) = (dice.percent(50), dice.percent(25));
-    let mut episodes = episodes(plan, &projects);
-    episodes.extend(badly_timed_failover(plan, &mut projects));
-    add_names(plan, &mut projects);
-    let notifies = add_routines(plan, &mut projects);
-    plan.load.applications = Some(ApplicationLoad { projects, asks, has_real_timings, notifies });
+}
+
+/// Adds commands and fair faults for the projects that a scenario names.
+pub(super) fn draw_faults(plan: &mut Plan, projects: &[ProjectShape]) {
+    add_commands(plan, &mut Dice::new(plan.seed, "applications"), projects);
     plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
-    episodes
+    super::expand::add_fair(episodes(plan, projects), plan);
 }
 
 /// Returns whether the fleet has a receiver. Half of the plans stay without routines, so that their

@@ -124,7 +124,13 @@ impl Plan {
         {
             return Err("load: demands must be sorted by time, and at most 1048576".to_owned());
         }
+        if let Some(it) = &load.applications {
+            ensure(!it.projects.is_empty(), || "load: there is no project".into())?;
+            it.question.iter().flat_map(|it| &it.hosts).try_for_each(|host| self.check_host(*host))?;
+        }
         for project in load.applications.iter().flat_map(|it| &it.projects) {
+            let has_service = project.database.is_some() || project.worker || project.web;
+            ensure(has_service, || format!("{} needs `database`, `worker` or `web`", project.name))?;
             self.check_host(project.on).map_err(|what| format!("load: {}: {what}", project.name))?;
         }
         if let Some(points) = &load.points {

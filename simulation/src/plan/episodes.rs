@@ -557,7 +557,7 @@ fn replace(dice: &mut Dice, host: HostId, script: &mut FaultSchedule) {
     script.after(dice.magnitude(100..=2_000)).add(Fault::Start { host });
 }
 
-fn drop_rule(name: &str, from: Hosts, to: Hosts) -> Fault {
+pub(super) fn drop_rule(name: &str, from: Hosts, to: Hosts) -> Fault {
     let rule = Rule { name: name.to_owned(), from, to, chance_ppm: 1_000_000, verdict: Verdict::Drop };
     Fault::AddRule { rule }
 }

@@ -52,6 +52,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         unhealed: Vec::new(),
         mutant: None,
         flip_payload: None,
+        until_ms: None,
         hold: Hold::default(),
     };
     let mut essentials = None;
@@ -75,6 +76,13 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
     (recipe.finish)(&mut plan, essentials);
     debug_assert_eq!(check_fairness(&plan), Ok(()));
     plan
+}
+
+/// Adds fair faults of any kind.
+pub(super) fn add_swarm(plan: &mut Plan) {
+    fault_kinds(plan.seed, Profile::Swarm)
+        .into_iter()
+        .for_each(|(kind, often)| add_episodes(plan, kind, often, None));
 }
 
 fn host_ids(plan: &Plan, is: impl Fn(bool) -> bool) -> Vec<HostId> {

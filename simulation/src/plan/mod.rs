@@ -30,6 +30,7 @@ mod shape;
 mod storm;
 mod upgrade;
 mod validation;
+pub mod what_if;
 
 use longshore_core::ring::GroupCount;
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,9 @@ pub struct Plan {
     pub fault_ms: u64,
     /// Time within which the fleet must work again after the fault phase.
     pub settle_ms: u64,
+    /// The run ends without a verdict at this time after its start. Shrinking saves time with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
     /// Hosts that stay as the faults left them. Always a minority.
     pub unhealed: Vec<HostId>,
     /// Name of a planted bug; see `mutants`.

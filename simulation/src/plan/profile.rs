@@ -58,10 +58,13 @@ pub enum Profile {
     Offsite,
     /// As cache, with transactions and scripts in a whole namespace
     Transactions,
+    /// `longshore what-if` is asked, and then its event happens
+    #[serde(rename = "what-if")]
+    WhatIf,
 }
 
 impl Profile {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -86,6 +89,7 @@ impl Profile {
         Self::Images,
         Self::Offsite,
         Self::Transactions,
+        Self::WhatIf,
     ];
 
     pub fn name(self) -> &'static str {

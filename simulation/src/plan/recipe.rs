@@ -7,7 +7,7 @@ use super::expand::{FAULT_MS, add_fair, break_permanently};
 use super::profile::Profile;
 use super::{
     EngineShape, Latency, Plan, applications, cache, hosts, images, points, recovery, rotation, scaling,
-    storm, upgrade, validation,
+    storm, upgrade, validation, what_if,
 };
 
 /// Each function gets the dice of its aspect.
@@ -354,6 +354,13 @@ impl Profile {
                 fault_ms: applications::FAULT_MS,
                 finish: |plan, _| add_fair(applications::draw(plan), plan),
                 ..FEATURE
+            },
+            Self::WhatIf => Recipe {
+                name: "what-if",
+                late: |_, _| 0,
+                message_faults: &[],
+                finish: |plan, _| what_if::draw(plan),
+                ..Self::Applications.recipe()
             },
             Self::Rotation => Recipe {
                 name: "rotation",

@@ -18,11 +18,12 @@ use toml::de::{DeTable, DeValue};
 
 use self::faults::{FaultRule, TIMING_KEYS};
 pub use self::shipped::SHIPPED;
-use super::expand::SETTLE_MS;
+use super::applications::{ApplicationLoad, ProjectShape, draw_faults};
+use super::expand::{SETTLE_MS, add_swarm};
 use super::hold::Hold;
 use super::{
     DiskShape, EngineShape, FleetShape, HOSTS_MAX, HostId, HostShape, Latency, Load, NetworkShape, Plan,
-    TransportKind,
+    RingPlan, TransportKind, UNUSED_RING,
 };
 
 /// A valid scenario.
@@ -42,6 +43,9 @@ struct Content {
     fleet: Fleet,
     #[serde(default)]
     load: LoadRule,
+    /// With these, an operator takes the place of the load.
+    #[serde(default)]
+    project: Vec<ProjectShape>,
     /// Parsed one by one, since the keys depend on the kind of fault.
     #[serde(default)]
     fault: Vec<toml::Table>,
@@ -66,6 +70,10 @@ struct Fleet {
     transport: TransportKind,
     fault_ms: u64,
     settle_ms: Option<u64>,
+    ring: Option<RingPlan>,
+    /// Each seed also draws faults, and commands for the projects.
+    #[serde(default)]
+    draws_faults: bool,
     #[serde(default)]
     unhealed: Vec<HostId>,
     segment_bytes: Option<u32>,
@@ -201,6 +209,12 @@ impl Scenario {
     /// Expands the scenario for a seed.
     pub fn plan(&self, seed: u64) -> Plan {
         let (fleet, load) = (&self.content.fleet, &self.content.load);
+        let projects = &self.content.project;
+        let applications = (!projects.is_empty()).then(|| ApplicationLoad {
+            projects: projects.clone(),
+            has_real_timings: true,
+            ..ApplicationLoad::default()
+        });
         let host = |id: HostId| {
             let rule = fleet.host.iter().find(|rule| rule.host == id);
             HostShape {
@@ -214,7 +228,7 @@ impl Scenario {
             }
         };
         let mut plan = Plan {
-            description: None,
+            description: applications.as_ref().map(|_| self.description.clone()),
             seed,
             profile: self.name.clone(),
             transport: fleet.transport,
@@ -225,7 +239,7 @@ impl Scenario {
                 snapshot_entries: fleet.snapshot_entries.unwrap_or(500),
                 version: None,
                 gossips: fleet.hosts > SMALL_FLEET as u32,
-                ring: None,
+                ring: fleet.ring.or(applications.as_ref().map(|_| UNUSED_RING)),
             },
             load: Load {
                 clients: load.clients,
@@ -237,6 +251,7 @@ impl Scenario {
                 runs: load.runs,
                 others: load.others,
                 timeout_ms: load.timeout_ms,
+                applications,
                 ..Load::default()
             },
             faults: Vec::new(),
@@ -245,11 +260,18 @@ impl Scenario {
             unhealed: fleet.unhealed.clone(),
             mutant: None,
             flip_payload: None,
+            until_ms: None,
             hold: self.content.hold.clone(),
         };
         let faults = (1..).zip(&self.content.rules).flat_map(|(number, rule)| rule.expand(number, &plan));
         plan.faults = faults.filter(|scheduled| scheduled.at_ms <= plan.fault_ms).collect();
         plan.faults.sort_by_key(|scheduled| scheduled.at_ms);
+        if fleet.draws_faults && plan.check().is_ok() {
+            match projects.is_empty() {
+                true => add_swarm(&mut plan),
+                false => draw_faults(&mut plan, projects),
+            }
+        }
         plan
     }
 

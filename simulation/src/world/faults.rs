@@ -28,8 +28,9 @@ const OPERATOR_ATTEMPTS: u32 = 30;
 
 impl World {
     /// Executes all faults, each at its time after this call.
-    pub(super) async fn run_faults(self: &Arc<Self>, faults: &[ScheduledFault]) {
+    pub(crate) async fn run_faults(self: &Arc<Self>, faults: &[ScheduledFault]) {
         let begin = runtime::global_ns();
+        self.recorder.story.lock().begin((begin / 1_000_000) as i64);
         for ScheduledFault { at_ms, fault } in faults {
             let at = begin + at_ms * 1_000_000;
             let wait = at.saturating_sub(runtime::global_ns());
@@ -44,6 +45,7 @@ impl World {
             event!("fault {name} {} {fault:?}", if done { "done" } else { "does not fit" });
             if done {
                 self.recorder.count("faults", fault.reported_as());
+                self.recorder.story.lock().note((at / 1_000_000) as i64, fault);
             }
         }
     }

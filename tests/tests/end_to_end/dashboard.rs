@@ -48,6 +48,7 @@ fn dashboard_shows_a_healthy_fleet_and_which_host_it_lost() {
     fleet.wait_leaders_balanced();
     let seen = look(&fleet, 3, "healthy", None);
     assert!(seen["summary"].as_str().unwrap().starts_with("All is well"), "{seen}");
+    assert!(seen["cost"].as_str().unwrap().starts_with("If it dies: "), "{seen}");
     let dimmed = seen["dimmed"].as_u64().expect("a number");
     assert!((1..256).contains(&dimmed), "the ring shows the part of one host: {seen}");
     fleet.peers[2].kill9();

@@ -84,3 +84,4 @@ mod upgrade;
 mod validation;
 mod volumes;
 mod walls;
+mod what_if;

@@ -25,6 +25,7 @@ mod ring;
 mod rotation;
 mod scaling;
 mod validation;
+mod what_if;
 
 pub use audit::AuditExport;
 pub use keys::KeyConnection;
@@ -55,7 +56,7 @@ macro_rules! subjects {
 
 subjects! {
     access, audit, containers, health, images, ingress, keys, nodes, notifications, offsite, operations, points, policy,
-    projects, ring, rotation, scaling, validation
+    projects, ring, rotation, scaling, validation, what_if
 }
 
 /// What declarations, handlers and client methods need.

@@ -25,6 +25,35 @@ pub fn ago(ms: u64) -> String {
     }
 }
 
+/// A duration in its largest unit that is at least 2.
+pub fn in_words(ms: u64) -> String {
+    match ms / 1_000 {
+        s @ ..120 => format!("{s} s"),
+        s @ ..7_200 => format!("{} min", s / 60),
+        s @ ..172_800 => format!("{} h", s / 3_600),
+        s => format!("{} days", s / 86_400),
+    }
+}
+
+/// Bytes in binary units with three significant digits, or all of them below 1 KiB.
+pub fn bytes(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    let mut unit = "B";
+    for larger in ["KiB", "MiB", "GiB", "TiB"] {
+        if value < 1024.0 {
+            break;
+        }
+        value /= 1024.0;
+        unit = larger;
+    }
+    match value {
+        _ if unit == "B" => format!("{bytes} B"),
+        v if v < 10.0 => format!("{v:.2} {unit}"),
+        v if v < 100.0 => format!("{v:.1} {unit}"),
+        v => format!("{v:.0} {unit}"),
+    }
+}
+
 pub fn role(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Leader => "leader",

@@ -2,6 +2,7 @@
 // only gets into the page with `textContent`.
 
 import { drawCopies } from "./copies.js";
+import { drawCost, refreshCosts } from "./costs.js";
 import { $, clock, count, digits, make, set, setWithCommands, sync } from "./dom.js";
 import { askForToken, call, isLoggedIn, logIn } from "./login.js";
 import { refreshNames } from "./names.js";
@@ -84,7 +85,7 @@ function createHost() {
   const [head, meters, cells, note] = [make("h3"), make("div", "meters"), make("div", "cells"), make("p", "note")];
   head.append(make("span"), make("span", "state"));
   meters.append(meter("cpu"), meter("mem"), meter("disk"));
-  item.append(head, meters, cells, note);
+  item.append(head, meters, cells, note, make("p", "cost"));
   for (const event of ["focus", "mouseenter"]) item.addEventListener(event, () => highlight(item.dataset.at));
   for (const event of ["blur", "mouseleave"]) item.addEventListener(event, () => highlight(null));
   return item;
@@ -129,6 +130,7 @@ function updateHost(item, host, _, hosts) {
   cells.setAttribute("aria-label", describeCells(host));
   set(note, host.note ?? "");
   note.hidden = !host.note;
+  drawCost(item);
 }
 
 function describeCells(host) {
@@ -324,6 +326,7 @@ async function ask() {
       tag = reply.headers.get("ETag") ?? "";
     }
     answered = Date.now();
+    refreshCosts();
     if ($(".project")) refreshNames();
     else $("#names").hidden = true;
     $("#banner").hidden = true;

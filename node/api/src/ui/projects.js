@@ -76,7 +76,7 @@ function serviceRow({ name }, one) {
   const container = (it) => `${it.name} on ${it.node}: ${it.state}${it.restarts ? `, ${count(it.restarts, "restart")}` : ""}`;
   return {
     name: one.name,
-    state: one.stopped ? ["stopped", "plain"] : [`${one.ready} of ${one.wanted}`, one.ready >= one.wanted ? "good" : "bad"],
+    state: one.stopped ? ["stopped", "plain"] : [one.cache ? "cache" : `${one.ready} of ${one.wanted}`, one.ready >= one.wanted ? "good" : "bad"],
     about: [one.image, ...(one.urls ?? []).slice(0, 6), ...one.ports, ...one.containers.slice(0, 6).map(container), one.waiting],
     action: {
       label: "Restart", needs: ["run"], question: `Restart ${one.name} of ${name}?`,

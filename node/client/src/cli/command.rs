@@ -100,6 +100,14 @@ Examples:
 
 Exit codes: 1 an error was found, 5 a node could not be examined")]
     Doctor(ListArgs),
+    /// Tell what the loss of a host, a broken link, a drain or a deploy would do
+    #[command(after_help = "\
+Examples:
+  longshore what-if dies cedar
+  longshore what-if --all --max-down 1m --max-loss 20m --html report.html
+
+Exit codes: 1 something would not come back by itself within the limits, 5 something is unknown")]
+    WhatIf(Box<super::what_if::WhatIfArgs>),
     /// Test under load whether the fleet is ready for production
     ///
     /// The default profile takes less than 6 minutes. It starts no container, and ends itself if

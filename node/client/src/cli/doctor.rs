@@ -6,18 +6,32 @@ use super::args::ListArgs;
 use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
-use longshore_api::types::{Checkup, Finding, Severity};
+use longshore_api::types::{Checkup, Finding, Forecast, Severity, WhatIfQuery};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Names of nodes in one line. JSON has all.
 const NAMES_MAX: usize = 8;
 
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    checkup: &'a Checkup,
+    /// It has no effect on the exit code.
+    worst_case: Option<Forecast>,
+}
+
 pub(super) async fn doctor(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
-    let checkup = session.client.clone().with_reply_timeout(REPLY_TIMEOUT).checkup().await?;
+    let (client, each) = (
+        session.client.clone().with_reply_timeout(REPLY_TIMEOUT),
+        WhatIfQuery { brief: true, ..WhatIfQuery::default() },
+    );
+    let (checkup, forecasts) = futures_util::future::join(client.checkup(), client.what_if(&each)).await;
+    let (checkup, worst_case) = (checkup?, forecasts.ok().and_then(|it| it.forecasts.into_iter().next()));
     let counting = || checkup.findings.iter().filter(|finding| !finding.muted);
     match args.quiet {
         true => session.print(&counting().map(|it| output::one_line(&it.code) + "\n").collect::<String>())?,
-        false => session.show(args.format, &checkup, |checkup, _| render(checkup))?,
+        false => session
+            .show(args.format, &Report { checkup: &checkup, worst_case }, |report, _| render(report))?,
     }
     match counting().any(|finding| finding.severity >= Severity::Error) {
         true => Err(CliError::quiet(Exit::Failed)),
@@ -41,7 +55,7 @@ pub(super) fn describe(finding: &Finding) -> String {
     lines.fold(output::one_line(&head) + "\n", |text, line| format!("{text}  {}\n", output::one_line(line)))
 }
 
-fn render(checkup: &Checkup) -> String {
+fn render(Report { checkup, worst_case }: &Report<'_>) -> String {
     let mut text: String = checkup.findings.iter().map(|finding| describe(finding) + "\n").collect();
     if let Some(first) = checkup.unknown.first() {
         let nodes: Vec<String> = checkup.unknown.iter().map(|missing| missing.node.clone()).collect();
@@ -49,6 +63,8 @@ fn render(checkup: &Checkup) -> String {
             [names(&nodes), format!("{}: {}", first.node, first.why)].map(|it| output::one_line(&it));
         text.push_str(&format!("not examined: {head}\n  {why}\n\n"));
     }
+    let worst = worst_case.as_ref().map_or("It is unknown.".to_owned(), |it| output::one_line(&it.summary));
+    text.push_str(&format!("the worst case\n  {worst}\n  see `longshore what-if --all`\n\n"));
     let counting = checkup.findings.iter().filter(|finding| !finding.muted);
     let (warnings, errors): (Vec<_>, Vec<_>) =
         counting.partition(|finding| finding.severity == Severity::Warning);

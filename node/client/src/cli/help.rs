@@ -28,7 +28,7 @@ pub(super) const GROUPS: &[Group] = &[
     explained("Fleet", "init join leave node status health ui"),
     named("Deploys", "history rollback jobs outdated update follow sync unfollow resume"),
     named("Data", "project point target rebuild session volume snapshot cache"),
-    named("Watch", "events top stats metrics doctor validate notify"),
+    named("Watch", "events top stats metrics doctor what-if validate notify"),
     named("Access", "access policy audit gateway token rotate context"),
     named("More", "op deploy cp serve launch recover config api debug completions man version help"),
     named("Internals", "ring group proxy guard sim"),

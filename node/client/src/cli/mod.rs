@@ -87,6 +87,7 @@ mod top;
 mod ui;
 mod validate;
 mod version;
+mod what_if;
 
 use std::process::ExitCode;
 
@@ -195,6 +196,7 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
     match command {
         Command::Status(args) => status::status(session, args).await,
         Command::Health(args) => health::health(session, args).await,
+        Command::WhatIf(args) => Box::pin(what_if::what_if(session, *args)).await,
         Command::Doctor(args) => doctor::doctor(session, args).await,
         Command::Events(args) => events::events(session, args).await,
         Command::Ui(args) => ui::ui(session, args).await,

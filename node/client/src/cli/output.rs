@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::args::Format;
 use longshore_api::overview::words;
-pub(super) use longshore_api::overview::words::{NONE, ago, one_line, role, used};
+pub(super) use longshore_api::overview::words::{NONE, ago, bytes, one_line, role, used};
 use longshore_api::types::{
     EngineView, NodeAvailability, NodeState, OperationState, Strategy, SubOperationState, TokenState,
 };
@@ -83,25 +83,6 @@ pub(super) fn span(ms: u64) -> String {
         60..3600 => two(s / 60, "m", s % 60, "s"),
         3600..86400 => two(s / 3600, "h", s % 3600 / 60, "m"),
         _ => two(s / 86400, "d", s % 86400 / 3600, "h"),
-    }
-}
-
-/// Bytes in binary units with three significant digits, or all of them below 1 KiB.
-pub(super) fn bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    let mut unit = "B";
-    for larger in ["KiB", "MiB", "GiB", "TiB"] {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = larger;
-    }
-    match value {
-        _ if unit == "B" => format!("{bytes} B"),
-        v if v < 10.0 => format!("{v:.2} {unit}"),
-        v if v < 100.0 => format!("{v:.1} {unit}"),
-        v => format!("{v:.0} {unit}"),
     }
 }
 

@@ -45,6 +45,6 @@ pub(super) fn find(beside: Option<&Path>, path: &str) -> Result<PathBuf, CliErro
                 "the simulator is not installed: there is no {PROGRAM} beside this program or on the PATH"
             ),
         )
-        .hint("build it with `cargo build --release --package longshore-simulation`")
+        .hint("install the package longshore-sim, or build it with `cargo build --release --package longshore-simulation`")
     })
 }

@@ -14,6 +14,7 @@ mod limits;
 pub mod machine;
 pub mod projects;
 mod query;
+mod rehearsed;
 mod split;
 
 #[cfg(test)]

@@ -119,6 +119,19 @@ impl Project {
         }
     }
 
+    /// The data of a service of which each container or host has its own, in words.
+    pub fn local_data(&self, service: &Service) -> Vec<String> {
+        let setup = service.setup();
+        let is_local = |spot: &&Spot| {
+            let key = spot_of(&service.name, spot);
+            let is_written = self.stores.local.contains(&key) || self.stores.written.contains_key(&key);
+            is_written && setup.data.volume_at(spot).is_none() && setup.writes_to(spot)
+        };
+        let local = setup.data.exclusive.iter().filter(is_local).map(ToString::to_string);
+        let own = setup.loose_volumes.iter().filter(|_| service.copies == Copies::Global);
+        local.chain(own.map(|volume| format!("the volume {volume}"))).collect()
+    }
+
     /// A folder that pins it and is no store, as an absolute path is.
     pub fn folder_without_points(&self) -> Option<Pin> {
         let is_stored = |pin: &Pin| self.stores.written.values().any(|volume| Pin::of_volume(volume) == *pin);

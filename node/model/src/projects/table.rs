@@ -338,6 +338,10 @@ impl Projects {
         self.releases.get(name)?.get(&self.get(name)?.deploy_entry(revision)?.content)
     }
 
+    pub(crate) fn of_one(project: Option<Project>) -> Self {
+        Self { records: project.into_iter().map(|it| (it.name.clone(), it)).collect(), ..Self::default() }
+    }
+
     pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Project> {
         self.records.get_mut(name)
     }

@@ -12,8 +12,9 @@ use longshore_core::{FormatLevel, NodeId};
 use super::*;
 use crate::container::{ContainerSpec, FolderMount, ServiceSetup};
 use crate::operations::placement::{Candidate, Ineligible};
-use crate::operations::{CopyState, OperationCommand, Origin, Progress, SessionId};
-use crate::partition::{Command, Envelope, PartitionCommand, PartitionRange, PartitionState, Reply};
+use crate::operations::{CopyState, OperationCommand, Origin};
+use crate::partition::{PartitionCommand, PartitionRange, PartitionState, Reply};
+use crate::rehearsal::Rehearsal;
 use crate::sessions::{SessionChange, SessionCommand};
 
 mod images;
@@ -61,61 +62,51 @@ fn after_db(service: Service) -> Service {
 }
 
 struct Fleet {
-    state: PartitionState,
-    name: SessionId,
-    at: ApplyContext,
-    unix_ms: u64,
+    copy: Rehearsal,
     states: BTreeMap<NodeId, HostState>,
     neighbours: Vec<Neighbour>,
     /// Changes what the plan knows of the hosts.
     adjust: fn(&mut Hosts),
     /// What the hosts have done with the containers of Compose.
     handed_over: Vec<Handover>,
-    /// The containers that the hosts have restarted for a plan.
-    restarts: Vec<(String, LogTime)>,
     /// After each round: see [`Self::running`], and how many containers got connections.
     history: Vec<(Vec<String>, usize)>,
+}
+
+impl std::ops::Deref for Fleet {
+    type Target = Rehearsal;
+
+    fn deref(&self) -> &Rehearsal {
+        &self.copy
+    }
+}
+
+impl std::ops::DerefMut for Fleet {
+    fn deref_mut(&mut self) -> &mut Rehearsal {
+        &mut self.copy
+    }
 }
 
 impl Fleet {
     fn new(hosts: u64) -> Self {
         Self {
-            state: PartitionState::new(PartitionRange::new(0..=255).unwrap()),
-            name: "shop".parse().unwrap(),
-            at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
+            copy: Rehearsal {
+                state: PartitionState::new(PartitionRange::new(0..=255).unwrap()),
+                name: "shop".parse().unwrap(),
+                at: ApplyContext { index: 0, position: 0, time: LogTime(0), level: FormatLevel::LATEST },
+                unix_ms: 0,
+                restarts: Vec::new(),
+            },
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
             adjust: |_| {},
-            unix_ms: 0,
             handed_over: Vec::new(),
-            restarts: Vec::new(),
             history: Vec::new(),
         }
     }
 
-    fn apply(&mut self, command: PartitionCommand) -> Reply {
-        self.at.index += 1;
-        self.state.apply(
-            self.at,
-            Command::Request(Envelope { epoch: 0, partition: self.name.partition(), command }),
-        )
-    }
-
-    fn change(&mut self, change: ProjectChange) -> ProjectReply {
-        let command = ProjectCommand {
-            project: self.name.clone(),
-            change,
-            by: NodeId(1).into(),
-            unix_ms: self.unix_ms,
-        };
-        let Reply::Project(reply) = self.apply(PartitionCommand::Project(Box::new(command))) else {
-            panic!()
-        };
-        reply
-    }
-
     fn info(&self) -> ProjectInfo {
-        self.state.project(self.at.time, &ProjectRead::One(self.name.clone())).unwrap()
+        self.project_info().unwrap()
     }
 
     fn begin_with(&mut self, mut deployment: Deployment) {
@@ -170,27 +161,18 @@ impl Fleet {
             false => (it.version(), Preparation::Ready),
         };
         let handed_over = self.handed_over.iter().map(|it| (handover_key(*it), Preparation::Ready));
-        let prepared = info.project.services.iter().map(prepare).chain(handed_over).collect();
-        let empty = Seen { containers: Vec::new(), prepared };
-        let mut all: BTreeMap<NodeId, Seen> = self.states.keys().map(|node| (*node, empty.clone())).collect();
-        for (run, copy) in info.runs.iter().flat_map(|run| run.copies.iter().map(move |copy| (run, copy))) {
-            let CopyState::Up { token, since, .. } = copy.state else { continue };
-            let (is_bad, id) = (is(&run.spec.container, "bad"), format!("{:?}", copy.part));
-            let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
-            all.entry(copy.node).or_default().containers.push(SeenContainer {
-                requests: Default::default(),
-                origin: Origin { sub: copy.part, token, kept: None },
-                id,
-                created_unix_s: 0.into(),
-                restarts: 0.into(),
-                awaits_name: false,
-                running_ms: (!is_bad).then(|| self.at.time.0 - since.0),
-                has_exited: is_bad,
-                exit_code: is_bad.then_some(3),
-                health: Health::Unchecked,
-                health_limit_ms: 0,
-                exposed: Vec::new(),
-            });
+        let prepared = BTreeMap::from_iter(info.project.services.iter().map(prepare).chain(handed_over));
+        let bad = Vec::from_iter(
+            info.runs.iter().filter(|run| is(&run.spec.container, "bad")).flat_map(|run| &run.copies),
+        );
+        let mut all = self.answers(info, self.states.keys().copied());
+        for seen in all.values_mut() {
+            seen.prepared.clone_from(&prepared);
+            for it in
+                seen.containers.iter_mut().filter(|it| bad.iter().any(|copy| copy.part == it.origin.sub))
+            {
+                (it.running_ms, it.has_exited, it.exit_code) = (None, true, Some(3));
+            }
         }
         all.retain(|node, _| self.states[node] != HostState::Lost);
         all
@@ -205,30 +187,8 @@ impl Fleet {
     fn rounds(&mut self, count: usize) {
         for _ in 0..count {
             self.at.time.0 += STEP_MS;
-            let (Plan { steps, restarts, .. }, edits) = (self.plan(), self.info().project.edits);
-            self.restarts.extend(restarts.into_iter().map(|it| (it.container, self.at.time)));
-            if !steps.is_empty() {
-                self.change(ProjectChange::Steps { edits, steps }).unwrap();
-            }
-            let open: Vec<_> = self.state.operations().open_subs().map(|(sub, it)| (sub, it.node)).collect();
-            for (sub, node) in
-                open.into_iter().filter(|(_, node)| self.states[node] != HostState::Lost).collect::<Vec<_>>()
-            {
-                self.apply(PartitionCommand::Operation(OperationCommand::Claim {
-                    sub,
-                    node,
-                    incarnation: 1,
-                    unix_ms: 0,
-                }));
-                let (progress, outcome) = (Progress::default(), Ok("id".to_owned()));
-                self.apply(PartitionCommand::Operation(OperationCommand::Finish {
-                    sub,
-                    token: 1,
-                    progress,
-                    outcome,
-                    unix_ms: 0,
-                }));
-            }
+            self.copy.follow(self.plan()).unwrap();
+            self.copy.start_containers(|node| self.states[&node] != HostState::Lost);
             assert_eq!(
                 PartitionState::restore(&self.state.snapshot(FormatLevel::LATEST)).as_ref(),
                 Ok(&self.state)

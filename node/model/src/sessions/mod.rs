@@ -9,12 +9,14 @@
 //! that a run uses is not among the retained ones.
 
 mod backup;
+mod choices;
 mod chores;
 mod command;
 mod encoding;
 mod failover;
 mod job;
 mod jobs;
+mod leaving;
 mod mounts;
 mod point;
 mod record;
@@ -26,12 +28,14 @@ mod table;
 mod tests;
 
 pub use backup::*;
+pub use choices::*;
 pub use command::{
     JobRequest, Report, SessionAnswer, SessionChange, SessionCommand, SessionError, SessionInfo, SessionRead,
     SessionReply, SessionUpdate,
 };
 pub use failover::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
 pub use job::{EndedJob, FetchedPoint, Job, JobId, JobProgress, Step, Task};
+pub use leaving::{Vantage, common_home};
 pub use mounts::{rename_volume, volume_with, without_copying};
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason};
 pub use record::*;

@@ -222,9 +222,12 @@ impl Session {
     /// A volume of these runs that a point lacks, as far as is known.
     pub fn uncovered<'a>(&'a self, point: &Point, runs: &[&'a Kept]) -> Option<&'a str> {
         let mut used = runs.iter().flat_map(|run| run.volumes()).map(|name| self.given_name(name));
-        used.find(|name| {
-            !self.covered.is_empty() && self.covered.get(*name).is_none_or(|since| *since > point.taken)
-        })
+        used.find(|name| !self.covers(point.taken, name))
+    }
+
+    /// Whether a point of this time has the volume with this given name, as far as is known.
+    pub fn covers(&self, taken: LogTime, name: &str) -> bool {
+        self.covered.is_empty() || self.covered.get(name).is_some_and(|since| *since <= taken)
     }
 
     /// A pinned point, and the one after it that is far smaller. The volumes may have been emptied.

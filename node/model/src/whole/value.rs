@@ -8,9 +8,9 @@ use longshore_core::machine::LogTime;
 use super::trie::{Timed, Trie};
 
 /// Memory of a key, a collection and an element besides their texts, with their share of the trie.
-const KEY_BYTES: u64 = 144;
+const KEY_BYTES: u64 = 168;
 const COLLECTION_BYTES: u64 = 48;
-const ELEMENT_BYTES: u64 = 72;
+const ELEMENT_BYTES: u64 = 96;
 /// A [`Text`] of up to this length needs no allocation.
 const INLINE_BYTES: usize = 20;
 

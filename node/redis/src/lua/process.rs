@@ -3,7 +3,7 @@
 //! Must never: trust what that process sends. A script may have taken it over.
 
 use std::io::{self, BufReader, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -12,6 +12,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use longshore_core::{Blob, Instant};
 use longshore_model::codec;
+use nix::sys::socket::{MsgFlags, recv};
 use nix::unistd::alarm;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
@@ -29,6 +30,8 @@ const PATIENCE: Duration = Duration::from_millis(50);
 /// The process ends itself this long after its last script began, in case its node has died during
 /// one. A node replaces a process that is half as idle.
 const IDLE_MAX: Duration = Duration::from_secs(120);
+/// An end that waits stays awake for this long. A command takes less time than waking a thread.
+const AWAKE: Duration = Duration::from_micros(60);
 const MESSAGE_BYTES_MAX: usize = 2 * MEMORY_MAX;
 /// Its socket, memory, clocks, and its own end. All other calls fail.
 const SYSTEM_CALLS: &[libc::c_long] = &[
@@ -48,6 +51,7 @@ const SYSTEM_CALLS: &[libc::c_long] = &[
     libc::SYS_recvfrom,
     libc::SYS_rt_sigaction,
     libc::SYS_rt_sigreturn,
+    libc::SYS_sched_yield,
     libc::SYS_sendto,
     libc::SYS_setitimer,
 ];
@@ -60,8 +64,24 @@ enum Event {
 }
 
 #[derive(Debug)]
+struct Socket(UnixStream);
+
+impl Read for Socket {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let began = Instant::now();
+        while began.elapsed() < AWAKE {
+            match recv(self.0.as_raw_fd(), bytes, MsgFlags::MSG_DONTWAIT) {
+                Err(nix::Error::EAGAIN) => std::thread::yield_now(),
+                read => return Ok(read?),
+            }
+        }
+        self.0.read(bytes)
+    }
+}
+
+#[derive(Debug)]
 struct Channel {
-    socket: BufReader<UnixStream>,
+    socket: BufReader<Socket>,
     deadline: Option<Instant>,
 }
 
@@ -70,7 +90,7 @@ impl Channel {
     fn transfer(
         &mut self,
         len: usize,
-        mut step: impl FnMut(&mut BufReader<UnixStream>, usize) -> io::Result<usize>,
+        mut step: impl FnMut(&mut BufReader<Socket>, usize) -> io::Result<usize>,
     ) -> io::Result<()> {
         let mut done = 0;
         while done < len {
@@ -93,7 +113,7 @@ impl Channel {
         codec::encode_into(&(0_u32, message), &mut bytes);
         let (len, rest) = bytes.split_at_mut(size_of::<u32>());
         len.copy_from_slice(&(rest.len() as u32).to_le_bytes());
-        self.transfer(bytes.len(), |socket, at| socket.get_mut().write(&bytes[at..]))
+        self.transfer(bytes.len(), |socket, at| socket.get_mut().0.write(&bytes[at..]))
     }
 
     fn receive<T: Decode<()>>(&mut self) -> io::Result<T> {
@@ -118,7 +138,7 @@ fn confine() -> Result<(), seccompiler::Error> {
 
 /// Runs the scripts that arrive on the socket which is its standard input, until that ends.
 pub fn serve() -> io::Result<()> {
-    let socket = BufReader::new(io::stdin().as_fd().try_clone_to_owned()?.into());
+    let socket = BufReader::new(Socket(io::stdin().as_fd().try_clone_to_owned()?.into()));
     let (mut channel, mut sandbox, mut renewed) =
         (Channel { socket, deadline: None }, Sandbox::default(), None);
     channel.send(&confine().map_err(|error| error.to_string()))?;
@@ -155,7 +175,8 @@ impl Running {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        let channel = Channel { socket: BufReader::new(ours), deadline: Some(Instant::now() + START_MAX) };
+        let channel =
+            Channel { socket: BufReader::new(Socket(ours)), deadline: Some(Instant::now() + START_MAX) };
         let mut running = Self { child, channel };
         running.channel.receive::<Result<(), String>>()?.map_err(io::Error::other)?;
         Ok(running)

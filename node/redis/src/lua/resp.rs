@@ -84,7 +84,7 @@ impl Writer {
             }
             Value::Table(table) => self.table(table, depth + 1)?,
             other => number(other)
-                .map_or(Reply::Nothing, |it| Reply::Int(it as i64))
+                .map_or(Reply::Nothing, |it| Reply::Int(truncated(it)))
                 .write(self.is_resp3, &mut self.out),
         }
         check_size(self.out.len())
@@ -134,4 +134,9 @@ impl Writer {
             if has_values { self.write(&value, depth) } else { Ok(()) }
         })
     }
+}
+
+/// As Redis does it on x86, where all that does not fit becomes the least integer.
+fn truncated(number: f64) -> i64 {
+    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }

@@ -75,6 +75,13 @@ fn decoded(sent: Result<bytes::Bytes, TransportError>) -> Result<BuildReply, Str
     sent.map_err(|error| error.to_string()).and_then(|body| wire::decode_reply(&body))
 }
 
+/// Whether another node says that it has a context.
+pub(crate) async fn has_context(transport: &TransportRef, node: NodeId, context: &BuildContext) -> bool {
+    let call = wire::encode(&BuildCall::Has { digest: context.digest });
+    let sent = wire::send_until_answered(transport, node, Lane::Control, call, REPLY_TIMEOUT).await;
+    matches!(decoded(sent), Ok(BuildReply::Has { bytes }) if bytes == context.bytes)
+}
+
 /// Why fetching a context from a node failed.
 pub(crate) enum FetchError {
     /// The transfer failed.

@@ -21,5 +21,5 @@ mod upload;
 pub(crate) use building::BuildRunner;
 pub(crate) use calls::BuildCall;
 pub(crate) use contexts::{ContextError, Contexts};
-pub(crate) use fetching::{ContextAvailability, ContextFetcher, FetchError};
+pub(crate) use fetching::{ContextAvailability, ContextFetcher, FetchError, has_context};
 pub(crate) use upload::Upload;

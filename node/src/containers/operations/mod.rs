@@ -35,5 +35,5 @@ pub(crate) use offers::{OFFERED_MAX, Offer, Offers};
 pub(crate) use outages::{NodeOutage, OutageWatch};
 pub(crate) use pools::{Pool, Pools};
 pub(crate) use recent_placements::{PendingPlacement, RecentPlacements};
-pub(crate) use rescheduler::Rescheduler;
+pub(crate) use rescheduler::{REPLACE_AFTER, Rescheduler};
 pub(crate) use shutdown_notices::ShutdownNotices;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::{EngineReport, MemberStatus};
 use longshore_core::{Instant, NodeId};
+use longshore_model::projects::HostState;
 
 use super::shutdown_notices::ShutdownNotices;
 use crate::core::Core;
@@ -40,6 +41,16 @@ pub(crate) enum NodeOutage {
     Silent,
     /// It is gone, so its copies must be replaced, too.
     Gone,
+}
+
+impl NodeOutage {
+    pub(crate) fn host_state(self) -> HostState {
+        match self {
+            Self::Gone | Self::EngineLost => HostState::Lost,
+            Self::Silent | Self::Engineless => HostState::Silent,
+            Self::Leaves => HostState::Leaving,
+        }
+    }
 }
 
 /// Times count from the first call that has noticed an outage, so callers must look regularly.

@@ -25,6 +25,7 @@ use longshore_model::operations::{
     CopyId, CopyState, Kept, Move, OperationId, OperationKind, Operations, Origin, Part, Replaced, Requester,
     RunSpec, Strategy, SubState, Submission, Upkeep,
 };
+use longshore_model::projects::HostState;
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -45,7 +46,7 @@ use crate::host::load::ImageNameHash;
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node must be suspect before its copies are replaced. They may be running, and a
 /// second copy costs more than a second pull.
-const REPLACE_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(2);
 /// Interval at which nodes are told which copies they should have.
 const EXPECTED_INTERVAL: Duration = Duration::from_secs(10);
 /// Most moves in one command, and most replacements in one pass. The next pass continues.
@@ -243,8 +244,7 @@ impl Rescheduler {
                 let target = if operations.copy_stays(&kept, copy) {
                     Some(self.stay_target(&kept, copy))
                 } else {
-                    let has_failed = operations.has_failed(kept.copies[copy].part) || kept.ails_again(copy);
-                    self.move_target(&kept, copy as u32, has_failed, state, outages, open)
+                    self.move_target(operations, (&kept, copy), state, outages, open)
                 };
                 let node = match &target {
                     Some(target) => target.node,
@@ -295,41 +295,21 @@ impl Rescheduler {
         ReplacementTarget { node, why: format!("it has volume {}", kept.volumes().join(", ")), places }
     }
 
-    /// The target of a copy that may go to another node. `has_failed`: whether the part that should
-    /// create the copy has failed on its node, or the copy's health check has.
+    /// The target of a copy that may go to another node.
     fn move_target(
         &self,
-        kept: &Kept,
-        copy: u32,
-        has_failed: bool,
+        operations: &Operations,
+        (kept, copy): (&Kept, usize),
         state: &ControlState,
         outages: &BTreeMap<NodeId, NodeOutage>,
         open: &BTreeMap<NodeId, u32>,
     ) -> Option<ReplacementTarget> {
-        let old = &kept.copies[copy as usize];
         let image = [ImageNameHash::of(&kept.spec.container.image)];
-        // The same failure would happen there again, such as a full disk or a taken port. And the
-        // node would be chosen again, since it has the fewest copies.
-        let elsewhere = |node: &NodeRecord| !has_failed || node.id != old.node;
-        let others: BTreeSet<NodeId> = kept.others(copy as usize).collect();
-        let has_port = |node: &NodeRecord| kept.host_port().is_none() || !others.contains(&node.id);
-        let fits = |node: &NodeRecord| elsewhere(node) && has_port(node);
-        let mut candidates = self.candidates(state, &kept.places, outages, open, &image, fits);
-        if eligible(&candidates, &kept.places.requirements).is_err() {
-            candidates = self.candidates(state, &kept.places, outages, open, &image, has_port);
-        }
-        let able = match eligible(&candidates, &kept.places.requirements) {
-            Ok(able) => able.drawn_by(lot(&[kept.run.to_string().as_bytes(), &copy.to_le_bytes()])),
-            Err(error) => {
-                tracing::debug!(run = %kept.run, copy, %error, "no node can replace a copy; retrying");
-                return None;
-            }
-        };
-        let mut there: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for node in kept.others(copy as usize).filter(|node| outages.get(node) != Some(&NodeOutage::Gone)) {
-            *there.entry(node).or_default() += 1;
-        }
-        let chosen = able.spread(1, &there).pop()?;
+        let members = self.candidates(state, &kept.places, outages, open, &image, |_| true);
+        let chosen = operations
+            .replacement((kept, copy), members, |node| outages.get(&node) == Some(&NodeOutage::Gone));
+        let log = |error: &_| tracing::debug!(run = %kept.run, copy, %error, "no node can replace a copy");
+        let chosen = chosen.inspect_err(log).ok()?;
         Some(ReplacementTarget {
             node: chosen.node,
             why: chosen.why.unwrap_or_default(),
@@ -396,9 +376,6 @@ struct ReplacementTarget {
     places: PlacementConstraints,
 }
 
-/// Whether a copy must be replaced: it is down and due, or its node is unavailable. A copy with an
-/// open part is not replaced, since that part moves. A copy with volumes on its node is only
-/// replaced there, once the node can do it.
 fn needs_replacement(
     operations: &Operations,
     kept: &Kept,
@@ -406,15 +383,8 @@ fn needs_replacement(
     outages: &BTreeMap<NodeId, NodeOutage>,
     now: LogTime,
 ) -> bool {
-    let (outage, is_up) = (outages.get(&kept.copies[copy].node), kept.is_up(copy));
-    let is_wanted = match outage {
-        Some(NodeOutage::Gone | NodeOutage::Leaves | NodeOutage::EngineLost) if is_up => !kept.stopped,
-        _ => kept.is_due(copy, now) || kept.ails_again(copy),
-    };
-    let is_able = !is_up && matches!(outage, None | Some(NodeOutage::Leaves));
-    // The controller of a project replaces its copies.
-    let is_of_a_project = kept.service().is_some() || kept.is_one_off();
-    is_wanted && !is_of_a_project && (is_able || !operations.copy_stays(kept, copy))
+    let host = outages.get(&kept.copies[copy].node).map_or(HostState::Ready, |outage| outage.host_state());
+    operations.needs_replacement(kept, copy, host, now)
 }
 
 /// Whether a group has anything to move or replace. Most passes find nothing.

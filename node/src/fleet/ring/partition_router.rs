@@ -250,7 +250,7 @@ impl PartitionRouter {
         Ok(kept)
     }
 
-    pub(super) async fn kept_at(&self, partition: PartitionId) -> Result<Vec<Kept>, PartitionRouterError> {
+    pub(crate) async fn kept_at(&self, partition: PartitionId) -> Result<Vec<Kept>, PartitionRouterError> {
         let mut all: Vec<Kept> = Vec::new();
         loop {
             let after = all.last().map(|kept| kept.run);

@@ -55,7 +55,7 @@ impl PartitionRouter {
     }
 
     /// The sessions of the partition's group.
-    pub(super) async fn sessions_at(
+    pub(crate) async fn sessions_at(
         &self,
         partition: PartitionId,
         concerning: Option<NodeId>,

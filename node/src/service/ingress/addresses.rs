@@ -106,10 +106,13 @@ impl Service {
         }
     }
 
+    /// The node, if it can take the floating address.
+    pub(in crate::service) async fn as_holder(&self, node: NodeId) -> Option<NodeId> {
+        self.front_of(node, FAR_TIMEOUT).await.filter(|it| it.listens && it.can_hold).map(|_| node)
+    }
+
     async fn next_holder(&self) -> Option<NodeId> {
-        let ask = |(node, _)| async move {
-            self.front_of(node, FAR_TIMEOUT).await.filter(|it| it.listens && it.can_hold).map(|_| node)
-        };
+        let ask = |(node, _)| self.as_holder(node);
         stream::iter(self.active_hosts())
             .map(ask)
             .buffer_unordered(NODES_AT_ONCE)

@@ -92,7 +92,7 @@ impl Service {
         until_agreed(&self.core, FormatLevel::V0_19).await.map_err(group_error)
     }
 
-    fn ingress<T>(&self, read: impl FnOnce(&Ingress) -> T) -> T {
+    pub(super) fn ingress<T>(&self, read: impl FnOnce(&Ingress) -> T) -> T {
         self.core.group.with_state(|state| read(&state.ingress))
     }
 

@@ -72,15 +72,16 @@ pub(super) fn check_pinned(services: &[model::Service], must_pin: &BTreeSet<Stri
 }
 
 impl Service {
-    pub(super) async fn begin_deploy(
+    /// Checks the rights of the client, and that the fleet knows all that the request uses.
+    async fn admit_deploy(
         &self,
         name: &str,
-        mut request: DeployRequest,
-    ) -> Result<DeployView, ApiError> {
+        request: &mut DeployRequest,
+    ) -> Result<(SessionId, Deployer), ApiError> {
         let name: SessionId = name.parse().map_err(invalid)?;
         self.permit_in(Permission::Run, &name).await?;
         let deployer = self.deployer(&name)?;
-        self.commit.iter().try_for_each(|commit| commit.complete(&name, &mut request))?;
+        self.commit.iter().try_for_each(|commit| commit.complete(&name, request))?;
         let absolute =
             request.folders.iter().find(|it| super::data::is_absolute(it)).map(|it| it.local.clone());
         if deployer.limits.is_some() {
@@ -111,6 +112,27 @@ impl Service {
         if absolute.is_some() || request.services.iter().any(|it| it.point.is_some()) {
             self.until_targets_are_known().await?;
         }
+        Ok((name, deployer))
+    }
+
+    /// What a deploy would put on record.
+    pub(in crate::service) async fn dry_deployment(
+        &self,
+        name: &str,
+        request: DeployRequest,
+    ) -> Result<(SessionId, Deployment), ApiError> {
+        let mut request = DeployRequest { dry_run: true, ..request };
+        let (name, deployer) = self.admit_deploy(name, &mut request).await?;
+        let (deployment, ..) = Box::pin(self.prepare_deploy(&name, &request, &deployer)).await?;
+        Ok((name, deployment))
+    }
+
+    pub(super) async fn begin_deploy(
+        &self,
+        name: &str,
+        mut request: DeployRequest,
+    ) -> Result<DeployView, ApiError> {
+        let (name, deployer) = self.admit_deploy(name, &mut request).await?;
         self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {

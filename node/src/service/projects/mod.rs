@@ -44,7 +44,7 @@ use super::operations::refused;
 use super::{Service, group_error};
 use crate::fleet::membership::formats::until_agreed;
 
-fn invalid(error: impl ToString) -> ApiError {
+pub(super) fn invalid(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
 }
 
@@ -56,7 +56,7 @@ fn no_project(name: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("there is no project {name:?}")).hint("longshore ls")
 }
 
-fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
+pub(super) fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
     match error {
         ProjectError::Unknown => no_project(name.as_str()),
         ProjectError::Outdated => {

@@ -192,7 +192,7 @@ impl Service {
             containers,
             waiting: None,
             cache: service.cache.map(|_| cache_name(info.project.name.as_str(), &service.name)),
-            stopped: info.project.is_stopped(service, &info.runs),
+            stopped: service.cache.is_none() && info.project.is_stopped(service, &info.runs),
         }
     }
 

@@ -46,6 +46,7 @@ impl Story {
             is_exclusive: false,
         };
         plan.load.applications = Some(ApplicationLoad {
+            question: None,
             projects: vec![project],
             asks: true,
             has_real_timings: true,

@@ -12,6 +12,7 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "clock-an-hour-off",
     "follower-rot",
     "full-disk",
+    "host-dies",
     "join-during-partition",
     "killed-as-it-joins",
     "leader-power-loss",

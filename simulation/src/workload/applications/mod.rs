@@ -9,6 +9,7 @@ mod request;
 mod routines;
 mod shell;
 mod watch;
+mod what_if;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +92,9 @@ impl Operator<'_> {
         try_join_all(self.load.projects.iter().map(|shape| self.set_up(shape))).await?;
         self.add_receiver().await?;
         self.set_ingress().await?;
+        if let Some(question) = &self.load.question {
+            return Box::pin(self.try_forecast(question)).await;
+        }
         let rest = async {
             self.world.inject_faults().await;
             self.world.heal();

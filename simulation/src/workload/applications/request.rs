@@ -81,7 +81,6 @@ impl Version {
         job
     }
 
-    /// The published port follows from the number in the project's name.
     pub(super) fn request(self, shape: &ProjectShape) -> DeployRequest {
         let mut services = Vec::new();
         services.extend(shape.database.map(|kind| self.database(shape, DATABASE, kind)));
@@ -89,8 +88,7 @@ impl Version {
         services.extend(has_second.then(|| self.database(shape, SECOND_DATABASE, VolumeKind::Named)));
         services.extend(shape.worker.then(|| self.service(shape, WORKER)));
         services.extend(shape.web.then(|| {
-            let port = 8_000 + shape.name.bytes().find(u8::is_ascii_digit).map_or(0, u16::from);
-            let published = vec![ServicePort { port, target: 80, ..ServicePort::default() }];
+            let published = vec![ServicePort { port: shape.port(), target: 80, ..ServicePort::default() }];
             let mut web = ServiceRequest { replicas: Some(2), published, ..self.service(shape, WEB) };
             web.container.labels.extend(self.errs.then(|| (ERRING_LABEL.to_owned(), String::new())));
             ServiceRequest { web: super::names::web_of(shape), ..web }

@@ -109,7 +109,7 @@ pub(super) struct UpArgs {
     #[arg(long, short)]
     detach: bool,
     #[command(flatten)]
-    format: FormatArgs,
+    pub(super) format: FormatArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -267,23 +267,56 @@ pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<()
     conclude(session, &begun?, format, (dry_run, detach)).await
 }
 
-/// Sends all that the deploy needs, and puts it on record.
+pub(super) async fn what_if(
+    session: &mut Session<'_>,
+    mut args: UpArgs,
+    limits: &WhatIfQuery,
+) -> Result<WhatIfReport, CliError> {
+    let mut project = load(session, &mut args)?;
+    let mut local = LocalBuilds::new(&project, true);
+    let request = prepare(session, &mut project, UpArgs { dry_run: true, ..args }, &mut local).await;
+    local.release(session).await;
+    session
+        .client
+        .what_if_deploy(&project.name, limits, &request?)
+        .await
+        .map_err(|error| request::located(error, &project))
+}
+
+/// Puts the deploy on record.
 async fn begin(
     session: &mut Session<'_>,
     mut project: Project,
     args: UpArgs,
     local: &mut LocalBuilds,
 ) -> Result<DeployView, CliError> {
+    let request = prepare(session, &mut project, args, local).await?;
+    let mut begun = session
+        .client
+        .deploy(&project.name, &request)
+        .await
+        .map_err(|error| request::located(error, &project))?;
+    begun.notes.splice(..0, project.notes);
+    Ok(begun)
+}
+
+/// Sends all that the deploy needs, and adds to the project's notes.
+async fn prepare(
+    session: &mut Session<'_>,
+    project: &mut Project,
+    args: UpArgs,
+    local: &mut LocalBuilds,
+) -> Result<DeployRequest, CliError> {
     let known = find(session, &project.name).await?;
     if matches!(args.build, Some(Some(_))) {
-        local.replace_builds(session, &mut project, known.as_ref(), args.on.as_ref()).await?;
+        local.replace_builds(session, project, known.as_ref(), args.on.as_ref()).await?;
     }
     let (mut services, notes) =
-        request::services(session, &project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
+        request::services(session, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
     for service in &mut services {
         service.recreate =
             args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
-        request::drop_absent_needs(service, &project, known.as_ref());
+        request::drop_absent_needs(service, project, known.as_ref());
     }
     let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
     // Nodes before release 0.18.0 know neither this endpoint nor that field.
@@ -297,7 +330,7 @@ async fn begin(
         services,
         prune: prune || project.removes_orphans,
         keep: project.others.iter().cloned().collect(),
-        compose: request::compose_project(&project),
+        compose: request::compose_project(project),
         failover: match project.failover {
             Failover::Auto => ProjectFailover::Auto,
             Failover::After(time) => ProjectFailover::AfterMs(time.as_millis() as u64),
@@ -309,16 +342,11 @@ async fn begin(
         git,
         ..DeployRequest::default()
     };
-    let of_folders = folders::add(session, (&project, known.as_ref()), &mut request)
+    let of_folders = folders::add(session, (project, known.as_ref()), &mut request)
         .await
-        .map_err(|error| request::located(error, &project))?;
-    let mut begun = session
-        .client
-        .deploy(&project.name, &request)
-        .await
-        .map_err(|error| request::located(error, &project))?;
-    begun.notes.splice(..0, project.notes.into_iter().chain(notes).chain(of_folders));
-    Ok(begun)
+        .map_err(|error| request::located(error, project))?;
+    project.notes.extend(notes.into_iter().chain(of_folders));
+    Ok(request)
 }
 
 /// Shows what a deploy changes, and waits for its end.

@@ -115,6 +115,10 @@ pub(super) async fn exec_in_service(session: &mut Session<'_>, mut args: ExecArg
         .iter()
         .find(|it| it.name == name)
         .ok_or_else(|| failed(format!("{project} has no service {name:?}")))?;
+    if let Some(namespace) = &service.cache {
+        return Err(failed(format!("{name} is a cache, and has no container"))
+            .hint(format!("longshore cache ns inspect {namespace}")));
+    }
     let is_meant = |(number, it): &(u32, &ServiceContainerView)| {
         args.index.is_none_or(|index| index == *number) && args.on.as_ref().is_none_or(|on| *on == it.node)
     };

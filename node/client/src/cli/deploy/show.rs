@@ -218,6 +218,11 @@ fn containers(view: &ProjectView, colour: bool) -> String {
         ("Standby", or_none(view.standby.clone().unwrap_or_default()).0),
         ("Data", or_none(data(view)).0),
     ];
+    let caches = view
+        .services
+        .iter()
+        .filter_map(|it| Some(("Cache", format!("{}, in the namespace {}", it.name, it.cache.as_ref()?))));
+    let fields = Vec::from_iter(fields.into_iter().chain(caches));
     format!(
         "{}\n{}{}{}",
         output::fields(&fields),

@@ -1,5 +1,6 @@
 //! What a plan depends on besides the log: the hosts, and what their engines show.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
@@ -98,11 +99,11 @@ pub struct Seen {
 }
 
 impl HostState {
-    pub(super) fn can_start(self) -> bool {
+    pub fn can_start(self) -> bool {
         matches!(self, Self::Ready | Self::Closed | Self::Leaving)
     }
 
-    pub(super) fn must_be_left(self) -> bool {
+    pub fn must_be_left(self) -> bool {
         matches!(self, Self::Leaving | Self::Lost)
     }
 }
@@ -113,7 +114,7 @@ impl Hosts {
         self.states.get(&node).copied().unwrap_or(HostState::Lost)
     }
 
-    pub(super) fn name(&self, node: NodeId) -> String {
+    pub fn name(&self, node: NodeId) -> String {
         let found = self.candidates.iter().find(|candidate| candidate.node == node);
         found.map(|it| &it.name).or(self.former.get(&node)).map_or_else(|| node.to_string(), String::clone)
     }
@@ -139,7 +140,7 @@ impl Hosts {
         Some(good.map(|it| it.node).collect::<Vec<_>>()).filter(|good| !good.is_empty()).unwrap_or(nodes)
     }
 
-    pub(super) fn zone(&self, node: NodeId) -> Option<&str> {
+    pub fn zone(&self, node: NodeId) -> Option<&str> {
         self.candidates.iter().find(|it| it.node == node)?.zone.as_deref()
     }
 
@@ -148,14 +149,14 @@ impl Hosts {
         &self,
         all: impl IntoIterator<Item = &'a PlacementConstraints>,
     ) -> Result<Vec<NodeId>, String> {
-        let (any, mut left) = (PlacementConstraints::default(), self.candidates.clone());
-        for places in all.into_iter().filter(|places| **places != any).cloned().chain([any.clone()]) {
-            left.retain(|candidate| places.on.is_empty() || places.on.contains(&candidate.node));
+        let (any, mut left) = (PlacementConstraints::default(), Cow::Borrowed(&self.candidates));
+        for places in all.into_iter().filter(|places| **places != any) {
+            left.to_mut().retain(|candidate| places.on.is_empty() || places.on.contains(&candidate.node));
             let able = eligible(&left, &places.requirements).map_err(|error| error.to_string())?.all();
             let able = std::collections::BTreeSet::from_iter(able);
-            left.retain(|candidate| able.contains(&candidate.node));
+            left.to_mut().retain(|candidate| able.contains(&candidate.node));
         }
-        Ok(left.iter().map(|candidate| candidate.node).collect())
+        Ok(eligible(&left, &any.requirements).map_err(|error| error.to_string())?.all())
     }
 
     /// Of the nodes `among`, the one with the fewest containers `there`, and then the least load.

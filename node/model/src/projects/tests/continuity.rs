@@ -161,11 +161,11 @@ fn hook_from_after_a_restored_point_runs_again_in_the_next_deploy() {
 fn group_that_starts_empty_gets_the_project_and_its_points_back_from_a_copy() {
     let (mut fleet, runs) = Fleet::with_a_point();
     let offer = PartitionCommand::Revive(Box::new(fleet.state.catalog_entry(&fleet.name)));
-    fleet.state = Fleet::new(3).state;
+    fleet.state = Fleet::new(3).copy.state;
     fleet.apply(offer.clone());
     assert!(fleet.state.applications().is_empty(), "a group that has lost nothing takes nothing");
 
-    fleet.state.restarted(fleet.at.index);
+    fleet.copy.state.restarted(fleet.copy.at.index);
     fleet.apply(offer.clone());
     fleet.apply(offer);
     assert_eq!((fleet.session().points.len(), fleet.info().runs.len()), (1, 1));
@@ -180,11 +180,11 @@ fn update_after_a_recovery_removes_the_old_container() {
     let run = fleet.info().runs.remove(0);
     let CopyState::Up { token, .. } = run.copies[0].state else { panic!() };
     let old = Origin { sub: run.copies[0].part, token, kept: Some(CopyId { run: run.run, copy: 0 }) };
-    let mut empty = Fleet::new(3).state;
+    let mut empty = Fleet::new(3).copy.state;
     empty.restarted(fleet.at.index);
     assert_eq!(empty.verdict(&old, NodeId(1)), Verdict::Leave, "the record of the run may be lost");
 
-    fleet.state.restarted(fleet.at.index);
+    fleet.copy.state.restarted(fleet.copy.at.index);
     assert_eq!(fleet.deploy(vec![database("db:2")]), Phase::Deployed);
     let reopened = PartitionState::restore(&fleet.state.snapshot(FormatLevel::V0_16)).unwrap();
     assert_eq!(reopened.verdict(&old, NodeId(1)), Verdict::Remove);

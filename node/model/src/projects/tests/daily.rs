@@ -57,13 +57,16 @@ fn year_with_clock_jumps_and_deposed_leaders_accounts_for_each_night_once() {
         while let steps = fleet.plan().steps
             && !steps.is_empty()
         {
-            fleet.change(ProjectChange::Steps { edits: fleet.info().project.edits, steps }).unwrap();
+            fleet.copy.change(ProjectChange::Steps { edits: fleet.info().project.edits, steps }).unwrap();
         }
         let steps =
             Vec::from_iter(first.into_iter().filter(|it| matches!(it, Step::OneOff(OneOffStep::Due { .. }))));
         assert!(
             steps.is_empty()
-                || fleet.change(ProjectChange::Steps { edits: fleet.info().project.edits, steps }).is_err()
+                || fleet
+                    .copy
+                    .change(ProjectChange::Steps { edits: fleet.info().project.edits, steps })
+                    .is_err()
         );
         seen.extend(fleet.info().project.daily.0.one_offs.all.into_iter().map(|it| (it.number, it)));
     }

@@ -1,0 +1,269 @@
+//! Reads the course of an application: what stops, what is lost, and what holds it up.
+
+use std::collections::BTreeSet;
+
+use longshore_api::types::{Comeback, ProjectForecast, WhatIfEvent};
+use longshore_api::what_if::words::listed;
+use longshore_core::{GroupId, NodeId};
+use longshore_model::projects::Pin;
+use longshore_model::sessions::Point;
+
+use crate::course::Course;
+use crate::fleet::{Application, Source, containers, ends_by_itself, service_of};
+use crate::situation::Situation;
+use crate::timing::NOTICE_MS;
+
+const OTHER_HOSTS_MAX: usize = 8;
+
+/// Why an application stays down although its plan would not say so.
+pub(crate) enum Obstacle {
+    /// The guard kills its containers.
+    NoLease,
+    Cache(String),
+    /// No host that is left has this.
+    Supply(String),
+}
+
+pub(crate) struct Outcome<'a> {
+    pub(crate) course: Course<'a>,
+    pub(crate) view: ProjectForecast,
+    pub(crate) obstacle: Option<Obstacle>,
+    /// The pulls and builds that its return waits for.
+    pub(crate) untimed: BTreeSet<String>,
+}
+
+impl<'a> Outcome<'a> {
+    pub(crate) fn of(situation: &'a Situation<'a>, application: &'a Application) -> Self {
+        let mut course = Course::new(situation, application);
+        // With a schedule, the event may come right after a point. `may_be_too_old` has the other end.
+        let newest = application
+            .copy
+            .session()
+            .and_then(|it| it.newest())
+            .filter(|_| application.point_age_max_ms().is_none());
+        course.point_age_ms = newest.map_or(0, |it| application.age_ms(it.taken, it.unix_ms));
+        course.run();
+        Self::after(course)
+    }
+
+    pub(crate) fn after(course: Course<'a>) -> Self {
+        let view =
+            ProjectForecast { name: course.application.name().to_owned(), ..ProjectForecast::default() };
+        let mut it = Self { course, view, obstacle: None, untimed: BTreeSet::new() };
+        it.check_supplies();
+        it.check_majorities();
+        it.view.stopped = it.course.stopped.iter().cloned().collect();
+        it.view.comeback = match () {
+            () if it.course.stopped.is_empty() => Comeback::NeverStops,
+            () if it.obstacle.is_some() || !it.course.down().is_empty() => Comeback::WhenYouAct,
+            () if it.may_be_too_old() => Comeback::Perhaps,
+            () => Comeback::ByItself,
+        };
+        it.view.down_ms =
+            matches!(it.view.comeback, Comeback::ByItself | Comeback::Perhaps).then(|| it.course.down_ms());
+        it.view.hosts = it.course.situation.fleet.names(it.hosts());
+        it.find_losses();
+        it
+    }
+
+    fn check_supplies(&mut self) {
+        let Course { situation, application, stopped, .. } = &self.course;
+        let is_held = |holders: &BTreeSet<NodeId>| holders.iter().any(|node| situation.can_serve(*node));
+        let moved = BTreeSet::from_iter(self.course.arrivals().into_iter().map(|(name, _)| name));
+        let needed = application
+            .supplies
+            .iter()
+            .filter(|it| stopped.contains(&it.service) && moved.contains(&it.service));
+        for it in needed.filter(|it| !is_held(&it.holders)) {
+            match &it.source {
+                Source::Registry => _ = self.untimed.insert(format!("pull {}", it.what)),
+                Source::Build(context) if is_held(context) => {
+                    _ = self.untimed.insert(format!("build {}", it.what))
+                }
+                Source::Build(_) | Source::User => self.obstacle = Some(Obstacle::Supply(it.what.clone())),
+            }
+        }
+    }
+
+    fn check_majorities(&mut self) {
+        let Course { situation, application, stopped, before, .. } = &mut self.course;
+        for (name, _) in application.caches.iter().filter(|(_, group)| !situation.has_majority(**group)) {
+            stopped.insert(name.clone());
+            self.obstacle = Some(Obstacle::Cache(name.clone()));
+        }
+        if has_lease(application) && !situation.has_majority(GroupId::CONTROL) {
+            stopped.extend(
+                application.copy.stateful().into_iter().map(service_of).filter(|it| before.contains_key(it)),
+            );
+            self.obstacle = Some(Obstacle::NoLease);
+        }
+    }
+
+    /// Whether the event can come so late after a point that `--max-loss` forbids the failover.
+    fn may_be_too_old(&self) -> bool {
+        let Course { situation, application, target, .. } = self.course;
+        let home = application.home().filter(|it| target.is_some() && !situation.is_left(*it));
+        let Some((session, home)) = application.copy.session().zip(home) else { return false };
+        application.point_age_max_ms().is_none_or(|ms| {
+            let late = Course { point_age_ms: ms + NOTICE_MS, ..self.course.clone() };
+            session
+                .failover_point_from(&late, &application.copy.stateful(), home, application.copy.at.time)
+                .is_err()
+        })
+    }
+
+    /// Where the stopped services return; or if none stops, where containers are added.
+    fn hosts(&self) -> BTreeSet<NodeId> {
+        let (course, stopped) = (&self.course, &self.course.stopped);
+        match self.view.comeback {
+            Comeback::WhenYouAct => BTreeSet::new(),
+            Comeback::NeverStops => course.arrivals().into_iter().map(|(_, node)| node).collect(),
+            Comeback::ByItself | Comeback::Perhaps => {
+                let returned =
+                    containers(&course.copy).into_iter().filter(|(name, _)| stopped.contains(name));
+                returned.flat_map(|(_, nodes)| nodes).filter(|it| course.situation.is_left(*it)).collect()
+            }
+        }
+    }
+
+    /// Asks the rules again while the hosts that they have chosen so far are the busiest.
+    pub(crate) fn find_other_hosts(&mut self) {
+        let (likely, mut situation) = (self.hosts(), self.course.situation.clone());
+        let mut all = likely.clone();
+        while !all.is_empty() && all.len() < likely.len() + OTHER_HOSTS_MAX {
+            situation.burden(&all);
+            let next = Outcome::of(&situation, self.course.application).hosts();
+            if next.is_subset(&all) {
+                break;
+            }
+            all.extend(next);
+        }
+        self.view.other_hosts = situation.fleet.names(all.difference(&likely).copied().take(OTHER_HOSTS_MAX));
+    }
+
+    pub(crate) fn surviving_point(&self) -> Option<&'a Point> {
+        self.course.application.copy.session()?.point_on(|node| self.course.situation.can_serve(node))
+    }
+
+    fn find_losses(&mut self) {
+        let Course { situation, application, target, .. } = self.course;
+        let later_ms = match (situation.kind, application.home()) {
+            (WhatIfEvent::Dies, _) => 0,
+            // The old containers write until their lease ends.
+            (WhatIfEvent::Cut, Some(home)) if target.is_some() => situation.fleet.closing_ms(home),
+            _ => return,
+        };
+        let (copy, point, is_lost) =
+            (&application.copy, self.surviving_point(), |node: &NodeId| !situation.is_left(*node));
+        let offsite = copy.session().and_then(|it| it.backup.copy.as_ref()).filter(|it| it.has_data);
+        let saved = point.map(|it| (it.taken, it.unix_ms)).or(offsite.map(|it| (it.taken, it.unix_ms)));
+        let (mut all, mut in_points) = (BTreeSet::new(), BTreeSet::new());
+        for run in copy.stateful().into_iter().filter(|run| run.wanted().any(|(_, it)| is_lost(&it.node))) {
+            for name in
+                run.volumes().into_iter().map(|name| copy.session().map_or(name, |it| it.given_name(name)))
+            {
+                let is_saved = copy
+                    .session()
+                    .zip(saved)
+                    .is_some_and(|(session, (taken, _))| session.covers(taken, name));
+                if is_saved { &mut in_points } else { &mut all }.insert(Pin::of_volume(name).to_string());
+            }
+        }
+        if let Some(project) = copy.project().filter(|_| situation.kind == WhatIfEvent::Dies) {
+            let is_accepted = |pin: &Pin| matches!(pin, Pin::Folder(path) if project.services.iter().any(|it| it.setup().data.unsaved.contains(path)));
+            let pins = project.pins().into_iter().filter(|(pin, node)| is_lost(node) && !is_accepted(pin));
+            all.extend(pins.map(|(pin, _)| pin.to_string()).filter(|it| !in_points.contains(it)));
+            let hit = self.course.before.iter().filter(|(_, nodes)| nodes.iter().any(is_lost));
+            all.extend(
+                hit.filter_map(|(name, _)| project.service(name)).flat_map(|it| project.local_data(it)),
+            );
+            let caches = application
+                .caches
+                .iter()
+                .filter(|(_, group)| situation.fleet.groups[group].voters.iter().all(is_lost));
+            if saved.is_some() { &mut in_points } else { &mut all }
+                .extend(caches.map(|(name, _)| format!("cache {name}")));
+        }
+        self.view.loses_all = all.into_iter().collect();
+        if let Some((taken, unix_ms)) = saved.filter(|_| !in_points.is_empty()) {
+            let is_newest = point.is_some() && point == copy.session().and_then(|it| it.newest());
+            self.view.loss_ms = Some(application.age_ms(taken, unix_ms) + later_ms);
+            self.view.loss_max_ms =
+                application.point_age_max_ms().filter(|_| is_newest).map(|ms| ms + later_ms);
+        }
+    }
+
+    /// The services that have a container on the hosts of the event in the end.
+    pub(crate) fn left_behind(&self) -> Vec<String> {
+        let (taken, all) = (&self.course.situation.taken, containers(&self.course.copy));
+        all.into_iter()
+            .filter(|(_, nodes)| nodes.iter().any(|it| taken.contains(it)))
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    pub(crate) fn is_noticed(&self) -> bool {
+        let (view, taken) = (&self.view, &self.course.situation.taken);
+        let loses = view.loss_ms.is_some() || !view.loses_all.is_empty();
+        loses
+            || !view.stopped.is_empty()
+            || self.course.before.values().flatten().any(|it| taken.contains(it))
+    }
+
+    /// What else its users would notice.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let (Course { situation, application, stopped, .. }, name) = (&self.course, &self.view.name);
+        let (mut notes, copy) = (Vec::new(), &application.copy);
+        let mut note = |all: Vec<String>, text: &str| {
+            notes.extend((!all.is_empty()).then(|| format!("{name}{}.", text.replace("{}", &listed(&all)))))
+        };
+        note(self.untimed.iter().cloned().collect(), " must {} first, which is not timed");
+        let is_only_offsite = self.view.loss_ms.is_some() && self.surviving_point().is_none();
+        let target = copy
+            .session()
+            .and_then(|it| Some(it.backup.copy.as_ref()?.target.clone()))
+            .filter(|_| is_only_offsite);
+        note(Vec::from_iter(target), " has no recovery point left but those in the target {}");
+        let services = || copy.project().into_iter().flat_map(|it| &it.services);
+        let names = services().filter(|it| stopped.contains(&it.name)).flat_map(|it| &it.web.routes);
+        note(
+            BTreeSet::from_iter(names.map(|it| it.domain.clone())).into_iter().collect(),
+            " does not answer for {} meanwhile",
+        );
+        let is_stuck =
+            self.view.comeback == Comeback::WhenYouAct || !situation.has_majority(application.group);
+        let jobs = services()
+            .filter(|it| is_stuck && it.routine.job.as_ref().is_some_and(|job| !job.schedules.is_empty()));
+        note(jobs.map(|it| it.name.clone()).collect(), " misses the scheduled runs of {}");
+        let at_work = copy
+            .runs()
+            .filter(|run| run.wanted().any(|(at, it)| run.is_up(at) && !situation.is_left(it.node)));
+        note(
+            at_work.filter(|run| ends_by_itself(copy, run)).map(|run| run.name()).collect(),
+            " never learns the result of {}, which is at work there",
+        );
+        let is_short = self.view.comeback == Comeback::NeverStops && situation.kind != WhatIfEvent::Drain;
+        note(if is_short { self.left_behind() } else { Vec::new() }, " goes on with fewer containers of {}");
+        if situation.kind == WhatIfEvent::Cut {
+            let leased = Vec::from_iter(
+                copy.stateful().into_iter().filter(|_| has_lease(application)).map(service_of),
+            );
+            let apart = self.course.before.iter().filter(|(it, nodes)| {
+                !leased.contains(it) && nodes.iter().any(|node| situation.taken.contains(node))
+            });
+            let behind = self.left_behind();
+            let (only, twice) = apart.map(|(it, _)| it.clone()).partition(|it| behind.contains(it));
+            note(twice, " runs {} on both sides until the link is back");
+            note(only, " keeps running {} behind the cut, without new recovery points");
+        }
+        notes
+    }
+}
+
+fn has_lease(application: &Application) -> bool {
+    application
+        .copy
+        .session()
+        .zip(application.home())
+        .is_some_and(|(session, home)| session.epoch_at(home).is_some())
+}

@@ -1,0 +1,168 @@
+//! What the simulator has no model of: folders, images, caches, addresses, room, and limits.
+
+use longshore_api::types::*;
+use longshore_api::what_if::page;
+use longshore_core::{GroupId, NodeId};
+
+use super::sample::{application, deployment};
+use super::*;
+
+const MAX_LOSS: Option<u64> = Some(1_200_000);
+
+/// The project `shop` is on the last host.
+fn with(
+    hosts: u64,
+    services: &[&str],
+    max_loss_ms: Option<u64>,
+    change: impl FnOnce(&mut Application),
+) -> Fleet {
+    let mut fleet = sample::fleet(hosts);
+    let mut shop = application(&fleet, deployment("shop", services, hosts), max_loss_ms);
+    change(&mut shop);
+    fleet.set_applications(vec![shop]);
+    fleet
+}
+
+fn ask(fleet: &Fleet, nodes: &[u64], limits: &Limits) -> Forecast {
+    answer(
+        fleet,
+        &Event { kind: WhatIfEvent::Dies, nodes: nodes.iter().copied().map(NodeId).collect(), zone: None },
+        limits,
+    )
+    .forecasts
+    .remove(0)
+}
+
+fn dies(fleet: &Fleet, nodes: &[u64]) -> Forecast {
+    ask(fleet, nodes, &Limits::default())
+}
+
+fn fixes(forecast: &Forecast) -> Vec<(FindingKind, &str)> {
+    forecast
+        .findings
+        .iter()
+        .map(|it| (it.kind, it.now.as_deref().or(it.lacks.as_deref()).unwrap_or_default()))
+        .collect()
+}
+
+#[test]
+fn fix_is_printed_only_for_what_it_removes() {
+    let points = "longshore project set shop --points every=15m,keep=24h";
+    let both = &*format!("{points} --failover auto --max-loss 20m");
+    let [two, three] = [2, 3].map(|hosts| dies(&with(hosts, &["db"], None, |_| {}), &[hosts]));
+    assert_eq!(fixes(&three), [(FindingKind::LosesAll, both), (FindingKind::StaysDown, both)]);
+    assert_eq!(
+        fixes(&two),
+        [
+            (FindingKind::LosesAll, points),
+            (FindingKind::StaysDown, "three hosts, and three replicas of each group")
+        ]
+    );
+    let folder = dies(&with(3, &["db", "files"], None, |_| {}), &[3]);
+    assert_eq!(folder.projects[0].loses_all, ["folder /srv", "volume data"]);
+    assert!(fixes(&folder).iter().all(|(_, lacks)| lacks.contains("backup: true")), "{folder:?}");
+}
+
+#[test]
+fn limits_count_for_the_worst_moment() {
+    let fleet = with(3, &["db", "web"], MAX_LOSS, |_| {});
+    let Forecast { verdict, projects, .. } = dies(&fleet, &[3]);
+    assert_eq!(
+        (verdict, projects[0].loss_ms, projects[0].loss_max_ms),
+        (WhatIfVerdict::Safe, Some(0), Some(902_000))
+    );
+    let mut limits = Limits { max_loss_ms: Some(300_000), ..Limits::default() };
+    assert_eq!(
+        fixes(&ask(&fleet, &[3], &limits)),
+        [(FindingKind::LosesTooMuch, "longshore project set shop --points every=4m,keep=24h")]
+    );
+    limits.allowed.insert("shop".into());
+    assert_eq!(ask(&fleet, &[3], &limits).verdict, WhatIfVerdict::Safe);
+    let tight = dies(&with(3, &["db"], Some(905_000), |_| {}), &[3]);
+    assert_eq!(
+        fixes(&tight),
+        [(FindingKind::MayStayDown, "longshore project set shop --failover auto --max-loss 20m")]
+    );
+    assert_eq!(
+        tight.findings[0].afterwards.as_deref(),
+        Some("longshore project failover shop --confirmed-off")
+    );
+}
+
+#[test]
+fn lost_control_group_kills_leased_containers_on_other_hosts() {
+    let forecast = dies(&with(4, &["db", "worker"], MAX_LOSS, |_| {}), &[1, 2]);
+    assert_eq!(
+        (&forecast.projects[0].stopped[..], &forecast.lost_groups[..]),
+        (&["db".to_owned()][..], &[0, 1][..])
+    );
+    assert!(
+        forecast.findings[0].what.contains("7 keys besides those of whole namespaces. So shop"),
+        "{forecast:?}"
+    );
+}
+
+#[test]
+fn image_needs_a_holder_or_a_source() {
+    let limits = Limits { max_down_ms: Some(60_000), ..Limits::default() };
+    for (holder, source, verdict) in [
+        (1, Source::User, WhatIfVerdict::Safe),
+        (3, Source::User, WhatIfVerdict::Findings),
+        (3, Source::Registry, WhatIfVerdict::Unknown),
+        (3, Source::Build([NodeId(1)].into()), WhatIfVerdict::Unknown),
+        (3, Source::Build([NodeId(3)].into()), WhatIfVerdict::Findings),
+    ] {
+        let supply = Supply {
+            service: "worker".into(),
+            what: "it".into(),
+            bytes: 1,
+            holders: [NodeId(holder)].into(),
+            ready: [].into(),
+            source,
+        };
+        assert_eq!(
+            ask(&with(3, &["worker"], None, |it| it.supplies.push(supply)), &[3], &limits).verdict,
+            verdict
+        );
+    }
+}
+
+#[test]
+fn cache_and_floating_address_go_with_their_only_host() {
+    let mut fleet = with(5, &["worker"], None, |it| _ = it.caches.insert("redis".into(), GroupId(2)));
+    fleet.groups.insert(GroupId(2), Group { voters: vec![NodeId(4)], keys: 0 });
+    fleet.front.float = Some(([192, 0, 2, 1].into(), NodeId(4)));
+    let kinds = |fleet: &Fleet| Vec::from_iter(dies(fleet, &[4]).findings.iter().map(|it| it.kind));
+    assert_eq!(
+        kinds(&fleet),
+        [FindingKind::NoMajority, FindingKind::NoAddress, FindingKind::LosesAll, FindingKind::StaysDown]
+    );
+    fleet.front.can_hold.insert(NodeId(1));
+    assert!(!kinds(&fleet).contains(&FindingKind::NoAddress));
+}
+
+#[test]
+fn room_is_made_by_a_move_and_is_never_assumed() {
+    let mut fleet = with(3, &["worker"], None, |it| _ = it.memory_bytes.insert("worker".into(), 5 << 30));
+    let shop = Application::clone(&fleet.applications[0]);
+    let standby = shop.copy.project().unwrap().standby.unwrap().node.0;
+    assert_eq!(fixes(&dies(&fleet, &[3])), [(FindingKind::NoRoom, "a larger host, or a further one")]);
+    let blog = application(&fleet, deployment("blog", &["db"], standby), None);
+    fleet.set_applications(vec![shop, Application { memory_bytes: [("db".into(), 2 << 30)].into(), ..blog }]);
+    assert_eq!(fixes(&dies(&fleet, &[3]))[0].1, format!("longshore project move blog --to h{}", 3 - standby));
+    assert_eq!(
+        dies(&with(3, &["worker"], None, |it| it.memory_bytes.clear()), &[3]).verdict,
+        WhatIfVerdict::Unknown
+    );
+}
+
+#[test]
+fn names_stay_text_on_the_page_and_out_of_the_scenario() {
+    let mut fleet = with(4, &["db", "web"], MAX_LOSS, |_| {});
+    fleet.hosts.candidates[2..]
+        .iter_mut()
+        .for_each(|it| (it.name, it.zone) = (format!("\"><script>{}", it.node), Some("<script>".into())));
+    let text = page(&answer_for_each(&fleet, &Limits::default(), true), true).to_string();
+    assert!(text.contains("zone &#60;script&#62; dies") && !text.contains("<script"), "{text}");
+    assert!(!scenario(&fleet).contains("script>") && !scenario(&fleet).contains("shop"));
+}

@@ -1,0 +1,61 @@
+//! Chooses the holders of a point, and the point for a restore.
+
+use longshore_core::NodeId;
+
+use super::{Point, Session};
+use crate::operations::SessionId;
+use crate::operations::placement::lot;
+
+/// Holders of a point, if the fleet has that many other nodes.
+pub const HOLDERS: usize = 2;
+/// What must stay free on the disk of a restore, for the containers and their logs.
+pub const SPARE_BYTES: u64 = 64 << 20;
+/// Most nodes that are tried for one point.
+const CANDIDATES_MAX: usize = 12;
+
+/// A member, as far as it matters for holding points.
+#[derive(Debug, Clone, Copy)]
+pub struct Shelf<'a> {
+    pub node: NodeId,
+    pub zone: Option<&'a str>,
+    pub is_up: bool,
+    pub is_draining: bool,
+}
+
+/// The members that could hold points of a session whose volumes are on `home`, the best first:
+/// the `preferred` ones, then those in zones that have no copy yet. In a fleet of one, that is the
+/// home itself.
+pub fn rank_holders(
+    mut left: Vec<Shelf<'_>>,
+    session: &SessionId,
+    home: Option<NodeId>,
+    preferred: &[NodeId],
+) -> impl Iterator<Item = NodeId> {
+    let mut zones = Vec::from_iter(left.iter().filter(|it| Some(it.node) == home).map(|it| it.zone));
+    let is_alone = left.len() == 1;
+    left.retain(|it| it.is_up && (is_alone || Some(it.node) != home));
+    (1..=CANDIDATES_MAX).map_while(move |number| {
+        let rank = |it: &Shelf<'_>| {
+            let place = preferred.iter().position(|other| *other == it.node).unwrap_or(usize::MAX);
+            let drawn = lot(&[session.as_str().as_bytes(), &it.node.0.to_le_bytes()]);
+            // One of the holders is in another zone, also if the earlier ones were not.
+            let is_last = number == HOLDERS && zones.iter().all(|zone| *zone == it.zone);
+            (is_last, place, it.is_draining, zones.contains(&it.zone), drawn)
+        };
+        let best = left.swap_remove((0..left.len()).min_by_key(|at| rank(&left[*at]))?);
+        zones.push(best.zone);
+        Some(best.node)
+    })
+}
+
+impl Session {
+    /// The newest point that one of some nodes has. An import counts if there is no other.
+    pub fn point_on(&self, counts: impl Fn(NodeId) -> bool) -> Option<&Point> {
+        self.restorable().find(|point| point.complete().any(&counts))
+    }
+
+    /// The bytes that a restore finds in warm volumes on this node.
+    pub fn warm_bytes(&self, node: NodeId) -> u64 {
+        self.backup.warm.iter().filter(|it| it.node == node).flat_map(|it| &it.at).map(|at| at.bytes).sum()
+    }
+}

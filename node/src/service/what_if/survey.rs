@@ -1,0 +1,206 @@
+//! Collects what a forecast must know from the groups and the hosts. What does not answer is noted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join4};
+use futures_util::{FutureExt, StreamExt, stream};
+use longshore_api::types::ApiError;
+use longshore_api::what_if::words::listed;
+use longshore_core::detector::PeerState;
+use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_forecast::{Application, Fleet, Front, Group, service_of};
+use longshore_model::operations::{CopyState, Kept, SessionId};
+use longshore_model::partition::PartitionId;
+use longshore_model::projects::{Hosts, Project, cache_name};
+use longshore_model::rehearsal::Rehearsal;
+use longshore_model::sessions::Session;
+
+use crate::containers::operations::REPLACE_AFTER;
+use crate::ports::EdgeProgram;
+use crate::projects::MOVE_AFTER;
+use crate::service::Service;
+use crate::service::health::problems::Code;
+use crate::service::keys::router_error;
+
+const ASKED_AT_ONCE: usize = 32;
+/// For all groups, and again for all hosts.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// The answers that arrive in time.
+pub(super) async fn answers<T>(questions: Vec<BoxFuture<'_, Option<T>>>) -> Vec<T> {
+    let all = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE).take_until(Runtime::sleep(PATIENCE));
+    all.collect::<Vec<_>>().await.into_iter().flatten().collect()
+}
+
+impl Service {
+    pub(super) async fn survey_fleet(&self) -> Result<Fleet, ApiError> {
+        let is_current = self.linearize_briefly().await;
+        let (mut fleet, mut all) = (self.known_here()?, Vec::new());
+        let mut unread =
+            BTreeSet::from_iter(fleet.groups.keys().copied().filter(|it| *it != GroupId::CONTROL));
+        let asked = unread
+            .iter()
+            .filter(|it| !self.router.has_lost_quorum(**it))
+            .map(|it| self.read_group(*it).boxed());
+        for (group, keys, applications) in answers(asked.collect()).await {
+            unread.remove(&group);
+            fleet.groups.entry(group).or_default().keys = keys;
+            all.extend(applications);
+        }
+        let (memory, unguarded, front, supplies) = join4(
+            self.memory_in(&all),
+            self.unguarded(&all),
+            self.survey_front(&fleet.hosts),
+            self.supplies_of(&all),
+        )
+        .await;
+        for (at, service, bytes) in memory {
+            all[at].memory_bytes.entry(service).and_modify(|most| *most = bytes.max(*most)).or_insert(bytes);
+        }
+        all.iter_mut().zip(supplies).for_each(|(it, supplies)| it.supplies = supplies);
+        (fleet.unguarded, fleet.front) = (unguarded, front);
+        fleet.set_applications(all);
+        fleet.unknown = self.doubts(&fleet, &unread);
+        fleet.unknown.extend((!is_current).then(|| {
+            "the control group does not answer, so hosts and replicas may have changed.".to_owned()
+        }));
+        Ok(fleet)
+    }
+
+    fn known_here(&self) -> Result<Fleet, ApiError> {
+        let hosts = Hosts { projects: Vec::new(), unix_ms: None, ..self.work.projects.hosts() };
+        let (points, members) = (&self.work.points, || hosts.states.keys().copied());
+        let control = (GroupId::CONTROL, self.core.group.status().voters.iter().map(|it| it.node).collect());
+        let groups =
+            self.router.groups().map_err(router_error)?.groups().map(|it| (it, self.router.members(it)));
+        Ok(Fleet {
+            silent: members().filter(|it| self.core.peer_state(*it) != PeerState::Alive).collect(),
+            groups: groups
+                .chain([control])
+                .map(|(group, voters)| (group, Group { voters, keys: 0 }))
+                .collect(),
+            can_fail_over: points.can_fail_over(),
+            closing_ms: members().map(|it| (it, points.closing_time(it).as_millis() as u64)).collect(),
+            move_after_ms: MOVE_AFTER.as_millis() as u64,
+            replace_after_ms: REPLACE_AFTER.as_millis() as u64,
+            hosts,
+            ..Fleet::default()
+        })
+    }
+
+    fn doubts(&self, fleet: &Fleet, unread: &BTreeSet<GroupId>) -> Vec<String> {
+        let is_detoured = |node| {
+            self.core.group.with_state(|state| {
+                state.troubles.of(node).iter().any(|it| it.code == Code::LinkBroken.name())
+            })
+        };
+        let hosts = |is: &dyn Fn(NodeId) -> bool| {
+            Vec::from_iter(fleet.hosts.candidates.iter().filter(|it| is(it.node)).map(|it| it.name.clone()))
+        };
+        let all = [
+            ("no answer from", hosts(&|it| fleet.silent.contains(&it)), "a silent host counts as dead"),
+            (
+                "no answer from",
+                unread.iter().map(ToString::to_string).collect(),
+                "the projects of a silent group are left out",
+            ),
+            ("a link is broken at", hosts(&is_detoured), "a further fault can part more hosts than it seems"),
+        ];
+        all.into_iter()
+            .filter(|(_, names, _)| !names.is_empty())
+            .map(|(what, names, so)| format!("{what} {}; {so}.", listed(&names)))
+            .collect()
+    }
+
+    /// With the number of its keys.
+    async fn read_group(&self, group: GroupId) -> Option<(GroupId, u64, Vec<Application>)> {
+        let (router, groups) = (&self.router, self.router.groups().ok()?);
+        let first = PartitionId(*groups.partitions_of(group)?.start());
+        let mut all: BTreeMap<SessionId, (Option<Project>, Vec<Kept>)> = BTreeMap::new();
+        let status = router.status(group).await.ok()?;
+        let (mut now, mut sessions) = (status.time, BTreeMap::new());
+        for run in router.kept_at(first).await.ok()? {
+            all.entry(run.session.clone()).or_default().1.push(run);
+        }
+        // Its runs are of the same moment as its record.
+        for info in router.projects_of(&[group]).await.ok()? {
+            let (project, runs) = all.entry(info.project.name.clone()).or_default();
+            runs.retain(|it| it.service().is_none() && !it.is_one_off());
+            runs.extend(info.runs.into_iter().chain(info.one_offs.0));
+            (*project, now) = (Some(info.project), now.max(info.now));
+        }
+        for info in router.sessions_at(first, None).await.ok()? {
+            now = now.max(info.now);
+            sessions.insert(info.session.name.clone(), info.session);
+        }
+        let applications = all.into_iter().map(|(name, (project, runs))| {
+            let caches =
+                project.iter().flat_map(|it| &it.services).filter(|it| it.cache.is_some()).filter_map(|it| {
+                    let partition = self.core.group.with_state(|state| {
+                        Some(state.wholes.get(&cache_name(name.as_str(), &it.name))?.partition)
+                    })?;
+                    Some((it.name.clone(), groups.group_of(partition)))
+                });
+            let (caches, session) =
+                (caches.collect(), sessions.remove(&name).unwrap_or_else(|| Session::named(name)));
+            let copy =
+                Rehearsal { unix_ms: Runtime::unix_time_ms(), ..Rehearsal::new(session, project, runs, now) };
+            Application { caches, ..Application::new(copy, group) }
+        });
+        Some((group, status.keys.keys, applications.collect()))
+    }
+
+    /// For each container: the place of its application, its service, and its bytes.
+    async fn memory_in(&self, all: &[Application]) -> Vec<(usize, String, u64)> {
+        let mut by_node: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+        for (at, run) in all.iter().enumerate().flat_map(|(at, it)| it.copy.runs().map(move |run| (at, run)))
+        {
+            for copy in run.copies.iter().filter(|it| self.core.is_alive(it.node)) {
+                if let CopyState::Up { container, .. } = &copy.state {
+                    by_node.entry(copy.node).or_default().push((container.clone(), (at, service_of(run))));
+                }
+            }
+        }
+        let asked = by_node.into_iter().map(|(node, containers)| async move {
+            let (ids, owners): (_, Vec<_>) = containers.into_iter().unzip();
+            let used = owners.into_iter().zip(self.work.scaler.memory_at(node, ids).await?);
+            Some(Vec::from_iter(used.filter_map(|((at, service), bytes)| Some((at, service, bytes?)))))
+        });
+        answers(asked.map(FutureExt::boxed).collect()).await.concat()
+    }
+
+    async fn unguarded(&self, all: &[Application]) -> BTreeSet<NodeId> {
+        let homes = BTreeSet::from_iter(all.iter().filter_map(Application::home));
+        let ask = |node| {
+            async move {
+                (self.core.is_alive(node) && self.work.points.cover_at(node, None).await.is_ok())
+                    .then_some(node)
+            }
+            .boxed()
+        };
+        &homes - &BTreeSet::from_iter(answers(homes.iter().copied().map(ask).collect()).await)
+    }
+
+    async fn survey_front(&self, hosts: &Hosts) -> Front {
+        let (now_ms, has_address_command) =
+            (Runtime::unix_time_ms(), self.work.outside.edge.has(EdgeProgram::Addresses));
+        let front = self.ingress(|it| Front {
+            has_names: !it.owners.is_empty(),
+            float: it.settings.float.zip(it.holder),
+            can_hold: BTreeSet::new(),
+            has_address_command,
+            certified_ms: it
+                .owners
+                .keys()
+                .filter_map(|name| {
+                    Some(it.certificate_for(name, now_ms)?.not_after_ms.saturating_sub(now_ms))
+                })
+                .min(),
+        });
+        let asked = Vec::from_iter(
+            hosts.states.keys().filter(|_| front.float.is_some()).map(|node| self.as_holder(*node).boxed()),
+        );
+        Front { can_hold: answers(asked).await.into_iter().collect(), ..front }
+    }
+}
