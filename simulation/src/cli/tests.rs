@@ -150,7 +150,7 @@ fn failed_run_writes_a_capsule_and_prints_how_to_repeat_it() {
     run("3").is(3, &["the simulator failed", "the simulator panicked: out of luck", "reproduce with"]);
     run("5").is(3, &["the fleet did not form"]);
     std::fs::remove_file(&capsule).unwrap();
-    run("4").is(4, &["undecided\n", "(2,000 events, 1 UNDECIDED)"]);
+    run("4").is(4, &["undecided\n", "undecided  acknowledged writes survive"]);
     assert!(!Path::new(&capsule).exists(), "only failures have a capsule");
 }
 

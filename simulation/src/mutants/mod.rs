@@ -214,6 +214,7 @@ mod tests {
             "raft/src",
             "node/model/src",
             "node/api/src",
+            "node/forecast/src",
             "node/src",
         ]
         .map(|dir| root.join(dir))

@@ -12,6 +12,7 @@ pub(super) const EQUIVALENTS: &[(&str, &[&str])] = &[
     ("containers", &["ps"]),
     ("info", &["status"]),
     ("members", &["node ls"]),
+    ("drain", &["node drain"]),
     ("swarm", &["init", "join"]),
     ("compose", &["up"]),
     ("stack", &["up"]),
