@@ -35,7 +35,8 @@ pub(crate) struct Outcome<'a> {
 impl<'a> Outcome<'a> {
     pub(crate) fn of(situation: &'a Situation<'a>, application: &'a Application) -> Self {
         let mut course = Course::new(situation, application);
-        // With a schedule, the event may come right after a point. `may_be_too_old` has the other end.
+        // With a schedule, the event may come right after a point. `may_be_too_old` has the other
+        // end.
         let newest = application
             .copy
             .session()

@@ -20,7 +20,8 @@ const POINT_SLACK_MS: u64 = 2_000;
 const SPEEDS: [u64; 2] = [(200 << 20) / 1_000, (50 << 20) / 1_000];
 
 impl Application {
-    /// Log time stands still while a group has no leader, and wall clocks differ. The larger counts.
+    /// Log time stands still while a group has no leader, and wall clocks differ. The larger
+    /// counts.
     pub(crate) fn age_ms(&self, taken: LogTime, unix_ms: u64) -> u64 {
         self.copy.at.time.0.saturating_sub(taken.0).max(self.copy.unix_ms.saturating_sub(unix_ms))
     }

@@ -1,5 +1,5 @@
-//! A copy of one application, on hosts that do at once what its log says. Forecasts and the tests of
-//! projects run the real plan and the real state machine on it.
+//! A copy of one application, on hosts that do at once what its log says. Forecasts and the tests
+//! of projects run the real plan and the real state machine on it.
 
 use std::collections::BTreeMap;
 

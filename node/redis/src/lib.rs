@@ -1,7 +1,7 @@
 //! Redis's commands: their grammar, their replies, and what they do to a whole namespace.
 //!
-//! A [`Draft`] runs [`Call`]s on a copy of a keyspace, and collects the effects for the log. Scripts
-//! run behind [`lua::Interpreter`].
+//! A [`Draft`] runs [`Call`]s on a copy of a keyspace, and collects the effects for the log.
+//! Scripts run behind [`lua::Interpreter`].
 //!
 //! Must never: know about nodes, groups or connections.
 

@@ -1,5 +1,5 @@
-//! What a connection collects between WATCH or MULTI and EXEC. Nothing of it leaves this node before
-//! EXEC, so a client that vanishes leaves nothing behind.
+//! What a connection collects between WATCH or MULTI and EXEC. Nothing of it leaves this node
+//! before EXEC, so a client that vanishes leaves nothing behind.
 
 use std::collections::BTreeMap;
 

@@ -30,7 +30,8 @@ const ASK_PAUSE: Duration = Duration::from_millis(100);
 const DRIFT_MAX: Duration = Duration::from_millis(1);
 
 impl Runner {
-    /// WAIT and WAITAOF. Each reply has waited for a majority of disks, and every host shows the write.
+    /// WAIT and WAITAOF. Each reply has waited for a majority of disks, and every host shows the
+    /// write.
     pub(super) fn wait_in_whole(&self, record: &WholeRecord, arguments: &[Bytes]) -> Result<Reply, Reply> {
         arguments.iter().try_for_each(|it| integer(it).map(drop))?;
         let group = self.router.groups().map_err(|error| failure(&error))?.group_of(record.partition);

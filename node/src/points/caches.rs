@@ -1,4 +1,5 @@
-//! The caches of a project in its points. Each is a file of the hidden volume. Since release 0.22.0.
+//! The caches of a project in its points. Each is a file of the hidden volume. Since release
+//! 0.22.0.
 //!
 //! A cache is in another Raft group than its project's session, so it follows a switch, in a step
 //! that can be repeated. Moves and failovers leave it alone: it is newer than any point.

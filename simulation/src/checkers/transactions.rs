@@ -1,5 +1,6 @@
 //! Checks that transactions and scripts are strictly serializable: all calls agree on one chain of
-//! writes, each is in it at most once and as a whole, and no call misses what had ended before it began.
+//! writes, each is in it at most once and as a whole, and no call misses what had ended before it
+//! began.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Clients of a whole namespace. Each write appends its serial to a chain, in three keys at once: it
-//! counts in `count`, replaces `last`, and joins the set `all`. So each reply tells a place in one order.
+//! Clients of a whole namespace. Each write appends its serial to a chain, in three keys at once:
+//! it counts in `count`, replaces `last`, and joins the set `all`. So each reply tells a place in
+//! one order.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -56,7 +56,8 @@ pub(super) struct NameArgs {
 pub(super) struct CreateArgs {
     #[command(flatten)]
     name: NameArgs,
-    /// Keep all keys in one Raft group, for transactions, scripts, hashes and sets; reads are strong
+    /// Keep all keys in one Raft group, for transactions, scripts, hashes and sets; reads are
+    /// strong
     #[arg(long)]
     whole: bool,
     /// What a read sees; fixed from now on

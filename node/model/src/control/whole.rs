@@ -23,8 +23,8 @@ pub struct WholeSettings {
     pub write_timeout_ms: u64,
 }
 
-/// Redis's `maxmemory-policy`, with whether it spares keys without an expiry. Where Redis may take any
-/// key, the least recently used one will do.
+/// Redis's `maxmemory-policy`, with whether it spares keys without an expiry. Where Redis may take
+/// any key, the least recently used one will do.
 const POLICIES: [(&str, Eviction, bool); 8] = [
     ("noeviction", Eviction::Never, false),
     ("allkeys-lru", Eviction::Lru, false),

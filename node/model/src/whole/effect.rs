@@ -1,4 +1,5 @@
-//! Changes of a keyspace. Entries of the log, snapshots and recovery points are all streams of them.
+//! Changes of a keyspace. Entries of the log, snapshots and recovery points are all streams of
+//! them.
 
 use bincode::config::{self, Configuration, Limit, LittleEndian, Varint};
 use bincode::error::DecodeError;

@@ -1,4 +1,5 @@
-//! Effects, writes and snapshots, as release 0.22.0 encodes them. The snapshot fixes the trie's hash.
+//! Effects, writes and snapshots, as release 0.22.0 encodes them. The snapshot fixes the trie's
+//! hash.
 
 use longshore_core::machine::LogTime;
 

@@ -1,11 +1,11 @@
 //! A map from names to values whose clones share all that neither has changed.
 //!
-//! It is a trie of the names' hashes, so a hash is the cursor of a scan. Each subtree knows its size
-//! and its earliest time, which gives random picks and expiry without an index.
+//! It is a trie of the names' hashes, so a hash is the cursor of a scan. Each subtree knows its
+//! size and its earliest time, which gives random picks and expiry without an index.
 //!
 //! Invariant: a subtree is a leaf if it has at most [`LEAF_MAX`] items. Leaves are sorted, except
-//! one at the root, which keeps the order of insertion as small hashes do in Redis. So inserting the
-//! items in their order rebuilds the same trie.
+//! one at the root, which keeps the order of insertion as small hashes do in Redis. So inserting
+//! the items in their order rebuilds the same trie.
 
 use std::sync::Arc;
 

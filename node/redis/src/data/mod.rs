@@ -1,5 +1,5 @@
-//! The commands of a whole namespace, by type. Each gets its name in lower case, and arguments whose
-//! number fits its arity. It checks them in the order in which Redis does.
+//! The commands of a whole namespace, by type. Each gets its name in lower case, and arguments
+//! whose number fits its arity. It checks them in the order in which Redis does.
 
 pub(crate) mod elements;
 pub(crate) mod hashes;

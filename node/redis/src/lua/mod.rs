@@ -1,7 +1,7 @@
 //! Lua 5.1, as Redis offers it to scripts.
 //!
-//! Lua is C code, and a node holds the fleet's keys. So a node runs each namespace's [`Sandbox`] in a
-//! [`Process`] that can do nothing but talk to it. The simulator runs the sandbox itself.
+//! Lua is C code, and a node holds the fleet's keys. So a node runs each namespace's [`Sandbox`] in
+//! a [`Process`] that can do nothing but talk to it. The simulator runs the sandbox itself.
 
 mod bits;
 mod json;

@@ -37,8 +37,8 @@ pub(super) struct Connection {
     parser: RequestParser,
     session: Session,
     out: BytesMut,
-    /// A command that selects the keys was refused. What the client has sent behind it was meant for
-    /// other keys.
+    /// A command that selects the keys was refused. What the client has sent behind it was meant
+    /// for other keys.
     is_astray: bool,
 }
 

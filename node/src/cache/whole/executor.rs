@@ -1,5 +1,5 @@
-//! On the leader: runs all orders that wait on one copy of the keys, and commits their effects as one
-//! write. The next orders wait meanwhile, so the cost of each falls as more arrive.
+//! On the leader: runs all orders that wait on one copy of the keys, and commits their effects as
+//! one write. The next orders wait meanwhile, so the cost of each falls as more arrive.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -326,7 +326,8 @@ impl Service {
     ) -> Result<(PolicyResult, BTreeSet<String>), ApiError> {
         let may_build = self.core.policy().is_ok_and(|policy| policy.sessions().may_build(name.as_str()));
         let (mut result, mut must_pin) = (PolicyResult::default(), BTreeSet::new());
-        // The image of a cache never runs. But the client's limits come with the decision on an image.
+        // The image of a cache never runs. But the client's limits come with the decision on an
+        // image.
         let has_only_caches = services.iter().all(|it| it.cache.is_some());
         for service in services.iter().filter(|it| it.cache.is_none() || has_only_caches) {
             for mut build in service.setup().builds().cloned().collect::<Vec<_>>() {

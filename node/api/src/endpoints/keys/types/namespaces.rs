@@ -66,8 +66,8 @@ pub struct NamespaceCreate {
     pub encrypt: bool,
     /// By default true.
     pub compress: Option<bool>,
-    /// All keys are in one Raft group, which gives them transactions, scripts, hashes and sets. Reads
-    /// are `strong`, and `max_bytes` is reserved: by default 128 MiB.
+    /// All keys are in one Raft group, which gives them transactions, scripts, hashes and sets.
+    /// Reads are `strong`, and `max_bytes` is reserved: by default 128 MiB.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
 }
