@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::try_join3;
+use futures_util::future::{join, try_join};
 use longshore_core::Runtime;
 use longshore_model::layers::{Blob, Compression, Layer, Sha256};
 use ring::digest::{Context, SHA256};
@@ -84,9 +84,11 @@ impl ReceivedLayer {
         };
         let mut chunk = first;
         loop {
+            // The write is never cancelled: it would hold the file's space after the error.
+            let storing = join(hasher.update(chunk.clone()), writer.write(chunk))
+                .map(|(hashed, written)| hashed.and_then(|hashed| written.map(|()| hashed)));
             // The error of a bad chunk comes before that of the next read.
-            let steps = try_join3(hasher.update(chunk.clone()), writer.write(chunk), rest.chunk().map(Ok));
-            let (hashed, (), next) = Box::pin(steps).await?;
+            let (hashed, next) = Box::pin(try_join(storing, rest.chunk().map(Ok))).await?;
             hasher = hashed;
             if !options.may_be_known {
                 writer.upload = Ok(writer.upload?);
