@@ -32,6 +32,8 @@ def check_cache_replaces_a_container_and_a_rollback_brings_that_back(hosts):
     up(hosts, "old", {"redis": marked | {"x-longshore": {"cache": {"start_empty": True}}}, "web": web}, volumes={"data": {}})
     says(ask(hosts, "old", "RPUSH jobs b"), "use a Redis container")
     eventually(lambda: "old/redis was sent RPUSH" in hosts.attempt_on(1, "health").stdout)
+    for line in ["deploy logs old redis", "deploy exec old redis redis-cli"]:
+        says(hosts.attempt_on(1, *line.split()).stderr, "redis is a cache", "cache ns inspect old.redis")
     hosts.type("rollback old")
     eventually(lambda: ask(hosts, "old", "LRANGE jobs 0 -1") == "a")
     eventually(lambda: "RPUSH" not in hosts.attempt_on(1, "health").stdout)

@@ -163,8 +163,9 @@ fn every_command_gets_one_reply() {
         (&large, "-ERR a command has at most"),
         ("\r\n", ""),
         ("INCR a\r\n", ":2"),
-        ("SELECT 1\r\n", "-ERR DB index"),
         ("MGET a none\r\n", "*2"),
+        ("SELECT 1\r\n", "-ERR DB index"),
+        ("GET a\r\n", "-ERR not run"),
         ("QUIT\r\n", "+OK"),
         ("PING\r\n", ""),
     ];

@@ -261,8 +261,8 @@ fn ports_that_other_hosts_can_reach_need_tls_and_a_token() {
     assert_eq!(words, ["-WRONGPASS", "-NOAUTH", "+OK", ":2", "+OK"]);
 
     first.cli("access user grant bob --role developer --namespace blog".split(' ')).run().ok();
-    let commands = "GET k1\r\nLONGSHORE NS blog\r\nLONGSHORE NS shop\r\nGET k1\r\nQUIT\r\n";
+    let commands = "GET k1\r\nLONGSHORE NS blog\r\nGET k1\r\nLONGSHORE NS shop\r\nGET k1\r\nQUIT\r\n";
     let seen = talk(first, format!("AUTH shop {token}\r\n{commands}").as_bytes());
     let words: Vec<&str> = seen.lines().filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(words, ["+OK", "-NOPERM", "+OK", "-NOPERM", "$-1", "+OK"]);
+    assert_eq!(words, ["+OK", "-NOPERM", "+OK", "$-1", "-NOPERM", "-ERR", "+OK"]);
 }

@@ -33,7 +33,7 @@ fn word(rng: &mut SmallRng, words: &str) -> Vec<u8> {
     }
 }
 
-/// Commands, each followed by an ECHO of its number.
+/// Commands, each followed by DISCARD, which ends a refused MULTI, and an ECHO of its number.
 fn pipeline(rng: &mut SmallRng) -> (Vec<u8>, usize) {
     let (mut bytes, count) = (Vec::new(), rng.random_range(1..60));
     for number in 0..count {
@@ -43,7 +43,7 @@ fn pipeline(rng: &mut SmallRng) -> (Vec<u8>, usize) {
             let word = word(rng, if at == 0 { COMMANDS } else { WORDS });
             bytes.extend(format!("${}\r\n", word.len()).bytes().chain(word).chain(*b"\r\n"));
         }
-        bytes.extend(format!("ECHO after-{number}\r\n").bytes());
+        bytes.extend(format!("DISCARD\r\nECHO after-{number}\r\n").bytes());
     }
     (bytes, count)
 }
@@ -67,6 +67,7 @@ fn check(peer: &Peer, seed: u64) -> usize {
     assert_eq!(next().ok(), Some(Value::Okay), "seed {seed}");
     for number in 0..count {
         let reply = next().unwrap_or_else(|error| panic!("seed {seed}, command {number}: {error}"));
+        assert!(next().is_ok(), "seed {seed}: DISCARD has no reply");
         let echo = Value::BulkString(format!("after-{number}").into_bytes());
         assert_eq!(next().ok(), Some(echo), "seed {seed}, after {reply:?}");
     }

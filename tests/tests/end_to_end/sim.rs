@@ -23,7 +23,8 @@ fn longshore_sim_runs_the_simulator() {
     let stderr = String::from_utf8_lossy(&missing.stderr).into_owned();
     assert_eq!(missing.status.code(), Some(1), "{stderr}");
     assert!(
-        stderr.contains("error: the simulator is not installed") && stderr.contains("hint: build it"),
+        stderr.contains("error: the simulator is not installed")
+            && stderr.contains("hint: install the package"),
         "{stderr}"
     );
 

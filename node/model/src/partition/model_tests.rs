@@ -150,7 +150,7 @@ impl Model {
     ) -> Result<KeyReply, KeyError> {
         let ttl = match command {
             KeyCommand::Set { lifetime: Lifetime::ForMs(ttl), .. } => Some(*ttl),
-            KeyCommand::Expire { ttl_ms, .. } | KeyCommand::Retime { ttl_ms, .. } => *ttl_ms,
+            KeyCommand::Expire { ttl_ms, .. } => *ttl_ms,
             _ => None,
         };
         if ttl == Some(0) {

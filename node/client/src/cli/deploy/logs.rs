@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::source::{SourceArgs, has_service, of_folder};
+use super::source::{SourceArgs, has_service, of_folder, refuse_a_cache};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
 use crate::cli::streams::{self, LogOptions};
@@ -74,6 +74,7 @@ pub(super) async fn of_project(
         let error = CliError::new(Exit::Failed, format!("{project} has no service {name:?}"));
         return Err(error.hint(format!("longshore ls {project}")));
     }
+    service.iter().try_for_each(|name| refuse_a_cache(&view, name))?;
     let hint =
         format!("`longshore logs {project} --previous` also has containers that are gone, or whose host is");
     let name = ["project".to_owned(), project].into_iter().chain(service).collect::<Vec<_>>().join(":");

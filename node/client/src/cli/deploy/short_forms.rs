@@ -5,7 +5,7 @@
 use longshore_api::types::*;
 
 use super::daily::Change;
-use super::source::{check_origin, has_service, of_folder, take_project};
+use super::source::{check_origin, has_service, of_folder, refuse_a_cache, take_project};
 use super::{find, show};
 use crate::cli::args::Format;
 use crate::cli::containers::{self, ContainersArgs, StopArgs};
@@ -115,10 +115,7 @@ pub(super) async fn exec_in_service(session: &mut Session<'_>, mut args: ExecArg
         .iter()
         .find(|it| it.name == name)
         .ok_or_else(|| failed(format!("{project} has no service {name:?}")))?;
-    if let Some(namespace) = &service.cache {
-        return Err(failed(format!("{name} is a cache, and has no container"))
-            .hint(format!("longshore cache ns inspect {namespace}")));
-    }
+    refuse_a_cache(&view, &name)?;
     let is_meant = |(number, it): &(u32, &ServiceContainerView)| {
         args.index.is_none_or(|index| index == *number) && args.on.as_ref().is_none_or(|on| *on == it.node)
     };

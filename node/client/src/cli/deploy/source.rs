@@ -101,6 +101,17 @@ pub(super) fn has_service(project: &ProjectView, name: &str) -> bool {
     project.services.iter().chain(&project.jobs).any(|service| service.name == name)
 }
 
+/// For a command that needs a container of the service.
+pub(super) fn refuse_a_cache(project: &ProjectView, name: &str) -> Result<(), CliError> {
+    match project.services.iter().find(|it| it.name == name).and_then(|it| it.cache.as_ref()) {
+        Some(namespace) => {
+            Err(CliError::new(Exit::Failed, format!("{name} is a cache, and has no container"))
+                .hint(format!("longshore cache ns inspect {namespace}")))
+        }
+        None => Ok(()),
+    }
+}
+
 /// The project of the working folder with that folder, if the fleet has one of its name.
 pub(super) async fn of_folder(session: &mut Session<'_>) -> Option<(ProjectView, PathBuf)> {
     let (name, folder) = SourceArgs::default().locate(session.terminal).ok()?;
