@@ -10,14 +10,14 @@ from typing import Any
 
 from checks import eventually, same
 from faults import cut_off, dropped
-from hosts import require
+from hosts import CheckError, require
 from image_hosts import ImageHosts, service
 
 # Longer than a failover, so that one which was not foretold shows.
 WATCHED_S = 15
-# It prints the time of the last write that it finds.
+# It prints the time of the last write that each start has found.
 LEDGER = (
-    "trap exit TERM; echo $$(tail -n 1 /data/ledger 2>/dev/null) 0; "
+    "trap exit TERM; tail -n 1 /data/ledger >>/data/found 2>/dev/null; echo 0 $$(cat /data/found); "
     "while read now _ </proc/uptime; do echo $$now >>/data/ledger; sleep 0.25; done"
 )
 
@@ -68,10 +68,12 @@ class Trial:
         elif self.kind == "dies":
             # The node goes first, so that the time is known.
             hosts.nodes[numbers[0]].kill()
-            with ThreadPoolExecutor() as pool:
-                pool.submit(hosts.power_off, numbers[0])
-                yield
-            hosts.power_on(numbers[0])
+            try:
+                with ThreadPoolExecutor() as pool:
+                    pool.submit(hosts.power_off, numbers[0])
+                    yield
+            finally:
+                hosts.power_on(numbers[0])
         else:
             yield
             for it in numbers:
@@ -105,14 +107,21 @@ class Trial:
             (project, "when_you_act" if seen.is_down else "by_itself" if seen.down_s else "never_stops"),
             (project, told["comeback"]),
         )
-        for name, number in seen.new.items():
+        for number in seen.new.values():
             require(f"p{number}" in told["hosts"] + told["other_hosts"], f"it is on p{number}: {told}")
             if told["loss_ms"] is not None:
-                lost_s = seen.last_write - self.found_by(name, number)
+                lost_s = seen.last_write - max(it for it in self.found_by(project, number) if it <= seen.last_write)
                 require(lost_s * 1000 <= told["loss_max_ms"], f"it has lost {lost_s:.1f} s: {told}")
 
-    def found_by(self, container: str, number: int) -> float:
-        return float(eventually(lambda: self.hosts.docker(number, "logs", container).split())[0])
+    def found_by(self, project: str, number: int) -> list[float]:
+        def printed() -> list[str]:
+            # A deploy that came after the point is repeated, and replaces the container.
+            with contextlib.suppress(CheckError):
+                own = [it for it, of in containers(self.hosts, number).items() if of == project]
+                return self.hosts.docker(number, "logs", *own).split()
+            return []
+
+        return list(map(float, eventually(printed)))
 
     def run(self) -> dict[str, tuple[float, float, float]]:
         """For each project that has returned: the least time, the real one, and the most."""

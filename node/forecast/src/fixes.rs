@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use longshore_api::config::units::format_duration;
 use longshore_api::types::{Comeback, FindingKind, ForecastFinding, WhatIfEvent};
+use longshore_core::NodeId;
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::*;
 
@@ -73,6 +74,17 @@ fn warmed(course: &Course<'_>) -> Option<Rehearsal> {
         Some(WarmStandby { node, volumes: Default::default(), at: Some(at), applying: None });
     let warm = Rehearsal::new(session, copy.project().cloned(), copy.runs().cloned().collect(), copy.at.time);
     Some(Rehearsal { unix_ms: copy.unix_ms, at: copy.at, ..warm })
+}
+
+/// Whether `node rm` would need `--force` after the event, which gives up this application's data.
+fn has_data_only_on(situation: &Situation<'_>, application: &Application, node: NodeId) -> bool {
+    let copy = &application.copy;
+    let has_volumes = copy.stateful().iter().any(|run| run.wanted().any(|(_, it)| it.node == node));
+    let is_last_holder = |point: &Point| {
+        point.complete().any(|it| it == node) && !point.complete().any(|it| situation.is_left(it))
+    };
+    copy.session().is_some_and(|it| it.points.iter().any(is_last_holder))
+        || has_volumes && Outcome::of(situation, application).view.comeback != Comeback::ByItself
 }
 
 impl Outcome<'_> {
@@ -146,7 +158,8 @@ impl Outcome<'_> {
             (application.copy.project().filter(|it| it.is_exclusive())?.home?, (*situation).clone());
         removed.hosts.states.remove(&node);
         removed.hosts.away_ms.remove(&node)?;
-        returns(Outcome::of(&removed, application))
+        let is_refused = situation.fleet.applications.iter().any(|it| has_data_only_on(situation, it, node));
+        (!is_refused && returns(Outcome::of(&removed, application)))
             .then(|| format!("longshore node rm {}", situation.hosts.name(node)))
     }
 }

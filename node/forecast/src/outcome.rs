@@ -219,6 +219,12 @@ impl<'a> Outcome<'a> {
             notes.extend((!all.is_empty()).then(|| format!("{name}{}.", text.replace("{}", &listed(&all)))))
         };
         note(self.untimed.iter().cloned().collect(), " must {} first, which is not timed");
+        let restored = self.surviving_point().filter(|_| self.view.loss_ms.is_some());
+        let later = copy.project().filter(|it| restored.is_some_and(|point| point.taken < it.began));
+        note(
+            Vec::from_iter(later.map(|it| it.revision.to_string())),
+            " may stop once more after its failover, to repeat deploy {}, which is newer than its recovery point",
+        );
         let is_only_offsite = self.view.loss_ms.is_some() && self.surviving_point().is_none();
         let target = copy
             .session()

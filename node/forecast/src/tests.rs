@@ -3,6 +3,7 @@
 use longshore_api::types::*;
 use longshore_api::what_if::page;
 use longshore_core::{GroupId, NodeId};
+use longshore_model::projects::{Patience, ProjectChange};
 
 use super::sample::{application, deployment};
 use super::*;
@@ -61,6 +62,39 @@ fn fix_is_printed_only_for_what_it_removes() {
     let folder = dies(&with(3, &["db", "files"], None, |_| {}), &[3]);
     assert_eq!(folder.projects[0].loses_all, ["folder /srv", "volume data"]);
     assert!(fixes(&folder).iter().all(|(_, lacks)| lacks.contains("backup: true")), "{folder:?}");
+}
+
+#[test]
+fn deploy_after_the_point_is_said_to_be_repeated() {
+    let notes = |fleet| dies(&fleet, &[3]).notes.concat();
+    assert!(!notes(with(3, &["db"], MAX_LOSS, |_| {})).contains("once more"));
+    let deployed = with(3, &["db"], MAX_LOSS, |it| {
+        it.copy.at.time.0 += 1;
+        it.copy.change(ProjectChange::Deploy(Box::new(deployment("shop", &["db", "web"], 3)))).unwrap();
+    });
+    assert!(notes(deployed).contains("shop may stop once more after its failover, to repeat deploy 2"));
+}
+
+#[test]
+fn clock_that_is_ahead_raises_the_bound_and_keeps_the_schedule() {
+    let [right, ahead] = [0, 1_000_000].map(|ms| {
+        dies(&with(3, &["db"], MAX_LOSS, |it| it.copy.unix_ms += ms), &[3]).projects[0].loss_max_ms.unwrap()
+    });
+    assert_eq!(ahead, right + 1_000_000);
+}
+
+#[test]
+fn removal_of_a_host_is_not_advised_while_it_has_the_only_data_of_another_project() {
+    for (max_loss_ms, advice) in [(None, None), (MAX_LOSS, Some("longshore node rm h3"))] {
+        let mut fleet = sample::fleet(3);
+        let mut single = deployment("mail", &["worker"], 3);
+        single.patience = Some(Patience::Endless).into();
+        let shop = application(&fleet, deployment("shop", &["db"], 3), max_loss_ms);
+        fleet.set_applications(vec![application(&fleet, single, None), shop]);
+        let findings = dies(&fleet, &[3]).findings;
+        let finding = findings.iter().find(|it| it.project.as_deref() == Some("mail")).unwrap();
+        assert_eq!(finding.afterwards.as_deref(), advice);
+    }
 }
 
 #[test]

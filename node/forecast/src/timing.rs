@@ -38,7 +38,10 @@ impl Application {
         let session = self.copy.session()?;
         let (most, newest) = (session.policy?.every_ms + self.point_delay_ms(), session.newest()?);
         let is_failing = session.last_attempt.as_ref().is_some_and(|it| it.error.is_some());
-        (self.age_ms(newest.taken, newest.unix_ms) <= most && !is_failing).then_some(most)
+        // The scheduler goes by log time. Whatever the wall clocks add to that raises the bound.
+        let logged_ms = self.copy.at.time.0.saturating_sub(newest.taken.0);
+        let added_ms = self.age_ms(newest.taken, newest.unix_ms) - logged_ms;
+        (logged_ms <= most && !is_failing).then_some(most + added_ms)
     }
 }
 

@@ -17,6 +17,9 @@ pub struct Question {
     pub after_ms: u64,
     /// The operator first types the fixes that the answer prints.
     pub fixes: bool,
+    /// If a project has points, its host and their holders take the place of `hosts`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hits_holders: bool,
 }
 
 impl Question {
@@ -62,5 +65,7 @@ pub(super) fn draw(plan: &mut Plan) {
         hosts,
         after_ms: 3_000 + dice.within(0..=POINT_INTERVAL_MS),
         fixes: dice.percent(30),
+        // Fewer hosts would lose their majority too.
+        hits_holders: event == WhatIfEvent::Dies && count > 5 && dice.percent(60),
     });
 }

@@ -236,5 +236,12 @@ mod tests {
             story.fates(9_000),
             [Fate { name: "shop".into(), outages: 1, down_ms: 1_000, lost_writes: 2, hosts: [2].into() }]
         );
+
+        story.see(&Observation { at_ns: 9_000_000_000, seen: started(2, 3) });
+        let plan = crate::plan::scenario::Scenario::find("host-dies").unwrap().plan(1);
+        let lanes = timeline(&story, &plan, Some(9_000), 9_000).lanes;
+        let rows = &lanes.iter().find(|it| it.name == "h2").unwrap().rows[1..];
+        let spans = Vec::from_iter(rows.iter().map(|it| (it.bars[0].from, it.bars[0].to)));
+        assert_eq!(spans, [(4_000, 8_000), (8_000, 12_000)], "a second writer has a row and a width");
     }
 }

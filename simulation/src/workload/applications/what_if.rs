@@ -9,6 +9,7 @@ use longshore_api::types::*;
 use super::request::Version;
 use super::{Operator, POLL, shell, watch};
 use crate::observation::applications::*;
+use crate::plan::applications::Protection;
 use crate::plan::what_if::Question;
 use crate::plan::{HostId, ScheduledFault};
 use crate::runtime::sleep_global;
@@ -23,6 +24,8 @@ impl Operator<'_> {
     pub(super) async fn try_forecast(&self, question: &Question) -> Result<(), String> {
         sleep_global(Duration::from_millis(question.after_ms)).await;
         let (_, client) = self.any_node().ok_or("no node works")?;
+        let holders = if question.hits_holders { self.home_and_holders(&client).await } else { None };
+        let question = &Question { hosts: holders.unwrap_or_else(|| question.hosts.clone()), ..*question };
         let next = Version { number: 1, has_second_volume: question.fixes, ..Version::default() };
         let mut forecast = self.foresee(&client, question, next).await?;
         // The free memory of a simulated host is drawn anew every few seconds.
@@ -66,6 +69,14 @@ impl Operator<'_> {
         self.tell(AppEvent::Unreadable(self.unreadable_groups(&client).await));
         self.act_afterwards(&client, &forecast).await;
         Ok(())
+    }
+
+    /// Of the first project that has a point.
+    async fn home_and_holders(&self, client: &Client) -> Option<Vec<HostId>> {
+        let shape = self.load.projects.iter().find(|it| it.protection != Protection::None)?;
+        let view = client.inspect_session(&shape.name).await.ok()?;
+        let holders = view.newest?.holders.into_iter().map(|it| it.node);
+        BTreeSet::from_iter(holders.chain(view.home)).iter().map(|it| self.world.host_named(it)).collect()
     }
 
     async fn foresee(&self, client: &Client, question: &Question, next: Version) -> Result<Forecast, String> {
