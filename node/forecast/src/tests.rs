@@ -3,7 +3,7 @@
 use longshore_api::types::*;
 use longshore_api::what_if::page;
 use longshore_core::{GroupId, NodeId};
-use longshore_model::projects::{Patience, ProjectChange};
+use longshore_model::projects::{Deployment, Patience, ProjectChange};
 
 use super::sample::{application, deployment};
 use super::*;
@@ -70,7 +70,8 @@ fn deploy_after_the_point_is_said_to_be_repeated() {
     assert!(!notes(with(3, &["db"], MAX_LOSS, |_| {})).contains("once more"));
     let deployed = with(3, &["db"], MAX_LOSS, |it| {
         it.copy.at.time.0 += 1;
-        it.copy.change(ProjectChange::Deploy(Box::new(deployment("shop", &["db", "web"], 3)))).unwrap();
+        let next = Deployment { after: 1, ..deployment("shop", &["db", "web"], 3) };
+        it.copy.change(ProjectChange::Deploy(Box::new(next))).unwrap();
     });
     assert!(notes(deployed).contains("shop may stop once more after its failover, to repeat deploy 2"));
 }
