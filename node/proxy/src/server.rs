@@ -370,9 +370,13 @@ impl Server {
         self.flows.update(&list.routes.udp_ports);
         problems.extend(self.float.set(list.routes.ingress.float, verifies).await.err());
         if !self.is_saved {
-            let path = self.folder.clone();
-            // An older list would name containers that are gone.
-            let save = move || folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path));
+            // A proxy that stops waits for the token, so nothing is written after its end.
+            let (path, token) = (self.folder.clone(), shared.connections.token());
+            let save = move || {
+                let _token = token;
+                // An older list would name containers that are gone.
+                folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path))
+            };
             let saved = Runtime::blocking(save).await.flatten();
             self.is_saved = saved.is_ok();
             let folder = self.folder.display();

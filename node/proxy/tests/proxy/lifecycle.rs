@@ -81,6 +81,25 @@ async fn the_last_list_outlasts_a_restart_but_its_containers_no_reboot() {
 }
 
 #[tokio::test]
+async fn it_does_not_end_while_it_saves_its_list() {
+    let (mut near, _far) = Host::pair(&echo('a').await).await;
+    // The write stalls, since the list is larger than a pipe.
+    let path = near.folder.path().join("proxy.json.new");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+    near.web().aliases = (0..2_000).map(|it| format!("{it:060}")).collect();
+    let mut pipe = tokio::select! {
+        biased;
+        opened = Runtime::blocking(move || fs::File::open(path)) => opened.unwrap().unwrap(),
+        _ = near.apply() => panic!("it has not saved the list"),
+    };
+    near.process.stop.cancel();
+    let has_ended = Runtime::timeout(std::time::Duration::from_secs(1), &mut near.process.task).await.is_ok();
+    std::io::copy(&mut pipe, &mut std::io::sink()).unwrap();
+    assert!(!has_ended);
+    near.process.ended().await;
+}
+
+#[tokio::test]
 async fn after_shut_down_it_ends_with_its_last_connection() {
     let (near, mut far) = Host::pair(&echo('a').await).await;
     let mut streams = [established(near.connect().await).await, established(far.connect().await).await];
