@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use longshore_core::detector::PeerState;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::image::ImageReference;
-use longshore_model::layers::{ImageChange, ImageKey, ImageOrigin, ImageSource, Platform, Variant};
+use longshore_model::layers::{Content, ImageChange, ImageKey, ImageOrigin, ImageSource, Platform, Variant};
 
 use super::claims::{Activity, Claim};
 use super::transfer::Readers;
@@ -187,11 +188,11 @@ impl Search<'_> {
         loop {
             let turn = layers.turns.take(self.id.0.to_string()).await;
             let variant = layers.variant(&self.id);
-            if let Some(local) = self.find(&variant).await? {
-                return Ok(local);
-            }
             // No registry knows the digest of a push.
             make = make.filter(|_| layers.images(|all| all.get(&self.id.0).is_none_or(|it| !it.is_pushed())));
+            if let Some(local) = self.find(&variant, make.is_some()).await? {
+                return Ok(local);
+            }
             if let Some(node) = self.awaited(&variant, make.is_some()) {
                 drop(turn);
                 match layers.await_claim(&self.id, node, self.on_progress).await {
@@ -227,7 +228,7 @@ impl Search<'_> {
     }
 
     /// In the engine, or in the fleet.
-    async fn find(&mut self, variant: &Variant) -> Result<Option<LocalImage>, EngineError> {
+    async fn find(&mut self, variant: &Variant, can_make: bool) -> Result<Option<LocalImage>, EngineError> {
         let fetched = std::mem::take(&mut self.fetched);
         let Self { layers, wanted, id, .. } = &*self;
         if let Some((name, local)) = layers.present(wanted).await?.filter(|_| !wanted.replaces) {
@@ -240,6 +241,9 @@ impl Search<'_> {
         let Some(content) = variant.content.as_ref().filter(|_| self.unusable.is_none()) else {
             return Ok(None);
         };
+        if can_make && self.pulls_first(content) {
+            return Ok(None);
+        }
         layers.note_brought(wanted).await?;
         match Box::pin(layers.load(&wanted.image, content, fetched, self.on_progress)).await {
             Ok(local) => layers.set_tags(wanted, &wanted.image, true).await.map(|()| Some(local)),
@@ -251,6 +255,14 @@ impl Search<'_> {
                 Ok(None)
             }
         }
+    }
+
+    /// A failover does not wait for holders that have probably died with its host. If the pull
+    /// fails, they are asked after all.
+    fn pulls_first(&self, content: &Content) -> bool {
+        let core = &self.layers.parts.core;
+        let is_heard = |node| node == core.me || core.peer_state(node) == PeerState::Alive;
+        !self.waits && self.wanted.origin == ImageOrigin::Pulled && !content.copies().any(is_heard)
     }
 
     /// The node whose claim this one waits for.
