@@ -79,10 +79,8 @@ fn warmed(course: &Course<'_>) -> Option<Rehearsal> {
 /// Whether `node rm` would need `--force` after the event, which gives up this application's data.
 fn has_data_only_on(situation: &Situation<'_>, application: &Application, node: NodeId) -> bool {
     let copy = &application.copy;
-    let has_volumes = copy.stateful().iter().any(|run| run.wanted().any(|(_, it)| it.node == node));
-    let is_last_holder = |point: &Point| {
-        point.complete().any(|it| it == node) && !point.complete().any(|it| situation.is_left(it))
-    };
+    let has_volumes = copy.stateful().iter().any(|run| run.tied_to(node).next().is_some());
+    let is_last_holder = |point: &Point| point.is_only_on(node, |it| situation.is_left(it));
     copy.session().is_some_and(|it| it.points.iter().any(is_last_holder))
         || has_volumes && Outcome::of(situation, application).view.comeback != Comeback::ByItself
 }

@@ -72,12 +72,11 @@ impl Points {
                 |record: &NodeRecord| record.standing == MemberStatus::Active && !record.is_draining();
             let is_available =
                 self.core.group.with_state(|state| state.membership.get(node).is_some_and(is_available));
-            node != leaver && is_available && self.responds(node)
+            is_available && self.responds(node)
         };
         let sessions = self.router.all_sessions(Some(leaver)).await?;
         let held = sessions.iter().flat_map(|info| &info.session.points);
-        let held = held.filter(|point| !point.is_damaged && point.complete().any(|node| node == leaver));
-        Ok(held.filter(|point| !point.complete().any(stays)).map(|point| point.id).collect())
+        Ok(held.filter(|point| point.is_only_on(leaver, stays)).map(|point| point.id).collect())
     }
 }
 

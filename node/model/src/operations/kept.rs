@@ -109,6 +109,16 @@ pub struct Kept {
 }
 
 impl Kept {
+    /// The copies that could never run again without their volumes on `node`.
+    pub fn tied_to(&self, node: NodeId) -> impl Iterator<Item = (usize, &KeptCopy)> {
+        let has_volumes = !self.volumes().is_empty();
+        self.wanted().filter(move |(_, copy)| {
+            has_volumes
+                && copy.node == node
+                && !matches!(copy.state, CopyState::Completed | CopyState::Exited { .. })
+        })
+    }
+
     /// The copies that are not released, with their numbers from 0.
     pub fn wanted(&self) -> impl Iterator<Item = (usize, &KeptCopy)> {
         self.copies.iter().enumerate().filter(|(_, copy)| copy.state != CopyState::Released)

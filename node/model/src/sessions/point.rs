@@ -154,6 +154,12 @@ impl Point {
     }
 
     /// Applies any change but the removal.
+    /// Whether it is lost with `leaver`, since no node that stays has it.
+    pub fn is_only_on(&self, leaver: NodeId, stays: impl Fn(NodeId) -> bool) -> bool {
+        let has_others = self.complete().any(|node| node != leaver && stays(node));
+        !self.is_damaged && !has_others && self.complete().any(|node| node == leaver)
+    }
+
     pub(super) fn change(&mut self, change: PointChange, now: LogTime) {
         let of = |holders: &[Holder], node| holders.iter().position(|holder| holder.node == node);
         match change {

@@ -189,14 +189,8 @@ fn staying_on(kept: &Kept, operations: &[Operation], node: NodeId) -> impl Itera
         operation.zip(sub).is_some_and(|(operation, sub)| !operation.stays(sub))
     };
     let volumes: Vec<String> = kept.volumes().into_iter().map(str::to_owned).collect();
-    let copies = kept.copies.iter().enumerate().filter(|(_, copy)| {
-        let goes = match copy.state {
-            CopyState::Starting => may_go(copy.part),
-            CopyState::Completed | CopyState::Exited { .. } | CopyState::Released => true,
-            CopyState::Up { .. } | CopyState::Down { .. } => false,
-        };
-        copy.node == node && !volumes.is_empty() && !goes
-    });
+    let copies =
+        kept.tied_to(node).filter(|(_, copy)| copy.state != CopyState::Starting || !may_go(copy.part));
     let name = |(index, _)| kept.spec.container_name(kept.run, index as u32);
     let staying = copies.map(name).map(|container| StayingCopy { container, volumes: volumes.clone() });
     staying.collect::<Vec<_>>().into_iter()
