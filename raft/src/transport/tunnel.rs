@@ -11,6 +11,7 @@ mod diversions;
 mod probes;
 mod socket;
 mod stream;
+mod train;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};

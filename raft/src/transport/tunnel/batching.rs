@@ -5,24 +5,25 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use longshore_core::Runtime;
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 
+use super::socket::SharedSocket;
+
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 #[derive(Debug, Default)]
 pub(super) struct BatchingRuntime {
-    batches: AtomicBool,
+    socket: OnceLock<Arc<SharedSocket>>,
 }
 
 impl BatchingRuntime {
     /// Call it once the endpoint exists. Its own task must not wait, or the socket would overflow.
-    pub(super) fn start_batching(&self) {
-        self.batches.store(true, SeqCst);
+    pub(super) fn start_batching(&self, socket: &Arc<SharedSocket>) {
+        self.socket.get_or_init(|| Arc::clone(socket));
     }
 }
 
@@ -43,8 +44,10 @@ impl quinn::Runtime for BatchingRuntime {
         TokioRuntime.new_timer(at)
     }
 
-    fn spawn(&self, task: Task) {
-        TokioRuntime.spawn(if self.batches.load(SeqCst) { Box::pin(run_last(task)) } else { task });
+    fn spawn(&self, mut task: Task) {
+        let Some(socket) = self.socket.get().cloned() else { return TokioRuntime.spawn(task) };
+        let driven = std::future::poll_fn(move |context| socket.drive(|| task.as_mut().poll(context)));
+        TokioRuntime.spawn(Box::pin(run_last(Box::pin(driven))));
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {

@@ -47,7 +47,7 @@ pub(super) fn endpoint(
     let (server, runtime) = (server(identity, crypto)?, Arc::new(BatchingRuntime::default()));
     let mut endpoint =
         quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket.clone(), runtime.clone())?;
-    runtime.start_batching();
+    runtime.start_batching(socket);
     endpoint.set_default_client_config(client);
     Ok(endpoint)
 }
