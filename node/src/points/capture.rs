@@ -354,7 +354,7 @@ impl<'a> Capture<'a> {
             return Err(error);
         }
         let moment = Moment::of(attempt.info.clone(), Instant::now());
-        let draft = Box::new(self.finish(&moment, PointReason::Manual, Scope::Kept).await?);
+        let draft = Box::new(Box::pin(self.finish(&moment, PointReason::Manual, Scope::Kept)).await?);
         Ok(Report::GaveUp { error: error.at(&attempt.points.name(attempt.points.core.me)).text, draft })
     }
 

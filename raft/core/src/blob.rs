@@ -49,6 +49,10 @@ impl<C> Decode<C> for Blob {
         let len = usize::try_from(len).map_err(|_| DecodeError::OutsideUsizeRange(len))?;
         // Checks the length against the decoder's limit before any memory is allocated for it.
         decoder.claim_bytes_read(len)?;
+        if let Some(bytes) = decoder.reader().peek_read(len).map(Bytes::copy_from_slice) {
+            decoder.reader().consume(len);
+            return Ok(Self(bytes));
+        }
         let mut bytes = vec![0; len];
         decoder.reader().read(&mut bytes)?;
         Ok(Self(bytes.into()))

@@ -19,6 +19,8 @@ pub(super) const REASON_MAX_BYTES: usize = 1 << 10;
 /// Most bytes allocated at first for a body that spans several chunks, whatever its announced
 /// length.
 const BODY_CHUNK_BYTES: usize = 64 << 10;
+/// Then it grows by this factor. Doubling would copy a large body twice more.
+const BODY_GROWTH: usize = 16;
 
 /// Bodies up to this size are copied behind their headers, which is cheaper than a separate chunk.
 const COPY_MAX_BYTES: usize = 1 << 10;
@@ -97,6 +99,9 @@ impl Decoder {
             }
         };
         let take = input.len().min(header.len - body.len());
+        if body.len() + take > body.capacity() {
+            body.reserve(header.len.min(BODY_GROWTH * (body.len() + take)) - body.len());
+        }
         body.extend_from_slice(&input[..take]);
         input.advance(take);
         if body.len() < header.len {

@@ -17,6 +17,8 @@ use crate::chunk::Chunk;
 const ID_CONTEXT: &str = "longshore 2026-12-25 ids of chunks";
 const KEY_CONTEXT: &str = "longshore 2026-12-25 keys of chunks";
 const ZSTD_LEVEL: i32 = 3;
+/// For bytes that look random. It only finds long repetitions, and costs next to nothing.
+const ZSTD_LEVEL_OF_NOISE: i32 = -5;
 const PLAIN: u8 = 0;
 const ZSTD: u8 = 1;
 
@@ -58,19 +60,40 @@ impl PointKeys {
     }
 }
 
+/// As photos and archives do. Only the bytes may decide: a chunk with two stored forms would use
+/// its key and nonce twice.
+fn looks_random(bytes: &[u8]) -> bool {
+    const SAMPLES: usize = 1_024;
+    // Random samples have 2,046 equal pairs, with a standard deviation of 45.
+    const EQUAL_PAIRS_MAX: u32 = 2_250;
+    let (mut counts, mut pairs) = ([0_u32; 256], 0);
+    if bytes.len() < SAMPLES {
+        return false;
+    }
+    for piece in bytes.chunks_exact(bytes.len() / (SAMPLES / 32)) {
+        for byte in &piece[..32] {
+            pairs += counts[usize::from(*byte)];
+            counts[usize::from(*byte)] += 1;
+        }
+    }
+    pairs <= EQUAL_PAIRS_MAX
+}
+
 /// Writes the stored form of chunks.
 pub(crate) struct Sealer {
     pub(crate) keys: PointKeys,
     /// A key encrypts one content only, but another zstd may compress that differently.
     nonce: [u8; NONCE_LEN],
     compressor: Compressor<'static>,
+    of_noise: Compressor<'static>,
     compressed: Vec<u8>,
 }
 
 impl Sealer {
     pub(crate) fn new(keys: PointKeys, nonce: [u8; NONCE_LEN]) -> Self {
-        let compressor = Compressor::new(ZSTD_LEVEL).expect("zstd has this level");
-        Self { keys, nonce, compressor, compressed: Vec::new() }
+        let [compressor, of_noise] =
+            [ZSTD_LEVEL, ZSTD_LEVEL_OF_NOISE].map(|it| Compressor::new(it).expect("zstd has this level"));
+        Self { keys, nonce, compressor, of_noise, compressed: Vec::new() }
     }
 
     /// One for another thread.
@@ -82,7 +105,8 @@ impl Sealer {
     pub(crate) fn seal(&mut self, id: &[u8; 32], bytes: &[u8], out: &mut Vec<u8>) {
         self.compressed.clear();
         self.compressed.reserve(zstd::zstd_safe::compress_bound(bytes.len()));
-        let size = self.compressor.compress_to_buffer(bytes, &mut self.compressed);
+        let compressor = if looks_random(bytes) { &mut self.of_noise } else { &mut self.compressor };
+        let size = compressor.compress_to_buffer(bytes, &mut self.compressed);
         let (flag, body) = match size {
             Ok(size) if size < bytes.len() => (ZSTD, &self.compressed[..]),
             _ => (PLAIN, bytes),
@@ -133,5 +157,22 @@ impl Opener {
             _ => return None,
         };
         (bytes.len() == len as usize).then_some(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_noise_is_compressed_in_haste_and_its_repetitions_are_found() {
+        let mut noise = vec![0; 32 << 10];
+        blake3::Hasher::new().finalize_xof().fill(&mut noise);
+        let (repeated, mut stored) = (noise[..4_099].repeat(8), Vec::new());
+        Sealer::new(PointKeys::new([0; 16], b""), [0; NONCE_LEN]).seal(&[0; 32], &repeated, &mut stored);
+        assert!(looks_random(&noise) && stored.len() < repeated.len() / 2, "{}", stored.len());
+        assert!(!looks_random(&Vec::from_iter(noise.iter().map(|it| it & 0x7f))));
+        noise[30 << 10..].fill(0);
+        assert!(!looks_random(&noise) && !looks_random(&[]));
     }
 }
