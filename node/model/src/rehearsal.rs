@@ -100,6 +100,7 @@ impl Rehearsal {
             let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
             all.entry(copy.node).or_insert_with(|| empty.clone()).containers.push(SeenContainer {
                 requests: Default::default(),
+                listening: Default::default(),
                 origin: Origin { sub: copy.part, token, kept: None },
                 id,
                 created_unix_s: 0.into(),

@@ -296,6 +296,8 @@ pub struct ContainerDetails {
     pub started_unix_ms: Option<u64>,
     /// The same, also after an exit. `None`: it has never started.
     pub last_start_unix_ms: Option<u64>,
+    /// Its first process. `None`: it does not run.
+    pub pid: Option<u32>,
     /// The containers whose network, processes or IPC it shares.
     pub joined: Vec<String>,
     pub health_check: Option<HealthCheck>,

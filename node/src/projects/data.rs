@@ -25,7 +25,10 @@ fn concerned(info: &ProjectInfo, steps: &[Step]) -> (BTreeSet<NodeId>, bool) {
         }
         _ if !project.phase.is_rolling() && !project.services.is_empty() => None,
         Step::Add { node, .. } => Some(*node),
-        Step::Release(copy) | Step::OneOff(OneOffStep::Shelve(copy)) | Step::Admit(copy) => node_of(copy),
+        Step::Release(copy)
+        | Step::OneOff(OneOffStep::Shelve(copy))
+        | Step::Admit(copy)
+        | Step::Open(copy) => node_of(copy),
         Step::Finish => project.home,
         _ => None,
     };

@@ -39,6 +39,7 @@ fn routes() -> GroupRoutes {
 fn seen() -> Seen {
     let container = |health| SeenContainer {
         requests: Default::default(),
+        listening: Default::default(),
         origin: Origin { sub: part(), token: 810, kept: None },
         id: "id".into(),
         created_unix_s: 0.into(),
@@ -144,5 +145,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
         "web-replies",
         (ServiceRoutes { web, ..with_site(Hold::Data) }, counted, front),
     )]);
+    let listens = SeenContainer { listening: vec![835].into(), ..seen().containers.remove(0) };
+    records.check_stored(vec![("listening", listens)]);
     records.finish();
 }

@@ -18,6 +18,7 @@ mod git;
 pub mod guard;
 mod host;
 mod host_paths;
+mod listening;
 mod lock;
 mod network;
 mod notify;

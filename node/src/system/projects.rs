@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 use super::folders::Folders;
 use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
-use super::project_secrets;
 use super::proxy::ProxyProcess;
+use super::{listening, project_secrets};
 use crate::docker::{BollardEngine, BoxFuture, Confinement, ContainerDetails, ContainerEngine, EngineError};
 use crate::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 
@@ -227,6 +227,13 @@ impl ProjectHost for LocalHost {
 
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>> {
         Box::pin(self.proxy.port_user(port))
+    }
+
+    fn listening_ports(&self, container: &str, details: &ContainerDetails) -> BoxFuture<'_, Vec<u16>> {
+        // In the network of the host or of another container, the listener may be another program.
+        let (id, pid) = (container.to_owned(), details.pid.filter(|_| !details.endpoints.is_empty()));
+        let read = move || listening::ports_of(&id, pid?);
+        Box::pin(async { Runtime::blocking(read).await.ok().flatten().unwrap_or_default() })
     }
 
     fn proxy_answers(&self, address: std::net::SocketAddr) -> BoxFuture<'_, bool> {

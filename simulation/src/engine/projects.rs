@@ -18,6 +18,10 @@ pub const AT_ONCE: &str = "at-once";
 /// A container with this label exits with 0 at once. The value names its version.
 pub const JOB_LABEL: &str = "job";
 
+/// A container with this label listens on port 80 after this time.
+pub const SERVER_LABEL: &str = "server";
+pub const LISTENS_AFTER_MS: u64 = 400;
+
 /// The value of a container's variable.
 pub fn variable<'a>(container: &'a NewContainer, name: &str) -> Option<&'a str> {
     container.spec.env.iter().find(|it| it.name == name).map(|it| it.value.as_str())
@@ -223,6 +227,12 @@ impl ProjectHost for SimulatedHost {
 
     fn port_user(&self, _: u16) -> BoxFuture<'_, Option<String>> {
         Box::pin(std::future::ready(None))
+    }
+
+    fn listening_ports(&self, container: &str, _: &ContainerDetails) -> BoxFuture<'_, Vec<u16>> {
+        let mut servers = self.0.iter().flat_map(|engine| engine.running_with(SERVER_LABEL));
+        let listens = servers.any(|(id, _, running_ms)| id == container && running_ms >= LISTENS_AFTER_MS);
+        Box::pin(std::future::ready(Vec::from_iter(listens.then_some(80))))
     }
 
     fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool> {

@@ -508,6 +508,7 @@ pub const MUTANTS: &[Mutant] = &[
         profiles: &[Profile::Validation],
     },
     projects::ADMIT_WITHOUT_A_GATE,
+    projects::OPEN_BEFORE_IT_LISTENS,
     projects::ROLL_BACK_IN_NAME_ONLY,
     projects::ROUTE_TO_ANY_CONTAINER,
     projects::MOVE_A_PROJECT_WITHOUT_ITS_DATA,

@@ -12,6 +12,13 @@ pub(super) const ADMIT_WITHOUT_A_GATE: Mutant = Mutant {
     profiles: &[Profile::Projects],
 };
 
+pub(super) const OPEN_BEFORE_IT_LISTENS: Mutant = Mutant {
+    name: "open-before-it-listens",
+    description: "a container on trial gets connections before it listens",
+    exposed_by: "An update.",
+    ..ADMIT_WITHOUT_A_GATE
+};
+
 pub(super) const ROLL_BACK_IN_NAME_ONLY: Mutant = Mutant {
     name: "roll-back-in-name-only",
     description: "a failed deploy counts as rolled back, and its containers stay",

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::HostEngine;
-use crate::engine::projects::{AT_ONCE, JOB_LABEL, variable};
+use crate::engine::projects::{AT_ONCE, JOB_LABEL, LISTENS_AFTER_MS, SERVER_LABEL, variable};
 use crate::observation::Seen;
 use crate::observation::projects::ProjectEvent;
 use crate::world::World;
@@ -26,6 +26,8 @@ const JOB_IMAGE: &str = "registry.example/job:1";
 /// A container with `CRASH=late` exits after this time, which is within its health gate.
 const LATE: &str = "late";
 const LATE_MS: u64 = 1_000;
+/// The same for one that listens meanwhile, and so gets connections.
+const SERVING: &str = "serving";
 const MONITOR_MS: u64 = 2_000;
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(500);
@@ -76,6 +78,9 @@ impl Version {
             target: 80,
             ..ServicePort::default()
         });
+        if self.crash != Some(LATE) {
+            web.container.labels.insert(SERVER_LABEL.to_owned(), "web".to_owned());
+        }
         (web.replicas, other.global) = (Some(self.replicas), is_site);
         if !is_site {
             other.container.volumes.push(mount);
@@ -124,7 +129,7 @@ impl Deployer {
                 job: web,
                 other: web / 4,
                 replicas: random.random_range(1..=3),
-                crash: *[None, None, None, Some(AT_ONCE), Some(LATE)]
+                crash: *[None, None, None, None, Some(AT_ONCE), Some(LATE), Some(SERVING)]
                     .choose(random)
                     .expect("there are choices"),
             };
@@ -226,7 +231,8 @@ impl Deployer {
             let (engines, mut writers) = (self.world.engines(), Vec::new());
             for engine in &engines {
                 for (id, container, running_ms) in engine.running_requests() {
-                    if variable(&container, "CRASH") == Some(LATE) && running_ms >= LATE_MS {
+                    if matches!(variable(&container, "CRASH"), Some(LATE | SERVING)) && running_ms >= LATE_MS
+                    {
                         engine.crash_container(&id);
                     }
                     match container.spec.named_volumes().first() {
@@ -262,10 +268,16 @@ fn request(engines: &[HostEngine], project: &str) -> Result<(), String> {
     let all = engines.iter().map(routes_of).collect::<Result<Vec<_>, _>>()?;
     for (engine, routes) in engines.iter().zip(&all) {
         let running = engine.running_requests();
-        let works =
-            |id: &String| running.iter().any(|(own, it, _)| own == id && variable(it, "CRASH").is_none());
+        let works = |id: &String| {
+            running
+                .iter()
+                .any(|(own, it, ms)| own == id && *ms >= LISTENS_AFTER_MS && variable(it, "CRASH").is_none())
+        };
         if !routes.backends.iter().all(|backend| works(&backend.id)) {
-            return Err(format!("h{} connects to a container that is gone or crashes", engine.host()));
+            return Err(format!(
+                "h{} connects to a container that is gone, starts or crashes",
+                engine.host()
+            ));
         }
     }
     // A proxy holds a connection while the routes of two hosts differ for a moment.

@@ -76,6 +76,44 @@ fn no_request_fails_during_an_update_a_rollback_and_a_restart_of_the_nodes() {
 }
 
 #[test]
+fn new_version_serves_once_it_listens_and_the_old_one_takes_over_if_it_exits() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let (_machine, hosts) = (machine::lock_shared(), Hosts::of(1, "listens"));
+    // Version 2 exits soon after its first request. After its trial, that would roll nothing back.
+    let file = hosts.write(
+        "site/compose.yaml",
+        "services:
+  web:
+    image: ${IMAGE}
+    ports: ['8080:80']
+    deploy: {update_config: {monitor: '${MONITOR}'}}
+    command: [sh, -c, 'sleep 1; mkdir /w; echo $VERSION >/w/index.html; httpd -fvv -h /w 2>/log$VERSION &
+      until [ -s /log2 ]; do sleep 0.1; done; sleep 1; exit 7']
+",
+    );
+    let deploy =
+        |version, monitor| hosts.deploy(0, &file).env("VERSION", version).env("MONITOR", monitor).run();
+    deploy("1", "2s").ok();
+    let (before, mut answers) = (hosts.processes(), vec![hosts.get(0, 8080, "/")]);
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| deploy("2", "10s"));
+        eventually("the update to end", WAIT, || {
+            let has_ended = update.is_finished();
+            answers.push(hosts.get(0, 8080, "/"));
+            has_ended
+        });
+        update.join().unwrap().fails(1, &["rolled back", "exited"], &[]);
+    });
+    let mut versions = Vec::from_iter(answers.iter().flatten());
+    assert!(answers.len() <= versions.len() + 1, "only the exit can break a request: {answers:?}");
+    versions.dedup();
+    assert_eq!(versions, ["1", "2", "1"]);
+    assert!(hosts.processes().is_superset(&before));
+}
+
+#[test]
 fn project_moves_when_its_host_dies_unless_its_data_is_there() {
     if !have(Tool::Docker) {
         return;

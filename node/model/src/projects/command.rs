@@ -115,6 +115,8 @@ pub enum Step {
     OneOff(OneOffStep),
     /// The canary of this service begins a step. Since release 0.19.0.
     Canary(String, super::Canary),
+    /// A container gets connections while its trial goes on. Since release 0.23.0.
+    Open(CopyId),
 }
 
 impl ProjectChange {
@@ -158,6 +160,7 @@ impl Step {
             | Self::Finish => FormatLevel::V0_14,
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
             Self::Canary(..) => FormatLevel::V0_19,
+            Self::Open(_) => FormatLevel::V0_23,
         }
     }
 }

@@ -163,6 +163,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("standby", Step::Standby(STANDBY)),
         ("finish", Step::Finish),
         ("step.canary", Step::Canary("web".into(), CANARY)),
+        ("step.open", Step::Open(COPY)),
         ("step.stop", Step::Stop("web".into())),
         ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
     ];
@@ -193,10 +194,11 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             "change.daily_steps",
             ProjectChange::Steps {
                 edits: 729,
-                steps: steps[10..].iter().map(|(_, step)| step.clone()).collect()
+                steps: steps[11..].iter().map(|(_, step)| step.clone()).collect()
             }
         ),
         ("change.canary_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[9].1.clone()] }),
+        ("change.open_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[10].1.clone()] }),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
         ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]

@@ -57,6 +57,7 @@ impl Project {
             }
             Step::Release(copy) => self.release(around, copy)?,
             Step::Admit(copy) => drop(self.trials.remove(&copy)),
+            Step::Open(copy) => self.trials.get_mut(&copy).into_iter().for_each(|it| it.is_hidden = false),
             Step::Expose { service, mut ports } => {
                 ports.truncate(EXPOSED_MAX);
                 self.exposed.extend(self.service(&service).is_some().then_some((service, ports)));

@@ -23,6 +23,8 @@ mod stores;
 mod web;
 
 const STEP_MS: u64 = 1_000;
+/// Every container listens on this port after two rounds.
+const LISTENED: u16 = 4_711;
 
 /// A container of the image `bad` exits at once; the image `missing` cannot be pulled.
 pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
@@ -168,6 +170,9 @@ impl Fleet {
         let mut all = self.answers(info, self.states.keys().copied());
         for seen in all.values_mut() {
             seen.prepared.clone_from(&prepared);
+            for it in seen.containers.iter_mut().filter(|it| it.running_ms >= Some(2 * STEP_MS)) {
+                it.listening.push(LISTENED);
+            }
             for it in
                 seen.containers.iter_mut().filter(|it| bad.iter().any(|copy| copy.part == it.origin.sub))
             {
@@ -231,6 +236,20 @@ fn update_replaces_one_container_after_the_other_and_all_serve_throughout() {
     assert_eq!(fleet.running(), ["web:2 h1", "web:2 h2", "web:2 h3"]);
     assert_eq!(fleet.most_at_once(), 4);
     assert!(fleet.history.iter().all(|(_, admitted)| *admitted == 3) && fleet.plan().is_idle);
+}
+
+#[test]
+fn container_that_listens_on_all_its_ports_serves_beside_the_old_one() {
+    let cases: [(&[u16], _, _); 4] =
+        [(&[LISTENED], 10_000, 8), (&[LISTENED], 11_000, 0), (&[80, LISTENED], 10_000, 0), (&[], 10_000, 0)];
+    for (ports, monitor_ms, rounds) in cases {
+        let (mut fleet, update) = (Fleet::new(1), Update { monitor_ms, ..Update::default() });
+        for image in ["web:1", "web:2"] {
+            let web = Service { exposed: ports.to_vec(), update, ..service("web", image, 1) };
+            assert_eq!(fleet.deploy(vec![web]), Phase::Deployed);
+        }
+        assert_eq!(fleet.history.iter().filter(|(_, admitted)| *admitted == 2).count(), rounds, "{ports:?}");
+    }
 }
 
 #[test]

@@ -116,6 +116,7 @@ impl Hosted {
             created_unix_s: created_unix_s.into(),
             restarts: restarts.into(),
             requests: requests.into(),
+            listening: Default::default(),
             awaits_name: self.awaited_name().is_some(),
             running_ms: details.running_ms.map(|ms| ms.saturating_sub(self.start_ms)),
             has_exited: details.has_exited,
@@ -253,13 +254,17 @@ impl Hosting {
 
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
         let hosted = self.look_at(project).await?;
-        let knows_0_18 = self.parts.core.formats.agreed() >= FormatLevel::V0_18;
-        Ok(hosted
-            .iter()
-            .map(|it| {
-                it.seen(self.exit_counts(&it.container.id), self.requests_of(&it.container.id), knows_0_18)
-            })
-            .collect())
+        let (level, mut all) = (self.parts.core.formats.agreed(), Vec::new());
+        for it in &hosted {
+            let id = &it.container.id;
+            let mut seen = it.seen(self.exit_counts(id), self.requests_of(id), level >= FormatLevel::V0_18);
+            let is_unchecked = it.is_healthy() && it.details.health == Health::Unchecked;
+            if is_unchecked && level >= FormatLevel::V0_23 && !self.is_admitted(project, it.origin.sub) {
+                *seen.listening = self.parts.host.listening_ports(id, &it.details).await;
+            }
+            all.push(seen);
+        }
+        Ok(all)
     }
 
     /// Whether the engine has run ever since the container's last start. Then neither a reboot nor

@@ -65,6 +65,13 @@ fn must_wait_for_engine(it: &Hosted) -> bool {
     it.awaited_name().is_some() && it.container.labels.keys().any(|key| key.starts_with("traefik."))
 }
 
+/// Clients of a single container must not see two versions in turns. Replicas have numbers.
+fn replaces_the_only(new: &Hosted, old: &Hosted) -> bool {
+    let name = &old.container.name;
+    let has_number = name.rsplit_once('.').is_some_and(|(_, end)| end.parse::<u32>().is_ok());
+    new.awaited_name() == Some(name) && !has_number
+}
+
 impl Hosting {
     /// Starts a task for each container that has begun to wait for its first check.
     pub(super) fn check_early(self: &Arc<Self>) {
@@ -145,6 +152,11 @@ impl Hosting {
             Some(age) => age >= HOLD && (!has_others || spared.contains(&it.container.id)),
             None => false,
         });
-        admitted
+        match admitted[..] {
+            [new, old] | [old, new] if replaces_the_only(new, old) => {
+                vec![if new.details.has_exited { old } else { new }]
+            }
+            _ => admitted,
+        }
     }
 }

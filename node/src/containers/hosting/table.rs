@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{CacheRoute, Neighbour, ProjectRoutes};
 use parking_lot::Mutex;
 
@@ -99,6 +100,13 @@ impl Hosting {
         own.flat_map(|it| &it.services)
             .filter_map(|it| Some((it.name.clone(), it.cache.0.clone()?)))
             .collect()
+    }
+
+    /// Whether the container of a part may get connections.
+    pub(super) fn is_admitted(&self, project: &str, part: SubOperationId) -> bool {
+        let groups = self.table.groups();
+        let own = groups.iter().flat_map(|it| &it.projects).filter(|it| it.name == project);
+        own.flat_map(|it| &it.services).flat_map(|it| &it.admitted).any(|(_, it)| *it == part)
     }
 
     /// The hosts of the containers in the routes.

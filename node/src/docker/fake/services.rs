@@ -27,6 +27,7 @@ impl FakeEngine {
         let is_up = found.state.is_up();
         Ok(Some(ContainerDetails {
             state: found.state,
+            pid: None,
             endpoints: Default::default(),
             address: is_up.then(|| [172, 17, 0, 2].into()),
             way_back: is_up.then(Default::default),

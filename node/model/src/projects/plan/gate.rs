@@ -6,7 +6,7 @@ use super::world::{Health, SeenContainer};
 use crate::container::Restart;
 use crate::operations::{CopyState, KeptCopy};
 use crate::projects::record::{Project, TrialKind};
-use crate::projects::service::Service;
+use crate::projects::service::{Service, Update};
 
 /// How long a container that replaces nothing may keep exiting. Many exit until their database is
 /// ready, and count on being restarted.
@@ -41,6 +41,21 @@ pub(super) struct Entrant<'a> {
 
 fn exit_of(seen: &SeenContainer) -> String {
     seen.exit_code.map_or_else(|| "exited".to_owned(), |code| format!("exited with code {code}"))
+}
+
+/// Whether a container without a health check may get connections before its trial ends: it listens
+/// on all ports that the file names, or else on those of its image.
+pub(super) fn can_serve(service: &Service, seen: &SeenContainer) -> bool {
+    let routes = service.web.routes.iter().filter(|it| it.redirect.is_none());
+    let routed = routes.filter_map(|it| it.port.or(seen.exposed.first().copied()));
+    let published = service.published.iter().map(|it| it.target);
+    let named = Vec::from_iter(published.chain(routed).chain(service.exposed.iter().copied()));
+    let ports = if named.is_empty() { &seen.exposed } else { &named };
+    longshore_core::mutant!("open-before-it-listens" => return true);
+    // A longer time than the usual one is how a file says that its server starts slowly.
+    let is_held = service.web.canary.is_some() || service.update.monitor_ms > Update::default().monitor_ms;
+    let listens = !ports.is_empty() && ports.iter().all(|port| seen.listening.contains(port));
+    listens && !is_held && !seen.has_exited
 }
 
 impl Entrant<'_> {

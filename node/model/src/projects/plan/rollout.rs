@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use longshore_core::NodeId;
 
-use super::gate::{Entrant, Gate};
+use super::gate::{Entrant, Gate, can_serve};
 use super::{HostState, Lineup, Placed, Planner, SeenContainer};
 use crate::operations::CopyState;
 use crate::projects::command::{STEPS_MAX, Step};
@@ -142,7 +142,13 @@ impl<'a> Planner<'a> {
                     self.plan.steps.push(Step::Admit(placed.id));
                     lineup.new[at].trial = None;
                 }
-                Gate::Pending(why) => self.wait(service, format!("{why} on {on}")),
+                Gate::Pending(why) => {
+                    let is_hidden =
+                        placed.trial == Some(Trial { kind: TrialKind::Replacing, is_hidden: true });
+                    let opens = is_hidden && seen.is_some_and(|it| can_serve(service, it));
+                    self.plan.steps.extend(opens.then_some(Step::Open(placed.id)));
+                    self.wait(service, format!("{why} on {on}"));
+                }
                 // Its host has the output, which tells why. Until then it must not count as proven.
                 Gate::Failed(_) if self.plan.look.contains(&copy.node) => {
                     lineup.new[at].trial.get_or_insert(Trial { kind: TrialKind::Added, is_hidden: true });

@@ -66,6 +66,9 @@ pub struct SeenContainer {
     pub restarts: Added<u32, 3>,
     /// Since release 0.19.0.
     pub requests: Added<crate::projects::Requests, 4>,
+    /// The TCP ports on which it listens, while it has neither a health check nor connections.
+    /// Since release 0.23.0.
+    pub listening: Added<Vec<u16>, 5>,
     /// It still has the name under which it started beside its predecessor.
     pub awaits_name: bool,
     /// Since its last start. `None`: it does not run.
