@@ -1,4 +1,4 @@
-//! Measures how long the rule takes for one round of a group: 256 runs, each with an hour of
+//! Measures how long the rule takes for one round of a group: 1,024 runs, each with an hour of
 //! samples. Run it with:
 //!
 //! `cargo run --release -p longshore-model --example scaling`

@@ -8,7 +8,7 @@ use bincode::Decode;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use longshore_core::{NodeId, Runtime};
-use longshore_model::operations::{KEPT_MAX, OperationId};
+use longshore_model::operations::OperationId;
 use longshore_model::scaling::Goal;
 use longshore_raft::transport::Lane;
 
@@ -21,6 +21,8 @@ use crate::wire::{self, Answer, Responder};
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs whose memories a leader exchanges with one member in one round. Each has up to 100 KB.
 const EXCHANGES_MAX: usize = 16;
+/// Runs in one request. Releases before 0.23.0 refuse more.
+const LOOKS_MAX: usize = 256;
 
 impl Responder for Scaler {
     type Call = Call;
@@ -120,7 +122,7 @@ impl Scaler {
             self.members_for(*run).into_iter().for_each(|node| by_node.entry(node).or_default().push(*run));
         }
         let calls =
-            by_node.iter().flat_map(|(node, runs)| runs.chunks(KEPT_MAX).map(|runs| (*node, runs.to_vec())));
+            by_node.iter().flat_map(|(node, runs)| runs.chunks(LOOKS_MAX).map(|runs| (*node, runs.to_vec())));
         let calls: Vec<(NodeId, Vec<OperationId>)> = calls.collect();
         let asked = calls.into_iter().map(|(node, runs)| async move {
             let seen: Option<Vec<Option<Seen>>> =

@@ -65,7 +65,7 @@ impl FormatLevel {
     pub const V0_21: Self = Self(21);
     /// Adds whole namespaces, and the services that they stand in for.
     pub const V0_22: Self = Self(22);
-    /// Adds connections for containers on trial, the reserve for bursts, and larger groups.
+    /// Adds connections for containers on trial, and larger groups.
     pub const V0_23: Self = Self(23);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);

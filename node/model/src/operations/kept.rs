@@ -15,7 +15,7 @@ use super::record::TEXT_BYTES_MAX;
 use crate::scaling::{DECISIONS_MAX, Scaling};
 
 /// Most kept runs of one group, and most copies of all of them.
-pub const KEPT_MAX: usize = 256;
+pub const KEPT_MAX: usize = 1_024;
 pub const KEPT_COPIES_MAX: usize = 4_096;
 /// After a restart because of a failed health check, the copy must become healthy before another
 /// copy of the run is restarted. A copy that stays unhealthy blocks the others for at most this

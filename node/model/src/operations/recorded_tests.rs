@@ -316,6 +316,7 @@ fn submit_errors() -> Vec<(&'static str, SubmitError)> {
         ("submit-error.container", SubmitError::Container("m".into())),
         ("submit-error.build", SubmitError::Build("n".into())),
         ("submit-error.kept-full", SubmitError::KeptFull),
+        ("submit-error.group-full", SubmitError::GroupFull),
         ("submit-error.timeout", SubmitError::Timeout),
         ("submit-error.busy", SubmitError::Busy),
         ("submit-error.part", SubmitError::Part),

@@ -84,8 +84,8 @@ impl Operations {
         let mut old: Vec<(OperationId, String)> = old.collect();
         let added = plans.len().saturating_sub(old.len());
         let copies: usize = self.kept.values().map(|run| run.copies.len()).sum();
-        if added > 0 && (self.kept.len() + added > KEPT_MAX || copies + added > KEPT_COPIES_MAX) {
-            return Err(SubmitError::KeptFull);
+        if added > 0 && (self.kept.len() + added > self.limit(KEPT_MAX) || copies + added > KEPT_COPIES_MAX) {
+            return Err(self.full());
         }
         let parts: Vec<_> = old.iter().map(|(run, _)| (*run, self.kept[run].copies[0].part)).collect();
         for (run, _) in &old {

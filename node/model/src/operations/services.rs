@@ -78,8 +78,8 @@ impl Operations {
         Occasion { id, now, .. }: Occasion,
     ) -> Result<CopyId, SubmitError> {
         let copies: usize = self.kept.values().map(|kept| kept.copies.len()).sum();
-        if copies >= KEPT_COPIES_MAX || run.is_none() && self.kept.len() >= KEPT_MAX {
-            return Err(SubmitError::KeptFull);
+        if copies >= KEPT_COPIES_MAX || run.is_none() && self.kept.len() >= self.limit(KEPT_MAX) {
+            return Err(self.full());
         }
         let run = run.unwrap_or(id);
         let kept = self.kept.entry(run).or_insert_with(|| {
@@ -155,7 +155,7 @@ impl Operations {
             copy.health_failures = None;
         }
         let copies: usize = self.kept.values().chain([&run]).map(|kept| kept.copies.len()).sum();
-        if self.kept.len() < KEPT_MAX && copies <= KEPT_COPIES_MAX && !self.keeps(run.run) {
+        if self.kept.len() < self.limit(KEPT_MAX) && copies <= KEPT_COPIES_MAX && !self.keeps(run.run) {
             // It was valid when its group had it.
             let _ = self.load_kept(run);
         }

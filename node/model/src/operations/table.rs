@@ -74,7 +74,7 @@ pub enum SubmitError {
     #[error("{0}")]
     Build(String),
     #[error(
-        "the session's group already keeps {KEPT_MAX} runs or {KEPT_COPIES_MAX} copies, its limit: \
+        "the session's group already keeps 256 runs or {KEPT_COPIES_MAX} copies, its limit: \
          choose another one with `--session`"
     )]
     KeptFull,
@@ -99,6 +99,12 @@ pub enum SubmitError {
     /// The policy has changed since the receiving node looked. It must decide again.
     #[error("the policy has changed to revision {current}")]
     PolicyChanged { current: u64 },
+    /// In place of `KeptFull` since release 0.23.0. Records have these texts, which must stay.
+    #[error(
+        "the session's group already keeps {KEPT_MAX} runs or {KEPT_COPIES_MAX} copies, its limit: \
+         choose another one with `--session`"
+    )]
+    GroupFull,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Encode, Decode)]
@@ -147,11 +153,13 @@ pub struct Operations {
     pub(super) kept: BTreeMap<OperationId, Kept>,
     /// Operations that the current command has ended. Not part of the state.
     just_ended: Vec<OperationId>,
+    /// The current command is from before release 0.23.0. Not part of the state.
+    pub(crate) has_old_limits: bool,
 }
 
 impl PartialEq for Operations {
     fn eq(&self, other: &Self) -> bool {
-        let Self { records, by_key, kept, just_ended: _ } = self;
+        let Self { records, by_key, kept, just_ended: _, has_old_limits: _ } = self;
         (records, by_key, kept) == (&other.records, &other.by_key, &other.kept)
     }
 }
@@ -176,6 +184,16 @@ fn clip_to(mut text: String, bytes_max: usize) -> String {
 }
 
 impl Operations {
+    /// A limit on runs or projects. A release before 0.23.0 allows a quarter, and every replica
+    /// must refuse the same commands.
+    pub(crate) fn limit(&self, present: usize) -> usize {
+        if self.has_old_limits { present / 4 } else { present }
+    }
+
+    pub(crate) fn full(&self) -> SubmitError {
+        if self.has_old_limits { SubmitError::KeptFull } else { SubmitError::GroupFull }
+    }
+
     /// Adds an operation, or returns the one that was submitted with the same idempotency key.
     pub fn submit(
         &mut self,
@@ -275,6 +293,7 @@ impl Operations {
             by_key: self.by_key.iter().filter(|(_, id)| is_here(id)).map(|(key, id)| (*key, *id)).collect(),
             kept: kept.map(|(run, kept)| (*run, kept.clone())).collect(),
             just_ended: Vec::new(),
+            has_old_limits: false,
         }
     }
 

@@ -107,8 +107,8 @@ impl Operations {
     /// Fails if the group cannot keep another run of this size.
     pub(super) fn check_room_for(&self, run: &RunSpec) -> Result<(), SubmitError> {
         let copies: usize = self.kept.values().map(|kept| kept.copies.len()).sum();
-        let full = self.kept.len() >= KEPT_MAX || copies + run.copies as usize > KEPT_COPIES_MAX;
-        if run.upkeep == Upkeep::Keep && full { Err(SubmitError::KeptFull) } else { Ok(()) }
+        let full = self.kept.len() >= self.limit(KEPT_MAX) || copies + run.copies as usize > KEPT_COPIES_MAX;
+        if run.upkeep == Upkeep::Keep && full { Err(self.full()) } else { Ok(()) }
     }
 
     /// Adds the record of a kept run for a new operation, if it asks for one.

@@ -100,7 +100,7 @@ impl PartitionState {
             project.continuity.completed_at.values_mut().for_each(|at| *at = LogTime(0));
             project.daily.hooks.values_mut().for_each(|it| it.at = LogTime(0));
             project.continuity.begun = project.continuity.begun.min(now);
-            if !self.projects.replace(project, now) {
+            if !self.projects.replace(&self.operations, project, now) {
                 return Err(SessionError::Invalid("its group has no room for the project".to_owned()));
             }
         }
@@ -147,12 +147,13 @@ impl PartitionState {
             known.points.extend(points.filter(|point| Some(point.id) > newest).take(room));
         }
         let is_known = self.projects.get(&name).is_some() || self.operations.stateful(&name).next().is_some();
+
         let revive = |mut project: Project| {
             // Only their order matters: a job that is younger than the point must run again.
             let is_later = |at: &LogTime| last_taken.is_some_and(|taken| *at > taken);
             project.continuity.completed_at.values_mut().for_each(|at| *at = LogTime(is_later(at).into()));
             project.daily.hooks.values_mut().for_each(|it| it.at = LogTime(is_later(&it.at).into()));
-            project.name == name && self.projects.revive(project, now)
+            project.name == name && self.projects.revive(&self.operations, project, now)
         };
         if !is_known && project.is_none_or(revive) {
             for run in runs.into_iter().filter(|run| run.session == name) {

@@ -330,6 +330,7 @@ impl StateMachine for PartitionState {
     fn apply(&mut self, at: ApplyContext, command: Command) -> Reply {
         assert!(at.time >= self.time, "log time went back from {:?} to {:?}", self.time, at.time);
         self.time = at.time;
+        self.operations.has_old_limits = at.level < FormatLevel::V0_23;
         match command {
             Command::Request(envelope) => self.request(at, envelope),
             Command::Sweep { keys_max } => {

@@ -15,7 +15,7 @@ use crate::control::Secrets;
 use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId};
 
 /// Most projects of one group.
-pub const PROJECTS_MAX: usize = 64;
+pub const PROJECTS_MAX: usize = 256;
 /// Most services of a project. During an update, each has two runs.
 pub const SERVICES_MAX: usize = 100;
 /// Most containers of a service with `replicas`.

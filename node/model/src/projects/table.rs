@@ -18,7 +18,7 @@ use super::service::{Pin, Service};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::container::ContainerSpec;
 use crate::operations::{
-    CopyId, CopyState, KEPT_MAX, Kept, Occasion, OperationId, Operations, ScaleChange, SessionId, SubmitError,
+    CopyId, CopyState, KEPT_MAX, Kept, Occasion, OperationId, Operations, ScaleChange, SessionId,
 };
 use crate::scaling::ScaleError;
 use crate::sessions::{Sessions, rename_volume};
@@ -234,17 +234,20 @@ impl Projects {
         change: DailyChange,
     ) -> ProjectReply {
         if matches!(change, DailyChange::Automation(AutomationChange::Follow(..))) {
-            self.check_count(name)?;
+            self.check_count(around.operations, name)?;
             self.records.entry(name.clone()).or_insert_with(|| Project::named(name.clone()));
             self.was_used = true;
         }
         self.records.get_mut(name).ok_or(ProjectError::Unknown)?.change_daily(around, change)
     }
 
-    fn check_count(&self, name: &SessionId) -> Result<(), ProjectError> {
-        match self.records.contains_key(name) || self.records.len() < PROJECTS_MAX {
+    fn check_count(&self, operations: &Operations, name: &SessionId) -> Result<(), ProjectError> {
+        let most = operations.limit(PROJECTS_MAX);
+        match self.records.contains_key(name) || self.records.len() < most {
             true => Ok(()),
-            false => Err(invalid("the project's group has 64 projects, its limit: choose another name")),
+            false => Err(invalid(format!(
+                "the project's group has {most} projects, its limit: choose another name"
+            ))),
         }
     }
 
@@ -254,7 +257,7 @@ impl Projects {
         project: &Project,
         new: &Deployment,
     ) -> Result<(), ProjectError> {
-        self.check_count(&project.name)?;
+        self.check_count(operations, &project.name)?;
         let pins =
             new.services.iter().flat_map(Service::pins).chain(new.found.iter().map(|(pin, _)| pin.clone()));
         let pins: BTreeSet<Pin> = pins.chain(project.data.keys().cloned()).collect();
@@ -269,8 +272,10 @@ impl Projects {
                 .filter_map(Kept::service)
                 .any(|it| it.version == service.version())
         };
-        match operations.kept().len() + new.services.iter().filter(|it| !is_running(it)).count() > KEPT_MAX {
-            true => Err(SubmitError::KeptFull.into()),
+        match operations.kept().len() + new.services.iter().filter(|it| !is_running(it)).count()
+            > operations.limit(KEPT_MAX)
+        {
+            true => Err(operations.full().into()),
             false => Ok(()),
         }
     }
@@ -347,7 +352,7 @@ impl Projects {
     }
 
     /// Adds a project that the group has lost. Returns false if it is invalid, or there is no room.
-    pub(crate) fn revive(&mut self, mut project: Project, now: LogTime) -> bool {
+    pub(crate) fn revive(&mut self, operations: &Operations, mut project: Project, now: LogTime) -> bool {
         let is_whole = project.all_services().all(|service| service.container.service.is_some());
         // A project that was deployed since may have got its addresses.
         let neighbours = self.all().filter(|other| other.name.partition() == project.name.partition());
@@ -360,8 +365,8 @@ impl Projects {
             .filter(|(_, it)| used.contains(it))
             .map(|(name, _)| (name.clone(), free.next()))
             .collect();
-        if !is_whole || self.records.len() >= PROJECTS_MAX || moved.iter().any(|(_, number)| number.is_none())
-        {
+        let is_full = self.records.len() >= operations.limit(PROJECTS_MAX);
+        if !is_whole || is_full || moved.iter().any(|(_, number)| number.is_none()) {
             return false;
         }
         project.addresses.extend(moved.into_iter().filter_map(|(name, number)| Some((name, number?))));
@@ -372,9 +377,9 @@ impl Projects {
     }
 
     /// The same in place of the project's present record, which stays if that fails.
-    pub(crate) fn replace(&mut self, project: Project, now: LogTime) -> bool {
+    pub(crate) fn replace(&mut self, operations: &Operations, project: Project, now: LogTime) -> bool {
         let (name, former) = (project.name.clone(), self.records.remove(&project.name));
-        let is_replaced = self.revive(project, now);
+        let is_replaced = self.revive(operations, project, now);
         match is_replaced {
             true => drop(self.releases.remove(&name)),
             false => self.records.extend(former.map(|it| (name, it))),

@@ -426,3 +426,33 @@ fn services_are_short_if_their_containers_are_on_a_dead_host() {
     fleet.rounds(150);
     assert_eq!([short(&fleet, true), short(&fleet, false)], ["", "web"]);
 }
+
+#[test]
+fn group_takes_more_projects_and_services_once_all_nodes_can() {
+    let cases = [
+        (FormatLevel::V0_22, 1, 64),
+        (FormatLevel::V0_23, 1, 256),
+        (FormatLevel::V0_22, 50, 5),
+        (FormatLevel::V0_23, 50, 20),
+    ];
+    for (level, services, projects) in cases {
+        let mut fleet = Fleet::new(1);
+        fleet.at.level = level;
+        let mut is_deployed = |number: &usize| {
+            fleet.name = format!("p{number}").parse().unwrap();
+            let mut services = Vec::from_iter((0..services).map(|it| service(&format!("s{it}"), "web:1", 1)));
+            for it in &mut services {
+                it.container.service.as_mut().unwrap().project = fleet.name.to_string();
+            }
+            set_versions(&mut services);
+            let deployed = fleet
+                .change(ProjectChange::Deploy(Box::new(Deployment { services, ..Deployment::default() })));
+            for _ in deployed.iter().flat_map(|_| 0..2) {
+                fleet.copy.follow(fleet.plan()).unwrap();
+                fleet.copy.start_containers(|_| true);
+            }
+            deployed.is_ok()
+        };
+        assert_eq!((0..300).take_while(&mut is_deployed).count(), projects);
+    }
+}

@@ -454,7 +454,9 @@ pub(super) fn refused(refusal: SubmitError) -> ApiError {
     let code = match refusal {
         SubmitError::Limit(reached) => return limit_reached(&reached),
         SubmitError::PolicyChanged { .. } => return policy_keeps_changing(),
-        SubmitError::Busy | SubmitError::KeptFull | SubmitError::AuditFull(_) => ErrorCode::Busy,
+        SubmitError::Busy | SubmitError::KeptFull | SubmitError::GroupFull | SubmitError::AuditFull(_) => {
+            ErrorCode::Busy
+        }
         SubmitError::KeyReused(_) => ErrorCode::Conflict,
         SubmitError::Empty
         | SubmitError::TooManySubs(_)
