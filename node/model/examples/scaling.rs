@@ -33,6 +33,7 @@ fn round(windows: &mut [Window], policy: &ScalePolicy, scaling: &Scaling, now_ms
             reading: Reading { load, measured: 8, unknown: 0 },
             hindrance: None,
             outlook: None,
+            reserve: 0.0,
             window,
             now_ms,
         }));

@@ -113,6 +113,7 @@ impl Scaler {
             copies: kept.count(),
             reading: meter.reading(kept, &policy, track.reported(now_ms), now),
             hindrance: hindrance(kept, now),
+            reserve: track.analysis.as_mut().map_or(0.0, |it| it.trend.reserve(&policy)),
             outlook,
             window: &track.window,
             now_ms,

@@ -24,7 +24,7 @@ struct Report {
 /// Forecasts and anomalies, which only a leader computes.
 #[derive(Debug, Default)]
 pub(super) struct Analysis {
-    trend: Trend,
+    pub(super) trend: Trend,
     anomalies: Vec<(u32, f64)>,
     /// With the step for which it was computed.
     outlook: Option<(u32, Outlook)>,

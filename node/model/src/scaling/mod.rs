@@ -6,6 +6,7 @@
 //! Loads are in processors, in MiB, or in the user's own unit, as the [`Goal`] says.
 
 mod anomaly;
+mod bursts;
 mod forecast;
 mod means;
 mod policy;

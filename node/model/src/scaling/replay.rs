@@ -91,6 +91,7 @@ pub fn replay(loads: &[(u32, f32)], policy: &ScalePolicy) -> Result<Replay, Scal
                 copies,
                 reading: Reading { load: load.max(0.0).into(), measured: copies, unknown: 0 },
                 hindrance: None,
+                reserve: trend.reserve(policy),
                 outlook: (policy.forecast == ForecastMode::On).then(|| trend.outlook(at_s, policy)),
                 window: &window,
                 now_ms,

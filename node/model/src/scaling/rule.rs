@@ -11,7 +11,7 @@ use super::window::{Sample, Window};
 /// A load this close to the goal changes nothing, as in Kubernetes.
 const TOLERANCE: f64 = 0.1;
 /// The share of a copy that rare and forecast peaks may use.
-const PEAK_SHARE: f64 = 0.9;
+pub(super) const PEAK_SHARE: f64 = 0.9;
 /// Above this share of the capacity, the cooldown does not delay a step up.
 const URGENT_SHARE: f64 = 0.95;
 /// With more than one unknown copy in so many, the load counts as unknown.
@@ -48,7 +48,7 @@ pub enum Hold {
     Unwatched {
         left_ms: u64,
     },
-    /// The present copies were wanted within the cooldown.
+    /// The present copies were wanted within the cooldown, or by the bursts of the last week.
     RecentlyWanted,
 }
 
@@ -65,6 +65,8 @@ pub struct Situation<'a> {
     /// `Stopped`, `Starting` or `NoRoom`.
     pub hindrance: Option<Hold>,
     pub outlook: Option<Outlook>,
+    /// The capacity that stays for bursts. It adds no copy.
+    pub reserve: f64,
     pub window: &'a Window,
     /// On the clock of `window`.
     pub now_ms: u64,
@@ -200,7 +202,9 @@ impl Situation<'_> {
 
     fn step_down(&self, wanted: u16) -> Result<u16, Hold> {
         let (span_ms, last) = (self.policy.down_after_ms, self.scaling.last_up.max(self.scaling.last_down));
-        let most = wanted.max(self.window.most_wanted(span_ms, self.now_ms));
+        let most = wanted
+            .max(self.window.most_wanted(span_ms, self.now_ms))
+            .max(copies_for(self.reserve, self.capacity));
         let to = most.max(self.copies.div_ceil(2));
         longshore_core::mutant!("forget-the-cooldown" => if most < self.copies { return Ok(to) });
         match (self.left_ms(last, span_ms), span_ms.saturating_sub(self.window.unbroken_ms(self.now_ms))) {

@@ -35,6 +35,7 @@ impl Run {
             reading: Reading { load, measured: copies - unknown, unknown },
             hindrance,
             outlook: None,
+            reserve: 0.0,
             window: &self.window,
             now_ms,
         });

@@ -34,6 +34,15 @@ fn forecast_has_copies_ready_for_a_daily_rise() {
 }
 
 #[test]
+fn copies_stay_for_frequent_bursts_and_go_a_week_after_the_last() {
+    let load = |step: u32| if step < 2 * STEPS_A_DAY && step % 48 >= 44 { 1_000.0 } else { 100.0 };
+    let loads = Vec::from_iter((0..9 * STEPS_A_DAY).map(|step| (step * STEP_S, load(step))));
+    let steps = replayed(&loads, ForecastMode::Off).steps;
+    // Before the second burst, before the tenth, and at the end.
+    assert_eq!([92, 476, steps.len() - 1].map(|at| steps[at].copies >= 14), [false, true, false]);
+}
+
+#[test]
 fn weekends_are_learned() {
     let mut trend = Trend::default();
     let saturday = (19 * STEPS_A_DAY + 95) as usize;

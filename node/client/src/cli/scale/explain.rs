@@ -144,7 +144,9 @@ fn held(view: &ScaleView, policy: &ScalePolicyView, hold: &HoldView) -> String {
         HoldReason::Unwatched => {
             format!("the load must be known for {cooldown} before a step down, {left} left")
         }
-        HoldReason::RecentlyWanted => format!("all copies were needed within the last {cooldown}"),
+        HoldReason::RecentlyWanted => {
+            format!("all copies were needed within the last {cooldown}, or for this week's bursts")
+        }
     }
 }
 
