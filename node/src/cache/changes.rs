@@ -3,7 +3,7 @@
 use longshore_core::ring::slot::slot_of;
 use longshore_core::{GroupId, Instant, Runtime};
 use longshore_model::keys::limits::BATCH_KEYS_MAX;
-use longshore_model::keys::{KeyCommand, KeyError};
+use longshore_model::keys::{KeyCommand, KeyError, KeyReply};
 use longshore_redis::reply::Reply;
 
 use super::combiner::BYTES_MAX;
@@ -14,6 +14,14 @@ use super::scope::Scope;
 use crate::fleet::ring::PartitionRouterError;
 
 impl Runner {
+    /// For a client of the API. Its change shares a command with those of other clients.
+    pub(crate) async fn change_key(&self, command: KeyCommand) -> Result<KeyReply, PartitionRouterError> {
+        let (group, bytes) = (self.router.group_of(command.key())?, size(&command));
+        let deadline = self.router.usual_deadline();
+        let (_, mut replies) = self.combiner.change(group, vec![command], bytes, deadline).await?;
+        Ok(replies.pop().ok_or(PartitionRouterError::Nonsense { group })??)
+    }
+
     /// Runs the changes at the front of `run`, as many as fit into one command.
     pub(super) async fn change(&self, scope: &Scope, group: GroupId, run: &mut GroupRun, deadline: Instant) {
         let (mut commands, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);

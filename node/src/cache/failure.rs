@@ -41,7 +41,7 @@ pub(super) fn whole_failure(error: &WholeError) -> Reply {
 
 /// The request waited in vain until its deadline, and was not sent.
 pub(super) fn timed_out(group: GroupId) -> GroupError {
-    GroupError::NoQuorum { group, detail: "no answer within the namespace's write timeout".into() }
+    GroupError::NoQuorum { group, detail: "no answer within the write timeout".into() }
 }
 
 /// How a reply counts in the metrics.

@@ -55,16 +55,6 @@ impl PartitionRouter {
         self.core.formats.agreed() >= level
     }
 
-    /// Applies a command on a key.
-    pub(crate) async fn change(&self, command: KeyCommand) -> Result<KeyReply, PartitionRouterError> {
-        if self.rules(command.namespace()).share.is_none() {
-            return self.change_one(command, None).await;
-        }
-        let group = self.group_of(command.key())?;
-        let (_, replies) = self.change_all(vec![command], None).await?;
-        Ok(replies.into_iter().next().ok_or(PartitionRouterError::Nonsense { group })??)
-    }
-
     async fn change_one(
         &self,
         command: KeyCommand,

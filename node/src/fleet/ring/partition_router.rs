@@ -115,6 +115,11 @@ impl PartitionRouter {
         Ok(self.groups()?.group_of(partition_of(key)))
     }
 
+    /// When a command that begins now is given up.
+    pub(crate) fn usual_deadline(&self) -> Instant {
+        Instant::now() + self.replicas.timings().propose_deadline
+    }
+
     /// This node's replica of a group, if it has one. Its state may be old.
     pub(crate) fn replica(&self, group: GroupId) -> Option<PartitionReplica> {
         self.replicas.get(group)

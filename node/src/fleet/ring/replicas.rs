@@ -107,6 +107,10 @@ struct AssignedReplica {
 }
 
 impl Replicas {
+    pub(super) fn timings(&self) -> &Timings {
+        &self.options.timings
+    }
+
     pub(crate) fn new(core: Arc<Core>, options: ReplicasOptions) -> Arc<Self> {
         Arc::new(Self {
             core,

@@ -110,7 +110,11 @@ impl Service {
             {
                 return Ok(reply);
             }
-            self.router.change(command).await.map_err(|error| self.with_full_disks(router_error(error)))
+            self.work
+                .cache
+                .change_key(command)
+                .await
+                .map_err(|error| self.with_full_disks(router_error(error)))
         };
         self.measured(verb, changed).await
     }
