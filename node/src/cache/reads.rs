@@ -8,15 +8,17 @@ use longshore_core::machine::{GroupError, LogTime};
 use longshore_core::{FormatLevel, GroupId, Instant, Runtime, mutant};
 use longshore_model::control::Consistency;
 use longshore_model::keys::{KeyError, StoredValue};
-use longshore_model::partition::PartitionState;
+use longshore_model::partition::{PartitionState, partition_of};
+use longshore_redis::reply::Reply;
 
 use super::failure::{failure, timed_out};
 use super::floors::Floor;
 use super::peers::{Found, KEYS_MAX, Read};
-use super::plan::{Action, View};
-use super::runner::{GroupRun, Runner};
+use super::plan::{Action, KeyTask, View};
+use super::runner::{GroupRun, REPLY_BYTES_MAX, Runner};
 use super::scope::Scope;
 use crate::fleet::ring::{PartitionReplica, PartitionRouterError};
+use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 
 /// How long another replica may take before the next one is asked.
 const PEER_TIMEOUT: Duration = Duration::from_millis(600);
@@ -38,6 +40,48 @@ pub(crate) enum Need {
 type Values = Result<Vec<Option<StoredValue>>, PartitionRouterError>;
 
 impl Runner {
+    /// If all tasks read: answers the first ones of each group, as far as this node's replica can
+    /// without waiting. Returns their number. A future for each group costs more than its reads.
+    pub(super) fn read_at_once(
+        &self,
+        scope: &Scope,
+        tasks: &[KeyTask],
+        replies: &mut [Option<Reply>],
+    ) -> usize {
+        let only_reads =
+            tasks.iter().all(|it| matches!(it.action, Action::Read(_)) && it.certain_miss().is_none());
+        let (true, Ok(groups)) = (only_reads, self.router.groups()) else { return 0 };
+        let (began, mut hits, mut bytes) = (Instant::now(), Vec::with_capacity(tasks.len()), 0);
+        let mut order =
+            Vec::from_iter(tasks.iter().map(|it| groups.group_of(partition_of(&it.key))).zip(0_usize..));
+        order.sort_unstable();
+        for places in order.chunk_by(|a, b| a.0 == b.0) {
+            let (group, floor) = (places[0].0, scope.floors.of(places[0].0));
+            let Some(replica) = self.router.serving_replica(group) else { continue };
+            let (before, need) = (floor.before_read(), self.need(scope, floor, Some(&replica)));
+            let read = |now, state: &PartitionState| {
+                places.iter().try_for_each(|&(_, at)| {
+                    let KeyTask { key, action: Action::Read(view) } = &tasks[at] else { return None };
+                    let found = self.local_writes.get(now, state, &scope.namespace, key).ok()?;
+                    if bytes >= REPLY_BYTES_MAX || found.as_ref().is_some_and(|it| it.is_packed) {
+                        return None;
+                    }
+                    bytes += found.as_ref().map_or(0, |it| it.value.len());
+                    hits.push((&key[..], found.is_some()));
+                    replies[at] = Some(view.show(found));
+                    Some(())
+                })
+            };
+            if self.is_met(need, group, &replica) {
+                self.read_now(&replica, read, |index| floor.after_read(before, need, index));
+            }
+        }
+        scope.usage.read(hits.iter().copied());
+        scope.usage.answered(true, hits.len());
+        self.core.counters.keys_requested(KeyVerb::Get, KeyOutcome::Done, began.elapsed(), hits.len());
+        hits.len()
+    }
+
     /// Runs the reads at the front of `run`, or some of them.
     pub(super) async fn read(&self, scope: &Scope, group: GroupId, run: &mut GroupRun, deadline: Instant) {
         let reads = run.tasks.iter().take_while(|(_, task)| matches!(task.action, Action::Read(_)));
@@ -118,15 +162,24 @@ impl Runner {
                 Err(error) => return Err(self.router.explain(group, error)),
             }
         }
+        Ok(Some(self.read_now(&replica, read, |index| floor.after_read(before, need, index))))
+    }
+
+    /// `raise_floor` gets an index that covers what was seen.
+    fn read_now<T>(
+        &self,
+        replica: &PartitionReplica,
+        read: impl FnOnce(LogTime, &PartitionState) -> T,
+        raise_floor: impl FnOnce(u64),
+    ) -> T {
         let now = replica.log_time();
         mutant!("expire-by-the-wall-clock" => {
             let now = LogTime(now.0.saturating_add_signed(self.core.monitor.ahead_ms().unwrap_or(0)));
-            return Ok(Some(replica.with_state(|state| read(now, state))))
+            return replica.with_state(|state| read(now, state))
         });
         let found = replica.with_state(|state| read(now, state));
-        // Not before the state was read: the floor must cover what was seen.
-        floor.after_read(before, need, replica.applied_index());
-        Ok(Some(found))
+        raise_floor(replica.applied_index());
+        found
     }
 
     fn is_met(&self, need: Need, group: GroupId, replica: &PartitionReplica) -> bool {

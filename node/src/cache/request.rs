@@ -19,6 +19,8 @@ const PARTS_MAX: i64 = 1 << 17;
 const STRING_BYTES_MAX: i64 = 512 << 20;
 /// Longest line: an inline command, or a length.
 const LINE_BYTES_MAX: usize = 64 << 10;
+/// A connection keeps room for the strings of a request of this length.
+const PARTS_KEPT: usize = 16;
 /// The limits of clients that have to log in first, as in Redis.
 const STRANGER_PARTS_MAX: i64 = 10;
 const STRANGER_STRING_BYTES_MAX: i64 = 16 << 10;
@@ -186,14 +188,19 @@ impl RequestParser {
     }
 
     fn take(&mut self) -> Request {
-        let bytes = self.buffer.split_to(self.parsed).freeze();
-        let parts = std::mem::take(&mut self.parts);
-        let is_too_large = std::mem::take(&mut self.is_too_large);
+        let mut bytes = self.buffer.split_to(self.parsed).freeze();
         (self.parsed, self.missing) = (0, None);
-        match is_too_large {
-            true => Request::TooLarge,
-            false => Request::Command(parts.into_iter().map(|part| bytes.slice(part)).collect()),
-        }
+        let Some(last) = self.parts.pop().filter(|_| !self.is_too_large) else {
+            self.is_too_large = false;
+            return Request::TooLarge;
+        };
+        let mut words = Vec::with_capacity(self.parts.len() + 1);
+        words.extend(self.parts.drain(..).map(|part| bytes.slice(part)));
+        self.parts.shrink_to(PARTS_KEPT);
+        bytes.truncate(last.end);
+        bytes.advance(last.start);
+        words.push(bytes);
+        Request::Command(words)
     }
 
     /// Drops what was parsed.
@@ -204,7 +211,11 @@ impl RequestParser {
 }
 
 fn number(text: &[u8]) -> Option<i64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
+    match *text {
+        [ones @ b'0'..=b'9'] => Some((ones - b'0').into()),
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some((10 * (tens - b'0') + (ones - b'0')).into()),
+        _ => std::str::from_utf8(text).ok()?.parse().ok(),
+    }
 }
 
 /// The words of a line. Quotes work as in Redis: `"a\n\x41"` and `'it\'s'`.

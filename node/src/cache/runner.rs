@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use longshore_core::ring::slot::partition_of;
 use longshore_core::{GroupId, Instant};
 use longshore_model::keys::KeyCommand;
 use longshore_raft::transport::TransportRef;
@@ -146,11 +147,16 @@ impl Runner {
     /// Runs the tasks, as far as their replies fit into memory.
     pub(super) async fn start(&self, scope: &Scope, tasks: Vec<KeyTask>) -> Run {
         let mut run = Run { replies: vec![None; tasks.len()], ..Run::default() };
+        if self.read_at_once(scope, &tasks, &mut run.replies) == tasks.len() {
+            return run;
+        }
+        let groups = self.router.groups();
         for (at, task) in tasks.into_iter().enumerate() {
-            match self.router.group_of(&task.key) {
+            match groups.as_ref().map(|it| it.group_of(partition_of(&task.key))) {
+                _ if run.replies[at].is_some() => {}
                 _ if let Some(miss) = task.certain_miss() => run.replies[at] = Some(miss),
                 Ok(group) => run.paused.entry(group).or_default().tasks.push_back((at, task)),
-                Err(error) => run.replies[at] = Some(failure(&error)),
+                Err(error) => run.replies[at] = Some(failure(error)),
             }
         }
         let is_one = run.paused.len() == 1;
@@ -194,10 +200,10 @@ impl Runner {
                 Action::Update(_) => Box::pin(self.update(scope, group, run, deadline)).await,
             }
             let (took, mut has_answered) = (begun.elapsed(), verb != KeyVerb::Get);
-            for (_, reply) in &run.done[first..] {
-                let outcome = outcome(reply);
+            for alike in run.done[first..].chunk_by(|a, b| outcome(&a.1) == outcome(&b.1)) {
+                let outcome = outcome(&alike[0].1);
                 has_answered &= !matches!(outcome, KeyOutcome::Unavailable | KeyOutcome::Unknown);
-                self.core.counters.keys_requested(verb, outcome, took);
+                self.core.counters.keys_requested(verb, outcome, took, alike.len());
             }
             begun += took;
             // Without a quorum, a pipeline waits once, and not for each of its requests.

@@ -64,10 +64,14 @@ impl Histogram {
     }
 
     pub fn observe(&self, took: Duration) {
+        self.observe_many(took, 1);
+    }
+
+    pub fn observe_many(&self, took: Duration, count: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = self.bounds().take_while(|bound| us > *bound).count();
-        self.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(us, Ordering::Relaxed);
+        self.counts[bucket].fetch_add(count, Ordering::Relaxed);
+        self.sum_us.fetch_add(us.saturating_mul(count), Ordering::Relaxed);
     }
 
     pub fn read(&self) -> Distribution {
@@ -94,10 +98,14 @@ impl FineHistogram {
     const BUCKETS: usize = 64;
 
     pub fn observe(&self, took: Duration) {
+        self.observe_many(took, 1);
+    }
+
+    pub fn observe_many(&self, took: Duration, count: u64) {
         let quarters = (took.as_micros() / 250).clamp(4, u128::from(u32::MAX)) as u32;
         let doublings = quarters.ilog2() - 2;
         let bucket = (4 * doublings + (quarters >> doublings) - 4) as usize;
-        self.0[bucket.min(Self::BUCKETS - 1)].fetch_add(1, Ordering::Relaxed);
+        self.0[bucket.min(Self::BUCKETS - 1)].fetch_add(count, Ordering::Relaxed);
     }
 
     /// The upper bound in microseconds and the count of each bucket that is not empty.

@@ -126,6 +126,10 @@ impl Connection {
     async fn answer(&mut self, requests: Vec<Request>) -> io::Result<()> {
         self.session.record.count(requests.len() as u64);
         let (mut pipeline, now_unix_ms) = (Pipeline::default(), Runtime::unix_time_ms() as i64);
+        pipeline.requests.reserve(requests.len());
+        if self.session.scope.whole.is_none() {
+            pipeline.tasks.reserve(requests.len());
+        }
         for request in requests {
             let taken = match self.admit(request) {
                 Ok((info, words)) if self.session.scope.whole.is_some() => {

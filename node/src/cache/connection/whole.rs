@@ -138,7 +138,7 @@ impl Connection {
         let took = began.elapsed();
         for (at, reply) in replies.iter().enumerate() {
             let verb = if at < writes { KeyVerb::Set } else { KeyVerb::Get };
-            server.runner().core.counters.keys_requested(verb, outcome(reply), took);
+            server.runner().core.counters.keys_requested(verb, outcome(reply), took, 1);
         }
         replies
     }

@@ -135,7 +135,7 @@ impl Service {
                 _ => KeyOutcome::Refused,
             },
         };
-        self.core.counters.keys_requested(verb, outcome, Instant::now() - begun);
+        self.core.counters.keys_requested(verb, outcome, Instant::now() - begun, 1);
         result
     }
 }

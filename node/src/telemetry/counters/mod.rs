@@ -75,9 +75,9 @@ impl Counters {
         call_log::log(called);
     }
 
-    pub(crate) fn keys_requested(&self, verb: KeyVerb, outcome: KeyOutcome, took: Duration) {
-        self.keys[verb as usize][outcome as usize].add(1);
-        self.key_durations[verb as usize].observe(took);
-        self.other_work.observe(took);
+    pub(crate) fn keys_requested(&self, verb: KeyVerb, outcome: KeyOutcome, took: Duration, count: usize) {
+        self.keys[verb as usize][outcome as usize].add(count as u64);
+        self.key_durations[verb as usize].observe_many(took, count as u64);
+        self.other_work.observe_many(took, count as u64);
     }
 }

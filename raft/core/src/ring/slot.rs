@@ -22,26 +22,31 @@ pub const PARTITIONS: u16 = 256;
 /// `slot >> SLOT_SHIFT` is the slot's partition.
 const SLOT_SHIFT: u32 = (SLOTS / PARTITIONS).ilog2();
 
-/// The CRC-16 remainder of each byte for the polynomial 0x1021.
-const CRC16_TABLE: [u16; 256] = {
-    let mut table = [0u16; 256];
+/// The CRC-16 remainder for the polynomial 0x1021 of each byte, followed by 0 to 3 zero bytes.
+static CRC16_TABLES: [[u16; 256]; 4] = {
+    let mut tables = [[0u16; 256]; 4];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 32 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
+    tables
 };
 
 /// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected.
 pub fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc: u16, byte| (crc << 8) ^ CRC16_TABLE[usize::from((crc >> 8) as u8 ^ byte)])
+    let of = |zeros: usize, byte: u8| CRC16_TABLES[zeros][usize::from(byte)];
+    let (words, rest) = bytes.as_chunks();
+    let crc = words.iter().fold(0, |crc: u16, &[a, b, c, d]| {
+        of(3, (crc >> 8) as u8 ^ a) ^ of(2, crc as u8 ^ b) ^ of(1, c) ^ of(0, d)
+    });
+    rest.iter().fold(crc, |crc, byte| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte))
 }
 
 /// The part of a key that is hashed: the text between the first `{` and the next `}`, or the whole
