@@ -25,7 +25,7 @@ const IN_FLIGHT_MAX: usize = 2;
 const SECOND_CHANGES_MIN: usize = 64;
 /// How often other tasks run before a command is closed. A request needs one turn to be noticed,
 /// one to be read, and the clients that were just answered need a moment for their next one.
-pub(super) const TURNS: usize = 3;
+const TURNS: usize = 3;
 /// Most bytes of keys and values in one command. It may have 1 MiB, and a single change too.
 pub(super) const BYTES_MAX: usize = 256 << 10;
 

@@ -10,7 +10,7 @@ use longshore_core::{Blob, Instant, Runtime};
 use longshore_model::control::{WholeRecord, WholeSettings};
 use longshore_model::whole::{Keyspace, Part, WholeChange, parts_of};
 use longshore_redis::lua::Interpreter;
-use longshore_redis::{Activity, Call, Clock, Draft};
+use longshore_redis::{Activity, Call, Clock, Draft, Work};
 use tokio::sync::{mpsc, oneshot};
 
 use super::sender::new_ticket;
@@ -23,6 +23,12 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const ROUND_MAX: Duration = Duration::from_millis(25);
 /// Most orders that wait. Each node has one, besides those that it has given up.
 const WAITING_MAX: usize = 4_096;
+/// Commands whose time does not grow with their key. Some of them take less time than waking a
+/// thread, so they run on the node's own, in a shorter round.
+const QUICK: [&str; 10] =
+    ["set", "get", "hset", "hget", "setex", "incr", "incrby", "expire", "sadd", "exists"];
+const QUICK_BYTES_MAX: usize = 4 << 10;
+const QUICK_ROUND_MAX: Duration = Duration::from_millis(2);
 const TIDY_TIMEOUT_MS: u64 = 1_000;
 
 pub(super) struct Waiting {
@@ -56,9 +62,10 @@ impl Workbench {
         settings: WholeSettings,
         chance: (Clock, u64),
         orders: &[Arc<Order>],
+        time_max: Duration,
     ) -> Round {
         let (mut draft, began) = (Draft::new(keys, settings, chance, &mut *self.lua), Instant::now());
-        let (mut answers, mut is_untidy, is_late) = (Vec::new(), false, || began.elapsed() > ROUND_MAX);
+        let (mut answers, mut is_untidy, is_late) = (Vec::new(), false, || began.elapsed() > time_max);
         for order in orders {
             let mut answer = Ok(Vec::new());
             match *order.request {
@@ -89,6 +96,15 @@ impl Workbench {
         let parts = parts_of(&effects).into_iter().map(|it| Blob(effects.slice_ref(it))).collect();
         Round { answers, parts, activity, is_untidy }
     }
+}
+
+fn is_quick(order: &Order) -> bool {
+    let is_listed = |name: &Bytes| QUICK.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+    let Request::Run(units) = &*order.request else { return false };
+    units.iter().all(|unit| match &unit.work {
+        Work::Command(words) => words.bytes() <= QUICK_BYTES_MAX && words.0.first().is_some_and(is_listed),
+        _ => false,
+    })
 }
 
 struct Executor {
@@ -197,10 +213,14 @@ impl Executor {
         let new = || Workbench { lua: (self.wholes.new_interpreter)(), frozen: None };
         let (mut workbench, seed) = (self.workbench.take().unwrap_or_else(new), Runtime::random_u64());
         let orders = Vec::from_iter(self.waiting.iter().map(|it| Arc::clone(&it.order)));
-        let computed =
-            Runtime::blocking(move || (workbench.run(&keys, settings, (clock, seed), &orders), workbench))
-                .await;
-        let (round, workbench) = computed.map_err(|_| Answer::Elsewhere(None))?;
+        // Making room can take any time.
+        let is_quick = keys.bytes() < settings.bytes_max / 10 * 9 && orders.iter().all(|it| is_quick(it));
+        let run =
+            move |time_max| (workbench.run(&keys, settings, (clock, seed), &orders, time_max), workbench);
+        let (round, workbench) = match is_quick {
+            true => run(QUICK_ROUND_MAX),
+            false => Runtime::blocking(|| run(ROUND_MAX)).await.map_err(|_| Answer::Elsewhere(None))?,
+        };
         self.workbench = Some(workbench);
         Ok(round)
     }

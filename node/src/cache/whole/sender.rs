@@ -15,12 +15,14 @@ use longshore_redis::{KeyWork, Ticket, Unit, Work};
 use tokio::sync::oneshot;
 
 use super::{Answer, Order, Request, WholeError, Wholes};
-use crate::cache::combiner::TURNS;
 use crate::cache::failure::timed_out;
 use crate::fleet::ring::PartitionRouterError;
 
 /// A call takes no further connection once it has this size.
 const CALL_BYTES: usize = 256 << 10;
+/// A call waits for at most so many connections, and lets other tasks run so often for each.
+const GATHERED_MAX: usize = 64;
+const TURNS_OF_ONE: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The replies to the first units of a connection, and the units that have not run.
@@ -97,11 +99,11 @@ impl Wholes {
     }
 
     async fn send_all(self: Arc<Self>, namespace: String) {
+        let mut answered = 0;
         loop {
-            for _ in 0..TURNS {
-                Runtime::let_others_run().await;
-            }
+            self.gather(&namespace, answered).await;
             let Some((ticket, mut batch)) = self.take(&namespace) else { return };
+            answered = batch.len();
             let counts = Vec::from_iter(batch.iter().map(|it| it.units.len()));
             let request = Arc::new(Request::Run(
                 batch.iter_mut().flat_map(|it| std::mem::take(&mut it.units)).collect(),
@@ -113,6 +115,19 @@ impl Wholes {
                 }
                 (Ok(_), _) => unreachable!("it was built above"),
                 (Err(error), _) => batch.into_iter().for_each(|it| _ = it.done.send(Err(error.clone()))),
+            }
+        }
+    }
+
+    /// Gives the connections that were just answered a moment for their next request. Otherwise
+    /// they would take turns with those that wait, and a call costs as much as thirty requests.
+    async fn gather(&self, namespace: &str, answered: usize) {
+        let waiting = || self.senders.lock().get(namespace).map_or(0, |it| it.waiting.len());
+        let expected = (waiting() + answered).min(GATHERED_MAX);
+        for _ in 0..TURNS_OF_ONE * answered.clamp(1, GATHERED_MAX) {
+            Runtime::let_others_run().await;
+            if waiting() >= expected {
+                break;
             }
         }
     }
