@@ -3,11 +3,11 @@
 Starts a redis-server that syncs every write and a fleet of three nodes, and runs each load on both in turns. Prints the medians
 and the median of the ratios. Exits with 1 if a target is missed."""
 
-import statistics
 import subprocess
 import sys
 
 from fleet import ADDRESSES, running_fleet
+from ratios import record
 
 ROUNDS = 5
 REDIS_PORT = 7999
@@ -16,10 +16,10 @@ MILLION = ["-r", "1000000"]
 LOADS = [
     ("GET", ["-t", "get", "-n", "80000"], 0.9),
     ("GET, -P 16", ["-t", "get", "-n", "300000", "-P", "16"], 0.5),
-    ("GET, -P 16, a million keys", ["-t", "get", "-n", "300000", "-P", "16", *MILLION], 0.5),
+    ("GET, -P 16, a million keys", ["-t", "get", "-n", "300000", "-P", "16", *MILLION], 0.95),
     ("SET", ["-t", "set", "-n", "40000"], None),
     ("SET, -P 16", ["-t", "set", "-n", "300000", "-P", "16"], 0.5),
-    ("SET, -P 16, a million keys", ["-t", "set", "-n", "200000", "-P", "16", *MILLION], 0.5),
+    ("SET, -P 16, a million keys", ["-t", "set", "-n", "200000", "-P", "16", *MILLION], 0.6),
 ]
 
 
@@ -35,12 +35,9 @@ def compare():
     for _ in range(ROUNDS):
         for name, arguments, _ in LOADS:
             ours, theirs = measure(ADDRESSES[0], 7401, arguments), measure("127.0.0.1", REDIS_PORT, arguments)
-            results[name].append((ours, theirs, ours / theirs))
-    print(f"{'per second':28} {'Longshore':>10} {'redis':>10} {'ratio':>6} {'asked':>6}")
+            results[name].append((ours, theirs))
     for name, _, target in LOADS:
-        ours, theirs, ratio = (statistics.median(column) for column in zip(*results[name]))
-        print(f"{name:28} {ours:10.0f} {theirs:10.0f} {ratio:6.2f} {target or '-':>6}")
-        if target and ratio < target:
+        if not record(name, "Redis", "a second", results[name], target or 0):
             missed.append(name)
     return missed
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from fleet import ADDRESSES, running_fleet, until
 from hosts import require
 from parts import PartOptions, report, run_parts
+from ratios import record
 
 ROUNDS = 5
 REDIS_PORT = "7999"
@@ -48,13 +49,10 @@ def speed(options: PartOptions) -> None:
         servers, missed = [["-p", REDIS_PORT], *map(on_node, ADDRESSES)], []
         for name, (command, target) in LOADS.items():
             rounds = [[rate(server, options.scaled(30_000), command) for server in servers] for _ in range(ROUNDS)]
-            theirs, *ours = (statistics.median(column) for column in zip(*rounds, strict=True))
             ratios = sorted(statistics.median(it[node] / it[0] for it in rounds) for node in (1, 2, 3))
-            report(
-                f"{name}: {min(ours):.0f} to {max(ours):.0f} a second, Redis {theirs:.0f}; "
-                + ", ".join(f"{it:.2f}" for it in ratios)
-            )
-            missed += [name] if statistics.mean(ratios) < target else []
+            report(f"{name}, through each node: " + ", ".join(f"{it:.2f}" for it in ratios))
+            means = [(statistics.mean(ours), theirs) for theirs, *ours in rounds]
+            missed += [] if record(f"a project's Redis: {name}", "Redis", "a second", means, target) else [name]
         require(not missed, f"the mean of the three nodes is too low for: {', '.join(missed)}")
 
 

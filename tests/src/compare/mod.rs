@@ -42,13 +42,13 @@ struct Case {
 }
 
 const CASES: [Case; 8] = [
-    Case { name: "puts, 1 client", clients: 1, reads: false, http: false, target: Some(1.2) },
-    Case { name: "puts, 32 clients", clients: 32, reads: false, http: false, target: Some(1.8) },
-    Case { name: "puts, 256 clients", clients: 256, reads: false, http: false, target: Some(2.5) },
+    Case { name: "puts, 1 client", clients: 1, reads: false, http: false, target: Some(1.6) },
+    Case { name: "puts, 32 clients", clients: 32, reads: false, http: false, target: Some(3.0) },
+    Case { name: "puts, 256 clients", clients: 256, reads: false, http: false, target: Some(5.0) },
     Case { name: "reads, 32 clients", clients: 32, reads: true, http: false, target: Some(4.0) },
-    Case { name: "HTTP puts, 1 client", clients: 1, reads: false, http: true, target: None },
-    Case { name: "HTTP puts, 32 clients", clients: 32, reads: false, http: true, target: None },
-    Case { name: "HTTP puts, 256 clients", clients: 256, reads: false, http: true, target: None },
+    Case { name: "HTTP puts, 1 client", clients: 1, reads: false, http: true, target: Some(1.5) },
+    Case { name: "HTTP puts, 32 clients", clients: 32, reads: false, http: true, target: Some(2.4) },
+    Case { name: "HTTP puts, 256 clients", clients: 256, reads: false, http: true, target: Some(3.5) },
     Case { name: "HTTP reads, 32 clients", clients: 32, reads: true, http: true, target: None },
 ];
 
