@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::failure::timed_out;
 use crate::fleet::ring::{Changed, PartitionRouter, PartitionRouterError};
 
-/// Most commands that this node sends to one group at the same time. With two, the disk of the
+/// Most commands that this node sends to one target at the same time. With two, the disk of the
 /// group's leader has always something to do.
 const IN_FLIGHT_MAX: usize = 2;
 /// Fewest changes for the second command. An entry costs as much as some dozen changes in it.
@@ -40,11 +40,8 @@ struct Waiting {
     changed: oneshot::Sender<Changed>,
 }
 
-impl Waiting {
-    fn namespace(&self) -> Option<&str> {
-        self.commands.first().map(KeyCommand::namespace)
-    }
-}
+/// A command is for one group and one namespace, so no namespace waits for another.
+type Target = (GroupId, String);
 
 #[derive(Default)]
 struct Queue {
@@ -65,7 +62,7 @@ impl Queue {
 /// See the module's docs. One per node.
 pub(super) struct Combiner {
     router: PartitionRouter,
-    queues: Mutex<BTreeMap<GroupId, Queue>>,
+    queues: Mutex<BTreeMap<Target, Queue>>,
 }
 
 impl Combiner {
@@ -82,9 +79,10 @@ impl Combiner {
         deadline: Instant,
     ) -> Changed {
         let (changed, result) = oneshot::channel();
+        let target = (group, commands.first().map_or("", KeyCommand::namespace).to_owned());
         let may_send = {
             let mut queues = self.queues.lock();
-            let queue = queues.entry(group).or_default();
+            let queue = queues.entry(target.clone()).or_default();
             queue.waiting.push_back(Waiting { commands, bytes, deadline, changed });
             let may_send = queue.in_flight < IN_FLIGHT_MAX && queue.is_worth_sending(queue.in_flight);
             queue.in_flight += usize::from(may_send);
@@ -92,18 +90,19 @@ impl Combiner {
         };
         if may_send {
             // In a task of its own, since this connection may end before the others have replies.
-            Runtime::run_task("combined changes", Arc::clone(self).send_all(group));
+            Runtime::run_task("combined changes", Arc::clone(self).send_all(target));
         }
         result.await.unwrap_or(Err(PartitionRouterError::Unsettled))
     }
 
     /// Sends what waits for a group, until nothing is left.
-    async fn send_all(self: Arc<Self>, group: GroupId) {
+    async fn send_all(self: Arc<Self>, target: Target) {
+        let group = target.0;
         loop {
             for _ in 0..TURNS {
                 Runtime::let_others_run().await;
             }
-            let batch = self.take(group);
+            let batch = self.take(&target);
             let Some(deadline) = batch.first().map(|first| first.deadline) else { return };
             let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(batch.len()));
             for waiting in batch {
@@ -131,15 +130,13 @@ impl Combiner {
         }
     }
 
-    /// The next changes, all of one namespace. Empty: the caller stops sending.
-    fn take(&self, group: GroupId) -> Vec<Waiting> {
+    /// The next changes. Empty: the caller stops sending.
+    fn take(&self, target: &Target) -> Vec<Waiting> {
         let mut queues = self.queues.lock();
-        let queue = queues.entry(group).or_default();
+        let queue = queues.get_mut(target).expect("a queue stays while it has a sender");
         let (mut batch, mut commands, mut bytes): (Vec<Waiting>, usize, usize) = (Vec::new(), 0, 0);
-        let is_same = |batch: &[Waiting], next: &Waiting| {
-            batch.first().is_none_or(|first| {
-                first.namespace() == next.namespace() && next.deadline <= first.deadline + DEADLINES_DIFFER
-            })
+        let is_near = |batch: &[Waiting], next: &Waiting| {
+            batch.first().is_none_or(|first| next.deadline <= first.deadline + DEADLINES_DIFFER)
         };
         // Until all nodes know batches, each connection's changes go by themselves.
         let may_combine = self.router.knows(FormatLevel::V0_8);
@@ -148,7 +145,7 @@ impl Combiner {
             && let Some(next) = queue.waiting.pop_front_if(|next| {
                 let fits =
                     commands + next.commands.len() <= BATCH_KEYS_MAX && bytes + next.bytes <= BYTES_MAX;
-                batch.is_empty() || (may_combine && fits && is_same(&batch, next))
+                batch.is_empty() || (may_combine && fits && is_near(&batch, next))
             })
         {
             commands += next.commands.len();
@@ -157,6 +154,9 @@ impl Combiner {
         }
         if batch.is_empty() {
             queue.in_flight -= 1;
+        }
+        if queue.in_flight == 0 {
+            queues.remove(target);
         }
         batch
     }
