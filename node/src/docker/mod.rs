@@ -343,7 +343,7 @@ pub trait ContainerEngine: Send + Sync + 'static {
     /// Starts a container. Idempotent.
     fn start(&self, container: &str) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Stops a container: sends its stop signal, and kills it after `grace` (by default the
-    /// container's own stop timeout). Idempotent.
+    /// container's own stop timeout). With a grace of zero it only kills. Idempotent.
     fn stop(&self, container: &str, grace: Option<Duration>) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Removes a container with its anonymous volumes. A running one is removed only with `force`.
     /// Idempotent: a missing container is no error.

@@ -96,7 +96,20 @@ on_both_engines!(
     docker_conforms_with_containers,
     docker_conforms_with_builds,
     a_pull_survives_a_short_loss_of_the_registry,
+    a_stop_without_grace_only_kills,
 );
+
+async fn a_stop_without_grace_only_kills(kind: Engine) {
+    let hosts = DockerHosts::start_on(kind, 1).expect("engines start");
+    let docker = |words: &str| hosts.docker(0).args(words.split(' ')).output().expect("docker runs").stdout;
+    docker(&format!("run --detach --network none --name idle {} sleep 600", hosts.small_image()));
+    for _ in 0..2 {
+        engine(hosts.socket(0)).stop("idle", Some(Duration::ZERO)).await.expect("a stop is idempotent");
+    }
+    let signals =
+        docker("events --since 1 --until -2s --filter event=kill --format {{.Actor.Attributes.signal}}");
+    assert_eq!(String::from_utf8_lossy(&signals), "9\n");
+}
 
 async fn docker_conforms_and_gets_requests_in_the_negotiated_api_version(kind: Engine) {
     let hosts = DockerHosts::start_on(kind, 1).expect("engines start");

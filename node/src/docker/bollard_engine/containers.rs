@@ -124,6 +124,12 @@ impl BollardEngine {
     pub(super) async fn stop_container(&self, key: &str, grace: Option<Duration>) -> Result<(), EngineError> {
         let connection = self.connect().await?;
         let key = checked(key)?;
+        if grace == Some(Duration::ZERO) {
+            // A stop sends its signal even then. A program that exits with 0 on it would look
+            // completed. If the kill fails, the stop says why, or finds that nothing runs.
+            let kill = Box::pin(connection.docker.kill_container(key, None));
+            let _ = self.request(Subject::of(key), self.limits.silence, kill).await;
+        }
         let mut options = StopContainerOptionsBuilder::new();
         let grace = match grace {
             Some(grace) => {
