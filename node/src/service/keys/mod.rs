@@ -6,6 +6,7 @@ mod whole;
 use bytes::Bytes;
 use longshore_api::service::KeyService;
 use longshore_api::types::*;
+use longshore_core::machine::GroupError;
 use longshore_core::{Blob, Instant};
 use longshore_macros::service;
 use longshore_model::keys::limits::{check_key, check_namespace, check_ttl, check_value};
@@ -110,11 +111,13 @@ impl Service {
             {
                 return Ok(reply);
             }
-            self.work
-                .cache
-                .change_key(command)
-                .await
-                .map_err(|error| self.with_full_disks(router_error(error)))
+            self.work.cache.change_key(command).await.map_err(|error| match error {
+                // The node is shutting down. Clients treat this like any write that it cuts off.
+                PartitionRouterError::Group { error: error @ GroupError::Stopped { .. }, .. } => {
+                    group_error(GroupError::OutcomeUnknown { detail: error.to_string() })
+                }
+                error => self.with_full_disks(router_error(error)),
+            })
         };
         self.measured(verb, changed).await
     }
