@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 FOLDER = Path(os.environ.get("LONGSHORE_BENCH_OUT", "bench"))
-# Of the plot, in pixels: where equal speed is, the width of a factor of two, and the height of a row.
+# In pixels: where equal speed is, the width of a factor of two, and the height of a row.
 EQUAL_X, DOUBLING, ROW = 640, 70, 24
 
 

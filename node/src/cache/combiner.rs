@@ -133,7 +133,7 @@ impl Combiner {
     /// The next changes. Empty: the caller stops sending.
     fn take(&self, target: &Target) -> Vec<Waiting> {
         let mut queues = self.queues.lock();
-        let queue = queues.get_mut(target).expect("a queue stays while it has a sender");
+        let Some(queue) = queues.get_mut(target) else { return Vec::new() };
         let (mut batch, mut commands, mut bytes): (Vec<Waiting>, usize, usize) = (Vec::new(), 0, 0);
         let is_near = |batch: &[Waiting], next: &Waiting| {
             batch.first().is_none_or(|first| next.deadline <= first.deadline + DEADLINES_DIFFER)

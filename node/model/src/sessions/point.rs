@@ -153,13 +153,13 @@ impl Point {
         self.holders.iter().filter(|holder| holder.state != HolderState::Copying).map(|holder| holder.node)
     }
 
-    /// Applies any change but the removal.
     /// Whether it is lost with `leaver`, since no node that stays has it.
     pub fn is_only_on(&self, leaver: NodeId, stays: impl Fn(NodeId) -> bool) -> bool {
         let has_others = self.complete().any(|node| node != leaver && stays(node));
         !self.is_damaged && !has_others && self.complete().any(|node| node == leaver)
     }
 
+    /// Applies any change but the removal.
     pub(super) fn change(&mut self, change: PointChange, now: LogTime) {
         let of = |holders: &[Holder], node| holders.iter().position(|holder| holder.node == node);
         match change {
