@@ -49,7 +49,8 @@ impl Outcome<'_> {
             Comeback::Perhaps => {
                 let what =
                     "fails over only shortly after a recovery point; later its --max-loss forbids that";
-                add(FindingKind::MayStayDown, (what.to_owned(), "recovery points that keep their schedule"));
+                let lacks = "recovery points that keep their schedule, and clocks that agree";
+                add(FindingKind::MayStayDown, (what.to_owned(), lacks));
             }
             _ if self.course.situation.kind == WhatIfEvent::Drain && !self.left_behind().is_empty() => {
                 let lacks = if self.has_a_plain_folder() { BACKUP_MARK } else { ANOTHER_HOST };

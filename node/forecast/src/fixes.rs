@@ -61,6 +61,7 @@ impl Fix {
             None => SessionChange::Update(update),
         };
         course.copy.change_session(change).and_then(|_| course.take_point()).ok()?;
+        course.copy.unix_ms += application.clock_lead_ms();
         let copy = if self.is_warm { warmed(&course)? } else { course.copy };
         Some(Application { copy, ..application.clone() })
     }
@@ -93,7 +94,9 @@ impl Outcome<'_> {
             return Vec::new();
         };
         let present = application.copy.session().and_then(|it| it.policy);
-        let slack_ms = application.point_delay_ms() + fleet.closing_ms(home) + NOTICE_MS;
+        // No setting should make up for clocks that are further apart.
+        let clocks_ms = application.clock_lead_ms().min(MINUTE_MS);
+        let slack_ms = application.point_delay_ms() + clocks_ms + fleet.closing_ms(home) + NOTICE_MS;
         let mut wanted = present.unwrap_or(USUAL);
         if let Some(room_ms) =
             limits.max_loss_ms.map(|it| it.saturating_sub(slack_ms)).filter(|it| *it < wanted.every_ms)

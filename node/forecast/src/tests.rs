@@ -85,6 +85,15 @@ fn clock_that_is_ahead_raises_the_bound_and_keeps_the_schedule() {
 }
 
 #[test]
+fn new_point_is_no_fix_for_a_clock_that_is_ahead() {
+    let [right, ahead, far] = [0, 50_000, 1_000_000]
+        .map(|ms| dies(&with(3, &["db"], Some(940_000), |it| it.copy.unix_ms += ms), &[3]));
+    assert_eq!(fixes(&right), []);
+    assert_eq!(fixes(&ahead)[0].1, "longshore project set shop --failover auto --max-loss 20m");
+    assert!(fixes(&far)[0].1.ends_with("clocks that agree"), "{far:?}");
+}
+
+#[test]
 fn removal_of_a_host_is_not_advised_while_it_has_the_only_data_of_another_project() {
     for (max_loss_ms, advice) in [(None, None), (MAX_LOSS, Some("longshore node rm h3"))] {
         let mut fleet = sample::fleet(3);

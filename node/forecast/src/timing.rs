@@ -43,6 +43,13 @@ impl Application {
         let added_ms = self.age_ms(newest.taken, newest.unix_ms) - logged_ms;
         (logged_ms <= most && !is_failing).then_some(most + added_ms)
     }
+
+    /// The part of that age which comes from the clocks. A new point would have it too.
+    pub(crate) fn clock_lead_ms(&self) -> u64 {
+        let lead_ms =
+            || Some(self.point_age_max_ms()? - self.copy.session()?.policy?.every_ms - self.point_delay_ms());
+        lead_ms().unwrap_or(0)
+    }
 }
 
 impl Course<'_> {
