@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use longshore_core::machine::GroupError;
 use longshore_core::{FormatLevel, GroupId, Instant, Runtime};
 use longshore_model::keys::KeyCommand;
 use longshore_model::keys::limits::BATCH_KEYS_MAX;
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::failure::timed_out;
-use crate::fleet::ring::{Changed, PartitionRouter, PartitionRouterError};
+use crate::fleet::ring::{Changed, PartitionRouter};
 
 /// Most commands that this node sends to one target at the same time. With two, the disk of the
 /// group's leader has always something to do.
@@ -92,7 +93,9 @@ impl Combiner {
             // In a task of its own, since this connection may end before the others have replies.
             Runtime::run_task("combined changes", Arc::clone(self).send_all(target));
         }
-        result.await.unwrap_or(Err(PartitionRouterError::Unsettled))
+        // A task that ends with the node may have sent them.
+        let unknown = |_| GroupError::OutcomeUnknown { detail: "the node is shutting down".to_owned() };
+        result.await.map_err(unknown)?
     }
 
     /// Sends what waits for a group, until nothing is left.
