@@ -58,10 +58,13 @@ impl Gatekeeper for PeerGatekeeper {
                 }
                 Err(ClaimFailure::Refused(why)) => {
                     let seen_at = lineage.register.address_of(from);
-                    tracing::warn!(
-                        node = %from, %address, ?why,
-                        "refused a node: its data folder is copied or outdated"
-                    );
+                    // Mostly a heartbeat has overtaken the claim. Only the claimant can tell.
+                    if !matches!(why, Refusal::Behind(_)) {
+                        tracing::warn!(
+                            node = %from, %address, ?why,
+                            "refused a node: its data folder is copied or outdated"
+                        );
+                    }
                     ClaimReply::Refused { why, seen_at }
                 }
                 Err(ClaimFailure::Storage(error)) => return Err(error.to_string()),
