@@ -174,6 +174,8 @@ def running_hosts(
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
         options += ["--disk-gib", str(disk_gib), "--engines", ",".join(engines)]
         hosts = kind(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
+        for at in (at for at, engine in enumerate(engines) if engine == "none"):
+            hosts.engines[at] = "none"
         try:
             for number in hosts.numbers if disk_gib else ():
                 (hosts.host_folder(number) / "node").mkdir(0o700)
