@@ -29,6 +29,7 @@ install_test_tools() {
         skip "comparisons with Docker Compose; they need $missing"
     fi
     if install_missing mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs; then good "XFS, btrfs"; else skip "tests of clones; they need $missing"; fi
+    if install_missing nft=nftables; then good "nft"; else skip "a test of the proxy's rules; it needs $missing"; fi
     if install_seaweedfs; then
         good "SeaweedFS, as an S3 server"
     else

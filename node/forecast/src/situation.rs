@@ -112,7 +112,7 @@ impl<'a> Situation<'a> {
     pub(crate) fn hosts_for(&self, it: &Application) -> Cow<'_, Hosts> {
         match it.neighbours.is_empty() {
             true => Cow::Borrowed(&self.hosts),
-            false => Cow::Owned(Hosts { projects: it.neighbours.clone(), ..self.hosts.clone() }),
+            false => Cow::Owned(Hosts { projects: it.neighbours[..].into(), ..self.hosts.clone() }),
         }
     }
 

@@ -77,8 +77,10 @@ impl Addresses {
         if self.is_settled && self.owned == *wanted {
             return Ok(());
         }
-        let (old, new) = (&self.owned - wanted, wanted.clone());
-        let changed = Runtime::blocking(move || change(&old, &new)).await.unwrap_or(Err(Errno::INTR));
+        let (old, is_used) = (&self.owned - wanted, !wanted.is_empty());
+        let new = if self.is_settled { wanted - &self.owned } else { wanted.clone() };
+        let changed =
+            Runtime::blocking(move || change(&old, &new, is_used)).await.unwrap_or(Err(Errno::INTR));
         // Without the capability, a retry would not remove anything either.
         self.is_settled = changed.is_ok() || (wanted.is_empty() && changed == Err(Errno::PERM));
         if self.is_settled {
@@ -103,14 +105,15 @@ fn present() -> Result<BTreeSet<Ipv4Addr>, Errno> {
     Ok(all)
 }
 
-fn change(old: &BTreeSet<Ipv4Addr>, wanted: &BTreeSet<Ipv4Addr>) -> Result<(), Errno> {
+/// `is_used`: the interface has addresses afterwards.
+fn change(old: &BTreeSet<Ipv4Addr>, new: &BTreeSet<Ipv4Addr>, is_used: bool) -> Result<(), Errno> {
     let socket = netlink::open()?;
     let indexes = [INTERFACE, FALLBACK].map(|name| name_to_index(&socket, name).ok());
     for (&ip, index) in old.iter().flat_map(|ip| indexes.iter().flatten().map(move |index| (ip, *index))) {
         request(&socket, RTM_DELADDR, 0, &address(index, ip), Errno::ADDRNOTAVAIL)?;
     }
     let link = link(INTERFACE, IFF_UP);
-    if wanted.is_empty() {
+    if !is_used {
         return request(&socket, RTM_DELLINK, 0, &link, Errno::NODEV);
     }
     let dummy = [link, attribute(IFLA_LINKINFO, &attribute(IFLA_INFO_KIND, b"dummy"))].concat();
@@ -119,7 +122,7 @@ fn change(old: &BTreeSet<Ipv4Addr>, wanted: &BTreeSet<Ipv4Addr>) -> Result<(), E
         created => created.and_then(|()| name_to_index(&socket, INTERFACE))?,
     };
     let add = |&ip| request(&socket, RTM_NEWADDR, NLM_F_CREATE_EXCL, &address(index, ip), Errno::EXIST);
-    wanted.iter().try_for_each(add)
+    new.iter().try_for_each(add)
 }
 
 fn address(interface: u32, ip: Ipv4Addr) -> Vec<u8> {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
@@ -17,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::error::Error;
-use crate::routes::{Routes, Status};
+use crate::routes::Routes;
 
 pub(crate) const SOCKET: &str = "proxy.sock";
 const VERSION: u32 = 1;
@@ -69,10 +70,19 @@ pub(crate) struct List {
     pub(crate) routes: Routes,
 }
 
+/// How a list differs from an earlier one.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Amendment {
+    /// The `list_id` of that one.
+    pub(crate) of: u64,
+    /// The services that go, and the new list with only those in their place. `None`: no change.
+    pub(crate) change: Option<(Range<usize>, Box<List>)>,
+}
+
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Answered with a [`Status`].
+    /// Answered with a status.
     Apply(Box<List>),
     /// Answered with `null`.
     ShutDown,
@@ -86,23 +96,16 @@ pub(crate) enum Request {
     Probe(SocketAddr),
     /// Certificates with their keys, by hash. Answered with `null`. Since release 0.19.0.
     Store(BTreeMap<String, String>),
-}
-
-/// Gives the proxy in `folder` its routes, and returns its state. If nothing has changed, the proxy
-/// only retries what has failed.
-///
-/// # Errors
-/// If no proxy listens ([`Error::is_absent`]), it does not answer within 5 s, it has another
-/// protocol version, or the routes have more than 16 MiB as JSON.
-pub async fn apply(folder: &Path, setup: &Setup, routes: &Routes) -> Result<Status, Error> {
-    call(folder, &Request::Apply(Box::new(List { setup: setup.clone(), routes: routes.clone() }))).await
+    /// Answered with a status, or with `null` if the proxy has another list. Since release 0.24.0.
+    Amend(Amendment),
 }
 
 /// Makes the proxy in `folder` stop listening, forget its list and remove its addresses. It ends
 /// with its last connection.
 ///
 /// # Errors
-/// As for [`apply`].
+/// If no proxy listens ([`Error::is_absent`]), it does not answer within 5 s, or it has another
+/// protocol version.
 pub async fn shut_down(folder: &Path) -> Result<(), Error> {
     call(folder, &Request::ShutDown).await
 }
@@ -111,7 +114,7 @@ pub async fn shut_down(folder: &Path) -> Result<(), Error> {
 /// It has the capabilities for that, and the node does not. `None`: the port is free.
 ///
 /// # Errors
-/// As for [`apply`].
+/// As for [`shut_down`].
 pub async fn port_user(folder: &Path, port: u16) -> Result<Option<String>, Error> {
     call(folder, &Request::PortUser(port)).await
 }
@@ -119,7 +122,7 @@ pub async fn port_user(folder: &Path, port: u16) -> Result<Option<String>, Error
 /// Asks the proxy in `folder` whether another host's proxy answers it at `address`.
 ///
 /// # Errors
-/// As for [`apply`].
+/// As for [`shut_down`].
 pub async fn probe(folder: &Path, address: SocketAddr) -> Result<bool, Error> {
     call(folder, &Request::Probe(address)).await
 }
@@ -127,12 +130,12 @@ pub async fn probe(folder: &Path, address: SocketAddr) -> Result<bool, Error> {
 /// Gives the proxy in `folder` certificates that its status has asked for, each with its key.
 ///
 /// # Errors
-/// As for [`apply`].
+/// As for [`shut_down`].
 pub async fn store(folder: &Path, by_hash: BTreeMap<String, String>) -> Result<(), Error> {
     call(folder, &Request::Store(by_hash)).await
 }
 
-async fn call<T: DeserializeOwned>(folder: &Path, request: &Request) -> Result<T, Error> {
+pub(crate) async fn call<T: DeserializeOwned>(folder: &Path, request: &Request) -> Result<T, Error> {
     let once = || async { exchange(&mut connect(folder).await?, request).await };
     in_time(async {
         for _ in 1..CALL_ATTEMPTS {

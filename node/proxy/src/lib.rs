@@ -1,6 +1,7 @@
 //! The proxy of a host: published ports, and the names of services. See `docs/design/proxy.md`.
 //!
-//! The process runs [`serve`]. The node calls [`apply`], [`port_user`], [`probe`] and [`shut_down`].
+//! The process runs [`serve`]. The node has a [`RouteSender`], and calls [`port_user`], [`probe`]
+//! and [`shut_down`].
 //!
 //! The modules, from the top:
 //! - `server` runs the process, and `folder` and `handover` start it from its predecessor's state;
@@ -13,9 +14,9 @@
 //!   them;
 //! - `float` holds the floating address;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
-//! - `control` is the protocol of the unix socket;
+//! - `control` is the protocol of the unix socket, and `sender` sends routes by it;
 //! - `table`, `sites`, `sources`, `subnet` and `header` are pure;
-//! - `sockets`, `netlink`, `nftables`, `host_routes` and `port_users` wrap the kernel.
+//! - `sockets`, `netlink`, `nftables`, `watch`, `host_routes` and `port_users` wrap the kernel.
 
 mod addresses;
 mod budget;
@@ -45,6 +46,7 @@ mod relay;
 mod replies;
 mod router;
 mod routes;
+mod sender;
 mod server;
 mod sites;
 mod sockets;
@@ -55,15 +57,17 @@ mod table;
 mod test_cases;
 mod traffic;
 mod udp;
+mod watch;
 mod web;
 
 pub use caches::{CACHE_SOCKET, CacheClient};
-pub use control::{Setup, apply, port_user, probe, shut_down, store};
+pub use control::{Setup, port_user, probe, shut_down, store};
 pub use dns::resolve;
 pub use error::Error;
 pub use host_routes::host_routes;
 pub use http::{LogLine, ask_up, read_access_log};
 pub use routes::*;
+pub use sender::RouteSender;
 pub use server::{Options, serve};
 pub use table::DNS_ADDRESS;
 pub use web::*;

@@ -105,6 +105,10 @@ impl Listeners {
         self.failed.retain(|bind, _| wanted.contains(bind));
     }
 
+    pub(crate) fn lacks_some(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
     pub(crate) fn has_all(&self, wanted: &BTreeSet<Bind>) -> bool {
         wanted.iter().all(|bind| self.open.contains_key(bind))
     }

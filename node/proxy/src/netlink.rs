@@ -108,6 +108,15 @@ pub(crate) fn request(
     result_of(&answer[HEADER_BYTES..]).or_else(|error| if error == harmless { Ok(()) } else { Err(error) })
 }
 
+/// Sends a request with one short answer, and returns the body of that.
+pub(crate) fn ask(socket: &OwnedFd, kind: u16, body: &[u8]) -> Option<Vec<u8>> {
+    send(socket, kind, NLM_F_REQUEST, body).ok()?;
+    let mut answer = [0; 256];
+    let (len, _) = rustix::net::recv(socket, &mut answer, RecvFlags::DONTWAIT).ok()?;
+    let is_error = answer[4..6] == NLMSG_ERROR.to_ne_bytes();
+    answer.get(HEADER_BYTES..len).filter(|_| !is_error).map(<[u8]>::to_vec)
+}
+
 /// Asks for a table, and passes the body of each entry to `visit`.
 pub(crate) fn dump(
     socket: &OwnedFd,

@@ -19,6 +19,7 @@ const NEW_CHAIN: u16 = 0xa03;
 const NEW_RULE: u16 = 0xa06;
 const GET_RULE: u16 = 0xa07;
 const DELETE_RULE: u16 = 0xa08;
+const GET_GENERATION: u16 = 0xa10;
 const NLM_F_CREATE: u16 = 0x400;
 const NLM_F_APPEND: u16 = 0x800;
 /// The family, a version and the subsystem precede the attributes of a message.
@@ -163,6 +164,18 @@ fn verdict(parts: &[Vec<u8>]) -> Vec<u8> {
     expression("immediate", &[number(1, VERDICT_REGISTER), nested(2, &[nested(2, parts)])])
 }
 
+fn new_rules(rules: &[Rule], flags: u16) -> impl Iterator<Item = (u16, u16, Vec<Vec<u8>>)> {
+    rules
+        .iter()
+        .map(move |(chain, all)| (NEW_RULE, NLM_F_CREATE | flags, vec![text(2, chain), nested(4, all)]))
+}
+
+/// Rises with each change of any table in this network namespace.
+pub(crate) fn generation() -> Option<u32> {
+    let answer = netlink::ask(&netlink::open_netfilter().ok()?, GET_GENERATION, &[0; 4])?;
+    Some(u32::from_be_bytes(*netlink::find(answer.get(4..)?, &[1])?.first_chunk()?))
+}
+
 /// A table of the proxy. All calls block.
 #[derive(Debug, Clone)]
 pub(crate) struct RuleTable {
@@ -198,20 +211,28 @@ impl RuleTable {
             });
             changes.push((NEW_CHAIN, NLM_F_CREATE, [text(3, name)].into_iter().chain(hooked).collect()));
         }
-        changes.extend(rules.iter().map(|(chain, expressions)| {
-            (NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, vec![text(2, chain), nested(4, expressions)])
-        }));
+        changes.extend(new_rules(rules, NLM_F_APPEND));
         self.commit(changes)
     }
 
-    /// Installs rules again if a reload of the host's firewall has removed them.
-    pub(crate) fn restore(&self, rules: &[Rule]) -> Result<(), Errno> {
+    /// Puts each rule at the beginning of its chain.
+    pub(crate) fn insert(&self, rules: &[Rule]) -> Result<(), Errno> {
+        self.commit(new_rules(rules, 0).collect())
+    }
+
+    /// Whether it has so many rules. A reload of the host's firewall may have removed them.
+    pub(crate) fn has(&self, rules: usize) -> Result<bool, Errno> {
         let mut count = 0;
         let counted = netlink::dump(&netlink::open_netfilter()?, GET_RULE, &self.body(&[]), |_| {
             count += 1;
             Ok(())
         });
-        if counted.is_ok() && count == rules.len() { Ok(()) } else { self.install(rules) }
+        Ok(counted.is_ok() && count == rules)
+    }
+
+    /// Installs rules again if they are gone.
+    pub(crate) fn restore(&self, rules: &[Rule]) -> Result<(), Errno> {
+        if self.has(rules.len())? { Ok(()) } else { self.install(rules) }
     }
 
     /// A failure is ignored: it happens where no rule could be installed either.

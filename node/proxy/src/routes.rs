@@ -35,6 +35,22 @@ pub struct Routes {
     pub ingress: Ingress,
 }
 
+impl Routes {
+    pub(crate) fn with_services(&self, services: Vec<ServiceRoutes>) -> Self {
+        Self {
+            services,
+            peers: self.peers.clone(),
+            bridges: self.bridges.clone(),
+            clients: self.clients.clone(),
+            balancers: self.balancers.clone(),
+            udp_ports: self.udp_ports.clone(),
+            forwarding: self.forwarding.clone(),
+            ingress: self.ingress.clone(),
+            ..*self
+        }
+    }
+}
+
 /// The stable addresses of names on the bridges of this host. The kernel forwards them, with all
 /// ports and protocols.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +202,8 @@ pub struct Bridge {
 pub struct Status {
     /// The release of the proxy.
     pub version: String,
+    /// Names the routes in the next call. Since release 0.24.0.
+    pub list_id: Option<u64>,
     /// Published ports that it cannot listen on. It keeps trying.
     pub conflicts: Vec<Conflict>,
     /// Open connections by the id of their container, also of those that the routes lack.

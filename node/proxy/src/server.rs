@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use longshore_core::Runtime;
+use parking_lot::Mutex;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
 use crate::certificates::Certificates;
 use crate::connection::Shared;
-use crate::control::{self, List, Request, in_time};
+use crate::control::{self, Amendment, List, Request, in_time};
 use crate::error::Error;
 use crate::firewall::PortRules;
 use crate::float::FloatingAddress;
@@ -31,6 +32,7 @@ use crate::routes::{Forwarding, Routes, Status};
 use crate::sites::Sites;
 use crate::table::{Bind, DNS_PORT, SIDE_PORT, Table};
 use crate::udp::{DnsSockets, TunnelSocket};
+use crate::watch::KernelWatch;
 use crate::web::WebStatus;
 use crate::{folder, sockets};
 
@@ -105,14 +107,21 @@ async fn acquire(path: &Path) -> Result<Inheritance, Error> {
 /// What makes a process the proxy of its folder.
 struct Claim {
     control: UnixListener,
-    lock: OwnedFd,
+    lock: Arc<OwnedFd>,
 }
 
 struct Server {
     folder: PathBuf,
+    /// That of its [`Claim`].
+    lock: Weak<OwnedFd>,
     shared: Arc<Shared>,
-    list: Option<List>,
+    list: Option<Arc<List>>,
+    /// See [`Status::list_id`].
+    list_id: Option<u64>,
     is_saved: bool,
+    /// The last [`Server::set_sockets`] was for this list, and nothing has failed in it.
+    has_sockets: bool,
+    kernel: Arc<Mutex<KernelWatch>>,
     addresses: Addresses,
     flows: Flows,
     certificates: Certificates,
@@ -141,8 +150,10 @@ impl Server {
         let Inheritance { list, mut files, predecessor } = inheritance;
         let mut take =
             |role| files.remove(&role).ok_or_else(|| io::Error::other(format!("{role:?} is missing")));
-        let claim =
-            Claim { control: UnixListener::from_std(take(Role::Control)?.into())?, lock: take(Role::Lock)? };
+        let claim = Claim {
+            control: UnixListener::from_std(take(Role::Control)?.into())?,
+            lock: Arc::new(take(Role::Lock)?),
+        };
         let routes = list.as_ref().map(|list| list.routes.clone()).unwrap_or_default();
         let addresses = Table::new(&routes).addresses.into_iter().chain(routes.forwarding.served());
         let mut server = Self {
@@ -161,10 +172,14 @@ impl Server {
             predecessor: predecessor.map(|stream| Predecessor::new(stream, &shared.abort)),
             problems: Vec::new(),
             name_problems: Vec::new(),
+            lock: Arc::downgrade(&claim.lock),
+            list: list.map(Arc::new),
+            list_id: None,
             is_saved: false,
+            has_sockets: false,
+            kernel: Arc::default(),
             folder,
             shared,
-            list,
         };
         if let (Ok(socket), Ok(packets)) = (take(Role::Tunnel), take(Role::Packets)) {
             server.tunnel.adopt(socket, packets);
@@ -242,7 +257,14 @@ impl Server {
                 }
             };
             match request {
-                Request::Apply(list) => self.apply(*list, stream).await,
+                Request::Apply(list) => {
+                    self.set_list(*list).await;
+                    self.confirm(stream).await;
+                }
+                Request::Amend(amendment) => match self.amend(amendment).await {
+                    Some(()) => self.confirm(stream).await,
+                    None => drop(in_time(control::send(&mut stream, &())).await),
+                },
                 Request::PortUser(port) => Runtime::run_task("find the user of a port", async move {
                     let user = Runtime::blocking(move || port_user(port)).await.unwrap_or_default();
                     let _ = in_time(control::send(&mut stream, &user)).await;
@@ -269,7 +291,8 @@ impl Server {
                 }
                 Request::TakeOver | Request::Succeed => {
                     if let Some(list) = self.list.as_mut().filter(|_| request == Request::TakeOver) {
-                        list.routes.frees_ports = false;
+                        Arc::make_mut(list).routes.frees_ports = false;
+                        (self.list_id, self.has_sockets) = (None, false);
                         self.reconcile(false).await;
                     }
                     match self.hand_over(&claim, &mut stream).await {
@@ -283,8 +306,18 @@ impl Server {
         }
     }
 
-    async fn apply(&mut self, list: List, mut caller: UnixStream) {
-        self.set_list(list).await;
+    /// `None`: it is not about the present list.
+    async fn amend(&mut self, Amendment { of, change }: Amendment) -> Option<()> {
+        let last = &self.list.as_ref().filter(|_| self.list_id == Some(of))?.routes.services;
+        if let Some((gone, mut list)) = change {
+            list.routes.services =
+                [last.get(..gone.start)?, &list.routes.services, last.get(gone.end..)?].concat();
+            self.set_list(*list).await;
+        }
+        Some(())
+    }
+
+    async fn confirm(&mut self, mut caller: UnixStream) {
         self.reconcile(false).await;
         let status = self.status().await;
         Runtime::run_task("answer the node", async move {
@@ -308,11 +341,12 @@ impl Server {
             list.routes.default_ip = last.routes.default_ip;
         }
         self.list.iter().for_each(|last| list.routes.ingress.prefer(&last.routes.ingress));
-        if self.list.as_ref() != Some(&list) {
+        self.list_id = Some(Runtime::random_u64());
+        if self.list.as_deref() != Some(&list) {
             // Peers first: the new table wakes connections that ask for them.
             self.tunnel.set_peers(&list);
             self.set_table(&list.routes).await;
-            (self.list, self.is_saved) = (Some(list), false);
+            (self.list, self.is_saved) = (Some(Arc::new(list)), false);
         }
     }
 
@@ -325,6 +359,7 @@ impl Server {
         let is_off = || (!routes.is_transparent).then(|| "the setting `proxy.transparent` is off".to_owned());
         self.hides_clients = failure.or_else(is_off);
         self.shared.router.set_table(table);
+        self.has_sockets = false;
     }
 
     /// Makes sockets, addresses and the saved list match the list. `verifies`: also looks whether
@@ -333,7 +368,6 @@ impl Server {
         let Some(list) = self.list.clone() else { return };
         let (shared, table) = (self.shared.clone(), self.shared.router.table());
         if verifies {
-            self.addresses.verify().await;
             let is_wanted =
                 table.is_transparent || (list.routes.is_transparent && self.hides_clients.is_some());
             let works = self.replies.keep(is_wanted, true).await.is_ok() && is_wanted;
@@ -342,38 +376,27 @@ impl Server {
             }
         }
         let mut problems = Vec::from_iter(self.tunnel.update(&list, &shared).await.err());
+        let forwarded = self.forwarder.works();
         problems.extend(self.forwarder.set(&list.routes.forwarding, verifies).await.err());
-        // Without its rules, a stable address would lead to the host's own programs.
-        let stable = list.routes.forwarding.served().filter(|_| self.forwarder.works());
-        let wanted = table.addresses.iter().copied().chain(stable).collect();
-        let addresses = self.addresses.set(&wanted).await;
+        self.has_sockets &= forwarded == self.forwarder.works();
         problems.extend(self.addresses.collision(&table.addresses).await);
-        let has_addresses = addresses.is_ok() && !table.addresses.is_empty();
-        let mut name_problems = Vec::from_iter(addresses.err());
         self.certificates.serve(&list.routes.ingress.certificates, &shared.http.tls).await;
         problems.extend(self.certificates.problem.clone());
-        let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
-        self.listeners.open(&binds, &table, &shared).await;
-        if has_addresses {
+        let (has_names, mut name_problems) = (!table.addresses.is_empty(), Vec::new());
+        if has_names {
             name_problems.extend(shared.resolver.set_upstreams(&list.setup.upstreams).err());
-            let (inner, dns) = self.serve_names(&list.routes, &table, verifies).await;
-            name_problems.extend(dns.err().or_else(|| shared.firewall.review(&table)));
-            binds.extend(inner);
-        } else if table.addresses.is_empty() {
-            self.redirects.set(Vec::new(), false).await;
-            self.dns.retain(None).await;
-        } else {
-            // The addresses that exist are still served.
-            binds.extend(table.inner_listeners().flat_map(|bind| [bind, Bind { port: SIDE_PORT, ..bind }]));
         }
-        self.listeners.retain(&binds).await;
+        match self.set_sockets(&list.routes, &table, verifies).await {
+            Ok(()) => name_problems.extend(has_names.then(|| shared.firewall.review(&table)).flatten()),
+            Err(problem) => name_problems.push(problem),
+        }
         self.flows.update(&list.routes.udp_ports);
         problems.extend(self.float.set(list.routes.ingress.float, verifies).await.err());
         if !self.is_saved {
-            // A proxy that stops waits for the token, so nothing is written after its end.
-            let (path, token) = (self.folder.clone(), shared.connections.token());
+            // Until it is written, this proxy does not end, and no other one starts.
+            let (path, held) = (self.folder.clone(), (self.lock.upgrade(), shared.connections.token()));
             let save = move || {
-                let _token = token;
+                let _held = held;
                 // An older list would name containers that are gone.
                 folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path))
             };
@@ -390,6 +413,39 @@ impl Server {
         (self.problems, self.name_problems) = (problems, name_problems);
     }
 
+    /// The part that takes time for each service, so it needs a reason. The error is about names.
+    async fn set_sockets(&mut self, routes: &Routes, table: &Table, verifies: bool) -> Result<(), String> {
+        let kernel = Arc::clone(&self.kernel);
+        let verifies =
+            verifies && Runtime::blocking(move || kernel.lock().has_changed()).await.unwrap_or(true);
+        if verifies {
+            self.addresses.verify().await;
+        } else if self.has_sockets {
+            return Ok(());
+        }
+        // Without its rules, a stable address would lead to the host's own programs.
+        let stable = routes.forwarding.served().filter(|_| self.forwarder.works());
+        let wanted = table.addresses.iter().copied().chain(stable).collect();
+        let mut served = self.addresses.set(&wanted).await;
+        let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
+        self.listeners.open(&binds, table, &self.shared).await;
+        if table.addresses.is_empty() {
+            self.redirects.set(BTreeSet::new(), false).await;
+            self.dns.retain(None).await;
+        } else if served.is_ok() {
+            let inner;
+            (inner, served) = self.serve_names(routes, table, verifies).await;
+            binds.extend(inner);
+        } else {
+            // The addresses that exist are still served.
+            binds.extend(table.inner_listeners().flat_map(|bind| [bind, Bind { port: SIDE_PORT, ..bind }]));
+        }
+        let lacks_side_port = routes.frees_ports && !self.redirects.has_failed() && self.redirects.is_empty();
+        self.has_sockets = served.is_ok() && !self.listeners.lacks_some() && !lacks_side_port;
+        self.listeners.retain(&binds).await;
+        served
+    }
+
     /// Listens on the service addresses: on the side port if the kernel can lead connections there,
     /// else on the ports themselves. Returns these listeners, and whether DNS is served.
     async fn serve_names(
@@ -402,7 +458,7 @@ impl Server {
             let binds = table.inner_listeners().map(|bind| Bind { port: SIDE_PORT, ..bind }).collect();
             self.listeners.open(&binds, table, &self.shared).await;
             if self.listeners.has_all(&binds) && self.dns.open(SIDE_PORT, &self.shared).await.is_ok() {
-                self.redirects.set(redirects::rules(table, &routes.forwarding), verifies).await;
+                self.redirects.set(redirects::wanted(table, &routes.forwarding), verifies).await;
                 if !self.redirects.has_failed() {
                     self.dns.retain(Some(SIDE_PORT)).await;
                     return (binds, Ok(()));
@@ -412,7 +468,7 @@ impl Server {
         let binds = table.inner_listeners().collect();
         self.listeners.open(&binds, table, &self.shared).await;
         let dns = self.dns.open(DNS_PORT, &self.shared).await;
-        self.redirects.set(Vec::new(), false).await;
+        self.redirects.set(BTreeSet::new(), false).await;
         self.dns.retain(Some(DNS_PORT)).await;
         (binds, dns)
     }
@@ -421,6 +477,7 @@ impl Server {
         let table = self.shared.router.table();
         let mut status = Status {
             version: env!("CARGO_PKG_VERSION").into(),
+            list_id: self.list_id,
             conflicts: table.conflicts.clone(),
             connections: self.shared.router.connections(),
             problems: [&table.problems[..], &self.problems].concat(),
@@ -454,7 +511,7 @@ impl Server {
         files.extend(self.tunnel.socket().map(|socket| (Role::Tunnel, socket)));
         files.extend(self.dns.socket().map(|socket| (Role::Dns, socket)));
         files.extend(self.listeners.sockets().map(|(bind, socket)| (Role::Listener(bind), socket)));
-        let packets = in_time(handover::offer(successor, self.list.clone(), files)).await?;
+        let packets = in_time(handover::offer(successor, self.list.as_deref().cloned(), files)).await?;
         self.stop_listening().await;
         self.tunnel.retire(packets, &self.shared).await;
         Ok(())
@@ -463,7 +520,7 @@ impl Server {
     async fn shut_down(&mut self, claim: Claim) {
         self.stop_listening().await;
         let addresses = self.addresses.set(&BTreeSet::new()).await;
-        self.redirects.set(Vec::new(), false).await;
+        self.redirects.set(BTreeSet::new(), false).await;
         if let Err(problem) = addresses.and(self.forwarder.set(&Forwarding::default(), false).await) {
             tracing::warn!("{problem}");
         }

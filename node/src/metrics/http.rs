@@ -52,12 +52,12 @@ pub(super) fn gather(core: &Core, hosting: &Hosting) -> Vec<Series> {
             (vec![("service", name.clone()), ("class", format!("{class}xx"))], Value::Number(count as f64))
         })
     });
-    let names = if core.is_leader() { hosting.routed_names() } else { BTreeMap::new() };
-    let expiries = names.into_iter().filter(|(_, it)| it.tls != Tls::Off).map(|(name, _)| {
+    let names = if core.is_leader() { hosting.routed_names() } else { Default::default() };
+    let expiries = names.iter().filter(|(_, it)| it.tls != Tls::Off).map(|(name, _)| {
         let ms = core.group.with_state(|state| {
-            state.ingress.certificate_for(&name, Runtime::unix_time_ms()).map_or(0, |it| it.not_after_ms)
+            state.ingress.certificate_for(name, Runtime::unix_time_ms()).map_or(0, |it| it.not_after_ms)
         });
-        (vec![("name", name)], Value::Number(ms as f64 / 1e3))
+        (vec![("name", name.clone())], Value::Number(ms as f64 / 1e3))
     });
     vec![
         Series { family: &f::HTTP_REQUESTS, values: classes.collect() },

@@ -59,7 +59,11 @@ impl Points {
         let (hosting, setup) =
             (&self.lifecycle.hosting, runs.iter().find_map(|run| run.spec.container.service.as_ref()));
         let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
-        let neighbours = &setup.map(|_| hosting.neighbours()).unwrap_or_default();
-        rank_targets(members, runs, Leanings { point, avoid, warm, standby, neighbours })
+
+        rank_targets(
+            members,
+            runs,
+            Leanings { point, avoid, warm, standby, neighbours: hosting.neighbours().all() },
+        )
     }
 }

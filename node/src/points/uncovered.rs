@@ -20,9 +20,12 @@ pub(super) fn uncovered(project: &Project) -> Vec<Gap> {
     for service in &project.services {
         let (name, setup) = (&service.name, service.setup());
         let mut add = |all: Vec<String>, why: &str, hint: &str| {
+            if all.is_empty() {
+                return;
+            }
             let what = format!("{name}: no recovery point can have {}{why}", all.join(", "));
             let (session, hint) = (project.name.to_string(), hint.to_owned());
-            gaps.extend((!all.is_empty()).then_some(Gap { session, what, hint, is_failure: false }));
+            gaps.push(Gap { session, what, hint, is_failure: false });
         };
         let paths = service.data_paths().filter(|path| setup.data.unsaved.iter().all(|it| it != path));
         add(

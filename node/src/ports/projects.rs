@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
@@ -104,7 +105,7 @@ pub trait ProjectHost: Send + Sync + 'static {
     fn route<'a>(
         &'a self,
         setup: &'a proxy::Setup,
-        routes: &'a proxy::Routes,
+        routes: &'a Arc<proxy::Routes>,
     ) -> BoxFuture<'a, Result<proxy::Status, String>>;
     /// The engine's last start, on its own clock. `None`: it cannot tell.
     fn engine_start_unix_ms(&self) -> HostResult<'_, Option<u64>>;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyId, CopyState, Kept, SessionId};
+use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
@@ -31,20 +32,43 @@ const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// A majority that answers later may have been away when the plan was made.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
-/// What a plan was made from: the versions of the group's state, the control state and the routes,
-/// and the nodes that were not well.
-#[derive(Clone, PartialEq, Eq)]
-struct Basis([u64; 3], Arc<(Outages, Vec<NodeId>)>);
+/// What plans depend on outside their groups.
+#[derive(Default, PartialEq, Eq)]
+struct Around {
+    control_version: u64,
+    outages: Outages,
+    silent: Vec<NodeId>,
+    neighbours: Arc<Neighbourhood>,
+}
+
+/// What a plan was made from: its group's state, and [`Memory::changes`].
+type Basis = (WorkVersion, u64);
+type Bases = Vec<(GroupId, Basis)>;
 
 /// `None`: a task works on the project. Otherwise it has nothing to do while this holds, and
 /// until that time.
 type Attention = Arc<Mutex<BTreeMap<SessionId, Option<(Basis, Option<Instant>)>>>>;
 
+/// What the controller remembers between its passes.
+#[derive(Default)]
+struct Memory {
+    publishers: BTreeMap<GroupId, Publisher>,
+    attention: Attention,
+    around: Arc<Around>,
+    /// Counts the changes of `around`.
+    changes: u64,
+    /// No project has anything to do while these are the led groups, and until that time.
+    rest: Option<(Bases, Option<Instant>)>,
+}
+
+fn holds<T: PartialEq>((known, until): &(T, Option<Instant>), now: &T) -> bool {
+    known == now && until.is_none_or(|it| Instant::now() < it)
+}
+
 impl Projects {
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut publishers, attention) = (BTreeMap::new(), Attention::default());
-        let mut interval = UNUSED_INTERVAL;
+        let (mut memory, mut interval) = (Memory::default(), UNUSED_INTERVAL);
         loop {
             Runtime::sleep(interval).await;
             self.clock.lock().read();
@@ -52,7 +76,7 @@ impl Projects {
                 |replica: &PartitionReplica| replica.with_state(|state| state.projects().was_used());
             interval = match self.parts.replicas.all().iter().any(|(_, replica)| is_used(replica)) {
                 // Followers watch the hosts too, since the leader may die with one.
-                true if self.pass(&mut publishers, &attention) => BUSY_INTERVAL,
+                true if self.pass(&mut memory) => BUSY_INTERVAL,
                 true => IDLE_INTERVAL,
                 false => UNUSED_INTERVAL,
             };
@@ -60,10 +84,10 @@ impl Projects {
     }
 
     /// Returns whether the next pass should come soon.
-    fn pass(self: &Arc<Self>, publishers: &mut BTreeMap<GroupId, Publisher>, attention: &Attention) -> bool {
+    fn pass(self: &Arc<Self>, memory: &mut Memory) -> bool {
         let core = &self.parts.core;
-        let (outages, control) = (self.find_outages(), core.group.version());
-        let routes = self.parts.hosting.routes_version();
+        let (outages, control_version) = (self.find_outages(), core.group.version());
+
         let members: Vec<NodeId> =
             core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
         let (mut alive, silent): (Vec<_>, Vec<_>) =
@@ -71,32 +95,50 @@ impl Projects {
         alive.sort_unstable();
         self.ask_proxies(&silent);
         let is_undecided = silent.iter().any(|node| outages.get(node) < Some(&NodeOutage::Gone));
-        let (unwell, mut hosts, mut names) = (Arc::new((outages, silent)), None, BTreeSet::new());
-        let mut led = self.parts.replicas.led();
+        let around = Arc::new(Around { control_version, outages, silent, neighbours: self.neighbours() });
+        memory.changes += u64::from(around != memory.around);
+        memory.around = around;
+        let (mut led, mut bases) = (self.parts.replicas.led(), Bases::new());
         led.retain(|(_, replica)| replica.with_state(|state| state.projects().was_used()));
-        publishers.retain(|group, _| led.iter().any(|(other, _)| other == group));
-        for (group, replica) in led {
-            publishers.entry(group).or_default().publish(self, group, &replica, &alive);
-            let basis = Basis([replica.version(), control, routes], Arc::clone(&unwell));
-            for name in replica
-                .with_state(|state| state.projects().all().map(|it| it.name.clone()).collect::<Vec<_>>())
-            {
-                if core.group.with_state(|state| state.targets.holds(&name)) {
+        memory.publishers.retain(|group, _| led.iter().any(|(other, _)| other == group));
+        for (group, replica) in &led {
+            memory.publishers.entry(*group).or_default().publish(self, *group, replica, &alive);
+            bases.push((*group, (replica.with_state(PartitionState::work_version), memory.changes)));
+        }
+        if !memory.rest.as_ref().is_some_and(|rest| holds(rest, &bases)) {
+            let groups = led.iter().zip(&bases).map(|((_, replica), (_, basis))| (replica, *basis));
+            memory.rest = self.attend(groups, memory).map(|until| (bases, until));
+        }
+        is_undecided || memory.rest.is_none()
+    }
+
+    /// Starts a task for each project that may have a step. `Some`: all are idle, perhaps only
+    /// until some time.
+    fn attend<'a>(
+        self: &Arc<Self>,
+        groups: impl Iterator<Item = (&'a PartitionReplica, Basis)>,
+        Memory { attention, around, .. }: &Memory,
+    ) -> Option<Option<Instant>> {
+        let (mut hosts, mut names, mut is_busy) = (None, BTreeSet::new(), false);
+        for (replica, basis) in groups {
+            let mut own =
+                replica.with_state(|state| Vec::from_iter(state.projects().all().map(|it| it.name.clone())));
+            self.parts.core.group.with_state(|state| own.retain(|name| !state.targets.holds(name)));
+            names.extend(own.clone());
+            own.retain(
+                |name| !matches!(attention.lock().get(name), Some(Some(known)) if holds(known, &basis)),
+            );
+            is_busy |= !own.is_empty();
+            for name in own {
+                if attention.lock().insert(name.clone(), None) == Some(None) {
                     continue;
                 }
-                names.insert(name.clone());
-                let holds = |(known, until): &(Basis, Option<Instant>)| {
-                    *known == basis && until.is_none_or(|it| Instant::now() < it)
-                };
-                if attention.lock().get(&name).is_some_and(|known| known.as_ref().is_none_or(holds)) {
-                    continue;
-                }
-                attention.lock().insert(name.clone(), None);
-                let hosts = Arc::clone(hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&unwell.0))));
-                let (this, replica, attention, basis) =
-                    (Arc::clone(self), replica.clone(), Arc::clone(attention), basis.clone());
+                let hosts =
+                    Arc::clone(hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&around.outages))));
+                let (this, replica, attention, around) =
+                    (Arc::clone(self), replica.clone(), Arc::clone(attention), Arc::clone(around));
                 Runtime::run_task("advance a project", async move {
-                    match Box::pin(this.advance(&replica, &name, (&hosts, &basis.1.0))).await {
+                    match Box::pin(this.advance(&replica, &name, (&hosts, &around.outages))).await {
                         Some(until) => attention.lock().insert(name, Some((basis, until))),
                         None => attention.lock().remove(&name),
                     };
@@ -105,7 +147,7 @@ impl Projects {
         }
         let mut attention = attention.lock();
         attention.retain(|name, known| known.is_none() || names.contains(name));
-        is_undecided || attention.values().any(Option::is_none)
+        (!is_busy).then(|| attention.values().flatten().filter_map(|(_, until)| *until).min())
     }
 
     /// Takes the next steps of a project. `Some`: it is idle, perhaps only until some time.

@@ -48,11 +48,15 @@ impl Projects {
         let ids = BTreeSet::from_iter(logs.iter().map(|log| &log.id));
         sent.retain(|id, _| ids.contains(id));
         logs.retain(|log| !log.lines.is_empty());
-        let projects = if logs.is_empty() { Vec::new() } else { self.neighbours() };
         let mut by_holder: BTreeMap<NodeId, Vec<ContainerLog>> = BTreeMap::new();
         for log in logs {
             let standby = || {
-                projects.iter().find(|it| it.name == log.project)?.standby.filter(|it| others.contains(it))
+                self.neighbours()
+                    .all()
+                    .iter()
+                    .find(|it| it.name == log.project)?
+                    .standby
+                    .filter(|it| others.contains(it))
             };
             let holder = sent.get(&log.id).map(|(holder, _)| *holder).or_else(standby).unwrap_or(next);
             by_holder.entry(holder).or_default().push(log);

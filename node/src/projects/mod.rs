@@ -36,7 +36,7 @@ use futures_util::{StreamExt, stream};
 use longshore_core::membership::NodeRecord;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::placement::{Candidate, Ineligible};
-use longshore_model::projects::{HostState, Hosts, Neighbour, Plan, ProjectInfo, Seen, plan};
+use longshore_model::projects::{HostState, Hosts, Neighbourhood, Plan, ProjectInfo, Seen, plan};
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
@@ -104,11 +104,11 @@ impl Projects {
     }
 
     /// The projects of all groups, as of their last routes.
-    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+    pub(crate) fn neighbours(&self) -> Arc<Neighbourhood> {
         self.parts.hosting.neighbours()
     }
 
-    /// The hosts as this node knows them.
+    /// The hosts as this node knows them, without projects.
     pub(crate) fn hosts(&self) -> Hosts {
         self.hosts_with(&self.find_outages())
     }
@@ -116,7 +116,7 @@ impl Projects {
     fn hosts_with(&self, outages: &Outages) -> Hosts {
         let (core, mut hosts) = (&self.parts.core, Hosts::default());
         hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
-        hosts.projects = self.neighbours();
+
         hosts.unix_ms = self.fleet_unix_ms();
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
@@ -159,6 +159,10 @@ impl Projects {
         seen: &mut BTreeMap<NodeId, Seen>,
         is_enough: fn(&Plan) -> bool,
     ) -> Plan {
+        let neighbours = self.neighbours();
+        let tied = info.project.neighbour().filter(|own| !neighbours.is_alone(own));
+        let with_projects = tied.map(|_| Hosts { projects: Arc::clone(neighbours.all()), ..hosts.clone() });
+        let hosts = with_projects.as_ref().unwrap_or(hosts);
         let (mut planned, mut asked) = (plan(info, hosts, seen), Vec::new());
         for _ in 0..ROUNDS_MAX {
             let nodes: Vec<NodeId> =

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::codec;
+use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::ProjectRoutes;
 use parking_lot::Mutex;
 
@@ -29,7 +30,7 @@ struct Delivery {
 pub(super) struct Publisher {
     /// The version of the replica's state that the routes were last read at, and whether all
     /// nodes knew sites then.
-    read_at: Option<(u64, bool)>,
+    read_at: Option<(WorkVersion, bool)>,
     routes: Vec<ProjectRoutes>,
     /// Rises with each change of the routes.
     generation: u64,
@@ -47,7 +48,7 @@ impl Publisher {
         alive: &[NodeId],
     ) {
         let know_sites = projects.parts.core.formats.agreed() >= FormatLevel::V0_15;
-        let version = Some((replica.version(), know_sites));
+        let version = Some((replica.with_state(PartitionState::work_version), know_sites));
         let is_stale = std::mem::replace(&mut self.read_at, version) != version;
         let (age, routes) = replica.with_state(|state| {
             let read = || {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use longshore_core::Runtime;
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
@@ -192,7 +193,7 @@ impl ProjectHost for LocalHost {
     fn route<'a>(
         &'a self,
         setup: &'a proxy::Setup,
-        routes: &'a proxy::Routes,
+        routes: &'a Arc<proxy::Routes>,
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
         Box::pin(self.proxy.route(setup, routes))
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_client::cli::signals;
@@ -74,20 +75,21 @@ pub(super) struct ProxyProcess {
     /// Read at the node's start: after an upgrade, `/proc` shows the old file as deleted.
     program: io::Result<PathBuf>,
     started: Mutex<Option<Instant>>,
+    sender: proxy::RouteSender,
 }
 
 impl ProxyProcess {
     pub(super) fn new(data_dir: PathBuf) -> Self {
-        Self { data_dir, program: std::env::current_exe(), started: Mutex::default() }
+        let sender = proxy::RouteSender::new(data_dir.join(FOLDER));
+        Self { data_dir, sender, program: std::env::current_exe(), started: Mutex::default() }
     }
 
     pub(super) async fn route(
         &self,
         setup: &proxy::Setup,
-        routes: &proxy::Routes,
+        routes: &Arc<proxy::Routes>,
     ) -> Result<proxy::Status, String> {
-        let folder = self.data_dir.join(FOLDER);
-        let first = proxy::apply(&folder, setup, routes).await;
+        let first = self.sender.apply(setup, routes).await;
         let pause = match &first {
             Ok(status) if status.version != VERSION => UPDATE_PAUSE,
             Err(error) if error.is_absent() => START_TIMEOUT,
@@ -100,7 +102,7 @@ impl ProxyProcess {
         self.start().await.map_err(|error| format!("the proxy cannot be started: {error}"))?;
         loop {
             Runtime::sleep(START_POLL).await;
-            match proxy::apply(&folder, setup, routes).await {
+            match self.sender.apply(setup, routes).await {
                 Ok(status) if status.version == VERSION => return Ok(status),
                 last if started.elapsed() > START_TIMEOUT => {
                     return last.map_err(|error| format!("the proxy has not started: {error}"));

@@ -203,9 +203,13 @@ impl ProjectHost for SimulatedHost {
     fn route<'a>(
         &'a self,
         _: &'a proxy::Setup,
-        routes: &'a proxy::Routes,
+        routes: &'a Arc<proxy::Routes>,
     ) -> BoxFuture<'a, Result<proxy::Status, String>> {
-        let web = self.0.as_ref().map(|engine| engine.take_routes(routes.clone())).unwrap_or_default();
+        let web = self
+            .0
+            .as_ref()
+            .map(|engine| engine.take_routes(proxy::Routes::clone(routes)))
+            .unwrap_or_default();
         Box::pin(std::future::ready(Ok(proxy::Status { web, ..proxy::Status::default() })))
     }
 

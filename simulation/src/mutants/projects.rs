@@ -32,7 +32,7 @@ pub(super) const ROUTE_TO_ANY_CONTAINER: Mutant = Mutant {
     name: "route-to-any-container",
     description: "a container gets connections before it has passed the health gate",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/src/containers/hosting/agent.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/hosting/routes.rs"]),
     exposed_by: "A version that crashes.",
     profiles: &[Profile::Projects],
 };

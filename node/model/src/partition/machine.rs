@@ -51,6 +51,30 @@ pub struct PartitionState {
     pub(super) projects: Projects,
     /// Encoded since release 0.22.0.
     pub(super) wholes: WholeKeys,
+    pub(super) last_work: LastWork,
+}
+
+/// See [`PartitionState::work_version`].
+pub type WorkVersion = (LogTime, u64);
+
+/// No part of the state, so all are equal.
+#[derive(Debug, Clone, Eq)]
+pub(super) struct LastWork(WorkVersion);
+
+impl PartialEq for LastWork {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+fn changes_only_keys(command: &Command) -> bool {
+    use PartitionCommand::{Key, Keys, Merge, StampedKeys, Whole};
+    match command {
+        Command::Request(it) => {
+            matches!(it.command, Key(_) | Keys(_) | StampedKeys(_) | Merge { .. } | Whole(_))
+        }
+        other => matches!(other, Command::Sweep { .. }),
+    }
 }
 
 /// A summary of a group's state.
@@ -92,7 +116,13 @@ impl PartitionState {
             sessions: Sessions::default(),
             projects: Projects::default(),
             wholes: WholeKeys::default(),
+            last_work: LastWork((LogTime(0), 0)),
         }
+    }
+
+    /// Changes with projects, runs and sessions, but not with keys. Replicas may differ in it.
+    pub fn work_version(&self) -> WorkVersion {
+        self.last_work.0
     }
 
     pub fn range(&self) -> PartitionRange {
@@ -331,6 +361,9 @@ impl StateMachine for PartitionState {
         assert!(at.time >= self.time, "log time went back from {:?} to {:?}", self.time, at.time);
         self.time = at.time;
         self.operations.has_old_limits = at.level < FormatLevel::V0_23;
+        if !changes_only_keys(&command) {
+            self.last_work.0 = (at.time, at.index);
+        }
         match command {
             Command::Request(envelope) => self.request(at, envelope),
             Command::Sweep { keys_max } => {
@@ -388,6 +421,7 @@ impl StateMachine for PartitionState {
 
     fn restarted(&mut self, index: u64) {
         self.restarted_after = index;
+        self.last_work.0 = (self.time, u64::MAX);
         self.note_survivors();
         self.audit.restarted();
     }
@@ -452,6 +486,7 @@ impl StateMachine for PartitionState {
         };
         let mut state =
             Self { epoch, forbidden, time, operations, keys, restarted_after, ..Self::new(range) };
+        state.last_work.0 = (time, 0);
         if level >= FormatLevel::V0_5 {
             let checked = blocks.record::<LogTime>().map_err(|e| e.to_string())?;
             state.long_checked = checked.ok_or("the state is truncated")?;

@@ -56,6 +56,20 @@ fn request(epoch: u64, command: PartitionCommand) -> Command {
 }
 
 #[test]
+fn version_of_the_work_changes_with_other_commands_than_those_for_keys() {
+    let mut log = Log::new();
+    let first = log.machine.work_version();
+    log.apply(1, request(0, set(&key(0), b"v", Lifetime::Forever)));
+    assert_eq!(log.machine.work_version(), first);
+    log.apply(0, Command::SweepOperations { gone: Default::default(), unix_ms: 0 });
+    assert_ne!(log.machine.work_version(), first);
+    assert_ne!(
+        PartitionState::restore(&log.machine.snapshot(FormatLevel::LATEST)).unwrap().work_version(),
+        first
+    );
+}
+
+#[test]
 fn request_with_an_outdated_epoch_changes_nothing() {
     let mut log = Log::new();
     assert_eq!(log.apply(1, Command::SetEpoch { epoch: 5 }), Reply::Epoch { current: 5 });

@@ -30,5 +30,5 @@ pub use self::catalog::CatalogEntry;
 pub use command::{Command, EngineRequest, Envelope, KeyBatch, PartitionCommand, Reply, SessionOpening};
 pub use limits::{SESSION_OPEN_MS, SESSION_RENEWED_MS};
 pub use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
-pub use machine::{PartitionState, PartitionStatus};
+pub use machine::{PartitionState, PartitionStatus, WorkVersion};
 pub use query::{Answer, KEPT_PAGE_BYTES, Query, Read, VERDICTS_MAX};

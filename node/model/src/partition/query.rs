@@ -67,12 +67,18 @@ pub enum Read {
     },
     /// On how many nodes an operation has parts. Since release 0.20.0.
     Spread(OperationId),
+    /// Projects after this one, as for `Kept`. Since release 0.24.0.
+    Projects {
+        after: Option<SessionId>,
+    },
 }
 
 /// Most containers in one query.
 pub const VERDICTS_MAX: usize = 1_024;
 /// Approximate limit for the bytes of kept runs in one answer.
 pub const KEPT_PAGE_BYTES: usize = 1 << 20;
+/// The same for projects, which take many times that in memory.
+const PROJECT_PAGE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Answer {
@@ -102,6 +108,25 @@ pub enum Answer {
     Release(Option<Box<Release>>),
     ImageNeeds(Vec<ImageNeed>),
     Spread(u32),
+    Projects {
+        page: Vec<ProjectInfo>,
+        is_last: bool,
+    },
+}
+
+impl PartitionState {
+    fn project_page(&self, now: LogTime, mut after: Option<SessionId>) -> Answer {
+        let (mut page, mut bytes) = (Vec::new(), Vec::new());
+        while let Some(next) = self.project(now, &ProjectRead::After(after)) {
+            crate::codec::encode_into(&next, &mut bytes);
+            if bytes.len() > PROJECT_PAGE_BYTES && !page.is_empty() {
+                return Answer::Projects { page, is_last: false };
+            }
+            after = Some(next.project.name.clone());
+            page.push(next);
+        }
+        Answer::Projects { page, is_last: true }
+    }
 }
 
 impl Queries for PartitionState {
@@ -145,6 +170,7 @@ impl Queries for PartitionState {
             Read::Release { project, revision } => {
                 Answer::Release(self.projects.release(&project, revision).cloned().map(Box::new))
             }
+            Read::Projects { after } => self.project_page(now, after),
             Read::ImageNeeds { after } => Answer::ImageNeeds(self.image_needs(after.as_ref())),
             Read::Spread(id) => {
                 let parts = self.operations().get(id).into_iter().flat_map(|it| it.subs.iter());

@@ -39,7 +39,7 @@ pub use automation::*;
 pub use command::*;
 pub use daily::*;
 pub use history::*;
-pub use neighbours::{Hold, Neighbour, Site};
+pub use neighbours::{Hold, Neighbour, Neighbourhood, Site};
 pub use one_offs::*;
 pub use plan::{
     Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, plan,

@@ -4,6 +4,7 @@
 //! guide, chooses the host, and the others follow it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
@@ -43,6 +44,38 @@ pub struct Neighbour {
     pub hold: Hold,
     pub home: Option<NodeId>,
     pub standby: Option<NodeId>,
+}
+
+/// Many projects, of which most have their networks to themselves.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Neighbourhood {
+    /// By name.
+    all: Arc<[Neighbour]>,
+    /// For each network, the places of its projects in `all`.
+    users: BTreeMap<String, Vec<usize>>,
+}
+
+impl FromIterator<Neighbour> for Neighbourhood {
+    fn from_iter<I: IntoIterator<Item = Neighbour>>(all: I) -> Self {
+        let (mut all, mut users) = (Vec::from_iter(all), BTreeMap::<_, Vec<_>>::new());
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        for (at, it) in all.iter().enumerate() {
+            it.networks.iter().for_each(|name| users.entry(name.clone()).or_default().push(at));
+        }
+        Self { all: all.into(), users }
+    }
+}
+
+impl Neighbourhood {
+    pub fn all(&self) -> &Arc<[Neighbour]> {
+        &self.all
+    }
+
+    /// Whether no other project is on one of its networks.
+    pub fn is_alone(&self, own: &Neighbour) -> bool {
+        let mut users = own.networks.iter().filter_map(|name| self.users.get(name)).flatten();
+        users.all(|at| self.all[*at].name == own.name)
+    }
 }
 
 impl Service {

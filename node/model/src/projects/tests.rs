@@ -149,7 +149,7 @@ impl Fleet {
             states: self.states.clone(),
             know_0_15: true,
             unix_ms: Some(self.unix_ms),
-            projects: self.neighbours.clone(),
+            projects: self.neighbours.clone().into(),
             ..Hosts::default()
         };
         (self.adjust)(&mut hosts);
@@ -454,5 +454,30 @@ fn group_takes_more_projects_and_services_once_all_nodes_can() {
             deployed.is_ok()
         };
         assert_eq!((0..300).take_while(&mut is_deployed).count(), projects);
+        let pages = pages_of(&fleet);
+        assert!(pages.concat().iter().eq(fleet.state.projects().all().map(|it| &it.name)));
+        assert!(
+            pages.len() < 10 && (projects * services < 1_000 || pages.len() > 1),
+            "{} pages",
+            pages.len()
+        );
+    }
+}
+
+fn pages_of(fleet: &Fleet) -> Vec<Vec<crate::operations::SessionId>> {
+    use longshore_core::machine::Queries;
+
+    use crate::partition::{Answer, Query, Read};
+    let mut pages: Vec<Vec<_>> = Vec::new();
+    loop {
+        let read = Read::Projects { after: pages.concat().pop() };
+        let query = Query { epoch: fleet.state.epoch(), partition: fleet.name.partition(), read };
+        let Answer::Projects { page, is_last } = fleet.state.query(fleet.at.time, query) else {
+            panic!("no page")
+        };
+        pages.push(page.into_iter().map(|it| it.project.name).collect());
+        if is_last {
+            return pages;
+        }
     }
 }

@@ -91,6 +91,7 @@ pub(crate) struct Host {
     pub(crate) setup: Setup,
     pub(crate) routes: Routes,
     pub(crate) process: Process,
+    sender: longshore_proxy::RouteSender,
 }
 
 impl Host {
@@ -115,7 +116,8 @@ impl Host {
             ..Default::default()
         };
         let (routes, process) = (Routes { services: vec![web], ..Default::default() }, serve(&folder));
-        let host = Self { node, ip, folder, setup, routes, process };
+        let sender = longshore_proxy::RouteSender::new(folder.path().to_owned());
+        let host = Self { node, ip, folder, setup, routes, process, sender };
         until(async || !host.try_apply().await.is_err_and(|error| error.is_absent())).await;
         host
     }
@@ -149,7 +151,7 @@ impl Host {
     }
 
     pub(crate) async fn try_apply(&self) -> Result<Status, Error> {
-        longshore_proxy::apply(self.folder.path(), &self.setup, &self.routes).await
+        self.sender.apply(&self.setup, &self.routes.clone().into()).await
     }
 
     pub(crate) async fn apply(&self) -> Status {

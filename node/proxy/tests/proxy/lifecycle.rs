@@ -94,8 +94,9 @@ async fn it_does_not_end_while_it_saves_its_list() {
     };
     near.process.stop.cancel();
     let has_ended = Runtime::timeout(std::time::Duration::from_secs(1), &mut near.process.task).await.is_ok();
+    let is_free = fs::File::open(near.folder.path().join("proxy.lock")).unwrap().try_lock().is_ok();
     std::io::copy(&mut pipe, &mut std::io::sink()).unwrap();
-    assert!(!has_ended);
+    assert!(!has_ended && !is_free);
     near.process.ended().await;
 }
 
@@ -112,6 +113,18 @@ async fn after_shut_down_it_ends_with_its_last_connection() {
     }
     drop(streams);
     far.process.ended().await;
+}
+
+#[tokio::test]
+async fn routes_are_sent_again_only_if_the_proxy_has_others() {
+    let (near, _far) = Host::pair(&echo('a').await).await;
+    let id = near.apply().await.list_id.unwrap();
+    assert_eq!(near.apply().await.list_id, Some(id));
+    let other = longshore_proxy::RouteSender::new(near.folder.path().to_owned());
+    other.apply(&near.setup, &Default::default()).await.unwrap();
+    assert!(TcpStream::connect((near.ip, PORT)).await.is_err());
+    near.apply().await;
+    established(near.connect().await).await;
 }
 
 /// Starts a new process on `host`, and waits until it has taken over.

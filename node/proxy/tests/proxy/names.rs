@@ -204,6 +204,35 @@ async fn removed_addresses_return_and_routes_to_them_are_reported() {
 }
 
 #[tokio::test]
+async fn new_service_leaves_the_other_rules_alone_and_what_is_removed_later_returns() {
+    if shell("command -v nft || true").is_empty() {
+        return eprintln!("skipped: nft is not installed");
+    }
+    if !is_isolated("") {
+        return;
+    }
+    add_clients();
+    let mut host = host().await;
+    host.routes.frees_ports = true;
+    host.apply().await;
+    let (before, mut other) = (shell("nft --handle list ruleset"), host.web().clone());
+    let address = Ipv4Addr::new(198, 18, 0, 2);
+    (other.name, other.address, other.published) = ("other".into(), Some(address), Vec::new());
+    host.routes.services.push(other);
+    host.apply().await;
+    let after = shell("nft --handle list ruleset");
+    assert!(before.contains("198.18.0.1") && before.lines().all(|it| after.contains(it)), "{before}{after}");
+    let serves = async || reach(CONTAINER, (address, 80)).await == Some('a');
+    assert!(serves().await);
+    for removal in ["nft flush ruleset", "ip address flush to 198.18.0.2"] {
+        // By then the proxy has seen its own changes.
+        Runtime::sleep(std::time::Duration::from_millis(2_200)).await;
+        shell(removal);
+        until(serves).await;
+    }
+}
+
+#[tokio::test]
 async fn a_published_wildcard_and_a_service_address_share_a_port() {
     if !is_isolated("") {
         return;

@@ -1,8 +1,7 @@
 //! Keeps the proxy of this host current, gives containers the names that have become free, and
 //! removes what projects have left.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,16 +10,15 @@ use bincode::{Decode, Encode};
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::added::Added;
 use longshore_model::container::{ContainerSpec, ServiceSetup};
-use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 
 use super::containers::Hosted;
 use super::remarks::{BrokenWay, PortRemark, port_remarks};
-use super::walls::{LocalProjects, bridges, clients};
+use super::routes::proxy_of;
 use super::{Hosting, PROJECT_LABEL, SERVICE_LABEL, VERSION_LABEL, stable};
 use crate::docker::{Container, EngineError};
 use crate::ports::{InUse, proxy};
 
-/// How often the proxy gets its routes without a change. That restarts one that has died.
+/// How often the proxy is called without a change. That restarts one that has died.
 const ROUTING_INTERVAL: Duration = Duration::from_secs(1);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a network or a file is kept for a container that is about to be created.
@@ -31,11 +29,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// The same for its requests by name, if another container serves meanwhile.
 const REQUEST_DRAIN_MAX: Duration = Duration::from_secs(30);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
-/// A proxy listens on the UDP port of its node plus this: 7403 by default.
-const PORT_OFFSET: u16 = 3;
-/// A proxy is connected to those of this many following nodes, whatever runs there. So it has some
-/// for a detour, and a closed port shows before a project moves.
-const NEIGHBOURS: usize = 3;
 
 /// What does not work at the proxy of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -66,13 +59,6 @@ impl ProxyState {
             Err(problem) => Self { problems: vec![problem], is_down: true, ..Self::default() },
         }
     }
-}
-
-fn proxy_of(node: SocketAddr) -> SocketAddr {
-    SocketAddr::new(
-        node.ip(),
-        node.port().checked_add(PORT_OFFSET).unwrap_or(node.port().wrapping_sub(PORT_OFFSET)),
-    )
 }
 
 impl Hosting {
@@ -188,20 +174,19 @@ impl Hosting {
     /// Gives the proxy the present routes. Without projects there is no proxy.
     async fn route(&self) -> Result<proxy::Status, String> {
         let (_routing, host) = (self.routing.lock().await, &self.parts.host);
-        let has_listed = self.has_listed.load(Ordering::SeqCst);
+
         let (groups, hosted) = (self.table.groups(), self.last_hosted());
-        let projects: Vec<&ProjectRoutes> = groups.iter().flat_map(|group| &group.projects).collect();
+        let mut projects = groups.iter().flat_map(|group| &group.projects);
         // The first container of a project may come before its routes.
-        if projects.iter().all(|project| project.services.is_empty()) && !self.promised.lock().is_awaited() {
+        if projects.all(|project| project.services.is_empty()) && !self.promised.lock().is_awaited() {
             host.end_proxy().await;
             *self.proxy.lock() = ProxyState::default();
             self.note_front(Default::default(), Default::default()).await;
             return Ok(proxy::Status::default());
         }
-        let (setup, mut routes) = self.routes(&projects, &hosted);
-        routes.keeps_forwarding = !has_listed;
+        let (setup, routes) = (self.proxy_setup(), self.proxy_routes());
         let status = host.route(&setup, &routes).await;
-        self.note_front(routes.ingress, status.as_ref().map(|it| it.web.clone()).unwrap_or_default()).await;
+        self.note_front(routes, status.as_ref().map(|it| it.web.clone()).unwrap_or_default()).await;
         let mut state = ProxyState::of(status.clone(), hosted.iter().any(Hosted::uses_names));
         state.problems.extend(status.iter().flat_map(|status| self.way_problems(status)));
         *self.proxy.lock() = state;
@@ -230,152 +215,6 @@ impl Hosting {
         let address = self.parts.core.group.with_state(|it| Some(it.membership.get(node)?.profile.address));
         let Some(address) = address else { return false };
         self.parts.host.proxy_answers(proxy_of(address)).await
-    }
-
-    /// See [`NEIGHBOURS`].
-    fn following_nodes(&self) -> Vec<NodeId> {
-        let core = &self.parts.core;
-        let mut all: Vec<NodeId> =
-            core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
-        all.sort_by_key(|node| (*node < core.me, *node));
-        all.into_iter().filter(|node| *node != core.me && core.is_alive(*node)).take(NEIGHBOURS).collect()
-    }
-
-    /// A node that does not answer stays in the routes: its proxy may serve while it restarts.
-    fn routes(&self, projects: &[&ProjectRoutes], hosted: &[Hosted]) -> (proxy::Setup, proxy::Routes) {
-        let core = &self.parts.core;
-        let all = || {
-            projects
-                .iter()
-                .flat_map(|project| project.services.iter().map(move |service| (*project, service)))
-        };
-        let neighbours = self.following_nodes();
-        let nodes: BTreeSet<NodeId> = all()
-            .flat_map(|(_, service)| &service.admitted)
-            .map(|(node, _)| *node)
-            .chain(all().filter_map(|(_, service)| Some(service.web.canary?.0)))
-            .chain(neighbours.iter().copied())
-            .collect();
-        let own = self.parts.address;
-        let (peers, removed) = core.group.with_state(|state| {
-            let member =
-                |node: NodeId| state.membership.get(node).filter(|record| record.standing.is_member());
-            let others = nodes.iter().filter(|node| **node != core.me).filter_map(|node| member(*node));
-            let peers: BTreeMap<u64, SocketAddr> =
-                others.map(|it| (it.id.0, proxy_of(it.profile.address))).collect();
-            let removed =
-                state.membership.all().filter(|record| !record.standing.is_member()).map(|it| it.id.0);
-            (peers, removed.collect())
-        });
-        // Several nodes can share a host, each with a loopback address of its own.
-        let default_ip = Some(own.ip()).filter(IpAddr::is_loopback);
-        let local = LocalProjects::new(projects, hosted);
-        let services = all().map(|(project, service)| {
-            let mut routes = self.service_routes(&project.name, service, hosted, &local);
-            if routes.is_cache {
-                routes.nodes = neighbours.iter().map(|node| node.0).collect();
-            }
-            routes.nodes.retain(|node| peers.contains_key(node));
-            routes.shares.retain(|node| peers.contains_key(node));
-            routes.routes = self.site_routes(&project.name, &service.web.routes, projects);
-            routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
-            routes
-        });
-        // Nodes that share a host also share the address of the DNS server, so a test would fail.
-        let bridges = bridges(hosted, default_ip.is_none());
-        let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.proxy.balancers.clone());
-        let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
-        let identity = &self.parts.identity;
-        let roster = identity.roster();
-        let setup = proxy::Setup {
-            listen: proxy_of(own),
-            behind_nat: Some(proxy_of(self.parts.listen)),
-            key_pem: identity.key().to_pem().to_string(),
-            certificate_pem: identity.certificate_pem(),
-            authority_pem: identity.authority_pem(),
-            keys: roster.keys.into_iter().map(|(node, key)| (node.0, key)).collect(),
-            is_closed: roster.is_closed,
-            removed,
-            upstreams: self.parts.proxy.upstreams.clone(),
-        };
-        let udp_ports = hosted.iter().flat_map(Hosted::udp_ports).collect();
-        (
-            setup,
-            proxy::Routes {
-                peers,
-                services,
-                bridges,
-                clients: clients(hosted),
-                balancers,
-                udp_ports,
-                forwarding,
-                keeps_forwarding: false,
-                ingress: self.ingress(default_ip),
-                default_ip: *self.local.default_ip.lock(),
-                is_transparent: self.parts.proxy.is_transparent,
-                // The rules of nodes that share a host would lead to each other's listeners.
-                frees_ports: default_ip.is_none(),
-            },
-        )
-    }
-
-    fn service_routes(
-        &self,
-        project: &str,
-        service: &ServiceRoutes,
-        hosted: &[Hosted],
-        local: &LocalProjects<'_>,
-    ) -> proxy::ServiceRoutes {
-        let (me, withdrawn) = (self.parts.core.me, self.withdrawn.lock());
-        let serves = |it: &&Hosted| {
-            longshore_core::mutant!("route-to-any-container" => if it.label(SERVICE_LABEL) == service.name && it.label(PROJECT_LABEL) == project {
-                return it.is_healthy();
-            });
-            service.admitted.contains(&(me, it.origin.sub)) && !withdrawn.contains(&it.container.id)
-        };
-        let has_others = service.admitted.iter().any(|(node, _)| *node != me);
-        let serving = self.best_of(hosted.iter().filter(serves).collect(), has_others);
-        let published = service.published.iter().map(|it| proxy::Published {
-            ip: it.ip,
-            port: it.port,
-            target: it.target,
-            proxy_protocol: it.proxy_protocol,
-        });
-        let mut own = hosted.iter().filter(|it| {
-            [PROJECT_LABEL, SERVICE_LABEL].map(|name| it.label(name)) == [project, &service.name]
-        });
-        let canary = service.web.canary.map(|(node, part, percent)| {
-            let here = hosted
-                .iter()
-                .find(|it| it.origin.sub == part && it.is_healthy() && !withdrawn.contains(&it.container.id));
-            proxy::Canary {
-                percent,
-                backend: here.and_then(Hosted::backend),
-                node: (node != me).then_some(node.0),
-            }
-        });
-        proxy::ServiceRoutes {
-            routes: Vec::new(),
-            is_cache: service.cache.is_some(),
-            shares: service.admitted.iter().map(|(node, _)| node.0).collect(),
-            canary,
-            default_ip: own.find_map(|it| it.details.default_ip),
-            project: project.to_owned(),
-            name: service.name.clone(),
-            aliases: service.aliases.iter().cloned().collect(),
-            published: published.collect(),
-            address: service.address,
-            walls: local.walls_of(service),
-            exposed: service.exposed.clone(),
-            backends: serving.into_iter().filter_map(Hosted::backend).collect(),
-            nodes: service
-                .admitted
-                .iter()
-                .map(|(node, _)| node.0)
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
-        }
     }
 
     /// Keeps new connections from a container that is about to be stopped, and lets it finish the

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use longshore_core::{FormatLevel, Instant, Runtime};
@@ -53,6 +54,14 @@ pub(super) struct Local {
     reading: tokio::sync::Mutex<()>,
     /// See [`proxy::Routes::default_ip`]. As of the last complete reading.
     pub(super) default_ip: Mutex<Option<IpAddr>>,
+    version: AtomicU64,
+}
+
+impl Local {
+    /// Rises after each reading, unless there was no container before it and after it.
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
 }
 
 impl Hosted {
@@ -179,11 +188,13 @@ impl Hosting {
         self.local.known.lock().1 = None;
         let changed = self.local.changed.lock().replace(BTreeSet::new()).filter(|_| complete.is_some());
         let (hosted, complete) = match changed {
-            Some(ids) if ids.is_empty() => (known, complete),
+            Some(ids) if ids.is_empty() => (Arc::clone(&known), complete),
             Some(ids) => (self.read(&known, Some(ids)).await?, complete),
             None => (self.read(&known, None).await?, Some(Instant::now())),
         };
         *self.local.known.lock() = (Arc::clone(&hosted), complete);
+        let is_same = Arc::ptr_eq(&known, &hosted) || known.is_empty() && hosted.is_empty();
+        self.local.version.fetch_add(u64::from(!is_same), Ordering::SeqCst);
         Ok(hosted)
     }
 

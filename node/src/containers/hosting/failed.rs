@@ -93,7 +93,8 @@ impl Hosting {
     pub(crate) fn failed_services(&self) -> ServiceNames {
         let expected = self.expected(&self.last_hosted());
         let (groups, mut unrouted) = (self.table.groups(), ServiceNames::new());
-        for project in groups.iter().flat_map(|group| &group.projects) {
+        let has_named = !self.failures.lock().named.is_empty();
+        for project in groups.iter().filter(|_| has_named).flat_map(|group| &group.projects) {
             let empty = project.services.iter().filter(|it| it.admitted.is_empty());
             unrouted.extend(empty.map(|it| (project.name.clone(), it.name.clone())));
         }

@@ -142,6 +142,13 @@ impl Hosting {
         if is_spared { spared.insert(id.to_owned()) } else { spared.remove(id) }
     }
 
+    /// What [`Self::best_of`] depends on besides the engine: whether each unhealthy container is
+    /// old enough, and spared.
+    pub(super) fn health_basis(&self, hosted: &[Hosted]) -> Vec<(bool, bool)> {
+        let (unhealthy, spared) = (hosted.iter().filter(|it| !it.is_healthy()), self.checks.spared.lock());
+        unhealthy.map(|it| (it.running_for() >= Some(HOLD), spared.contains(&it.container.id))).collect()
+    }
+
     /// Of the containers that may get the connections of a service: the healthy ones, or else those
     /// that run. Under Compose a health check closes no port, and some checks call that port.
     /// `has_others`: on other hosts.

@@ -13,18 +13,22 @@ use longshore_model::projects::{ProjectRoutes, Requests};
 use parking_lot::Mutex;
 
 use super::Hosting;
+use super::derived::Derived;
 use crate::core::credentials::{SITE_KEY, open_project_secret};
 use crate::ports::proxy;
 
 /// Certificates in one call of the proxy, which syncs each.
 const CERTIFICATES_AT_ONCE: usize = 100;
 
+type Exchange = (Arc<proxy::Routes>, proxy::WebStatus);
+
 #[derive(Default)]
 pub(super) struct Front {
     /// This node has caught up with the control group since its start.
     is_current: AtomicBool,
     /// What the proxy has last got, and its answer.
-    last: Mutex<Option<Arc<(proxy::Ingress, proxy::WebStatus)>>>,
+    last: Mutex<Option<Arc<Exchange>>>,
+    names: Derived<[u64; 2], BTreeMap<String, RoutedName>>,
 }
 
 /// What the proxy of a host does for requests by name.
@@ -84,7 +88,11 @@ fn for_proxy(state: &ControlState, project: &str, route: &Route, all: &[&Project
 }
 
 impl Hosting {
-    pub(crate) fn routed_names(&self) -> BTreeMap<String, RoutedName> {
+    pub(crate) fn routed_names(&self) -> Arc<BTreeMap<String, RoutedName>> {
+        self.front.names.get([self.routes_version(), self.parts.core.group.version()], || self.find_names())
+    }
+
+    fn find_names(&self) -> BTreeMap<String, RoutedName> {
         let (groups, mut names) = (self.table.groups(), BTreeMap::new());
         let services = groups
             .iter()
@@ -129,6 +137,15 @@ impl Hosting {
         })
     }
 
+    /// What [`Self::ingress`] depends on besides routes and state: whether that is current, and how
+    /// many certificates of users have expired.
+    pub(super) fn ingress_basis(&self) -> (bool, usize) {
+        let now_ms = Runtime::unix_time_ms();
+        let expired =
+            |state: &ControlState| state.ingress.own.iter().filter(|it| it.not_after_ms <= now_ms).count();
+        (self.front.is_current.load(Ordering::SeqCst), self.parts.core.group.with_state(expired))
+    }
+
     pub(super) fn ingress(&self, ip: Option<IpAddr>) -> proxy::Ingress {
         let (core, names, now_ms) = (&self.parts.core, self.routed_names(), Runtime::unix_time_ms());
         let is_stale = !self.front.is_current.load(Ordering::SeqCst);
@@ -168,7 +185,7 @@ impl Hosting {
     }
 
     /// Follows each call of the proxy. The default status stands for one that is down.
-    pub(super) async fn note_front(&self, given: proxy::Ingress, status: proxy::WebStatus) {
+    pub(super) async fn note_front(&self, given: Arc<proxy::Routes>, status: proxy::WebStatus) {
         let files: BTreeMap<String, String> = self.parts.core.group.with_state(|state| {
             let all = state
                 .ingress
@@ -183,7 +200,7 @@ impl Hosting {
                         + str::from_utf8(&open_project_secret(state, SITE_KEY, &it.sealed_key)?).ok()?,
                 ))
             });
-            missing.take(CERTIFICATES_AT_ONCE).collect()
+            missing.take(status.missing.len().min(CERTIFICATES_AT_ONCE)).collect()
         });
         *self.front.last.lock() = Some(Arc::new((given, status)));
         if !files.is_empty() {
@@ -200,7 +217,7 @@ impl Hosting {
     /// `None`: this node has not called its proxy yet.
     pub(crate) fn front_state(&self, name: &str, thumbprint: &str) -> Option<FrontState> {
         let last = self.front.last.lock().clone()?;
-        let (given, proxy::WebStatus { listens, can_hold, .. }) = &*last;
+        let (given, proxy::WebStatus { listens, can_hold, .. }) = (&last.0.ingress, &last.1);
         let proves = !given.is_stale && given.thumbprint == thumbprint && given.challenged.contains(name);
         Some(FrontState { listens: *listens, can_hold: *can_hold, proves })
     }

@@ -16,6 +16,8 @@
 //! | [`stable`] | the stable addresses of names, and where they lead |
 //! | [`walls`] | which containers may reach which services |
 //! | [`ingress`] | routes by host name, and their certificates |
+//! | [`routes`] | all of that together, for the proxy |
+//! | [`derived`] | keeps such values until their sources change |
 //! | [`remarks`] | what the proxy has found, in words |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
@@ -25,6 +27,7 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
+mod derived;
 pub(crate) mod exits;
 mod failed;
 mod health;
@@ -34,6 +37,7 @@ mod namespaces;
 mod options;
 mod preparation;
 mod remarks;
+mod routes;
 mod setup;
 mod stable;
 
@@ -116,6 +120,7 @@ pub(crate) struct Hosting {
     routing: tokio::sync::Mutex<()>,
     /// As of the proxy's last answer.
     proxy: Mutex<ProxyState>,
+    routes: derived::Derived<routes::Basis, crate::ports::proxy::Routes>,
     broken_ways: Mutex<remarks::BrokenWays>,
     /// Held while something is set up, and exclusively while something is removed.
     changing: tokio::sync::RwLock<()>,
@@ -144,6 +149,7 @@ impl Hosting {
             withdrawn: Mutex::default(),
             routing: Default::default(),
             proxy: Mutex::default(),
+            routes: Default::default(),
             broken_ways: Mutex::default(),
             changing: Default::default(),
             recently_used: Mutex::default(),

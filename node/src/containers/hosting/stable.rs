@@ -47,7 +47,7 @@ impl Promised {
     }
 
     /// All addresses that are in use.
-    fn with(&mut self, hosted: &[Hosted]) -> Addresses {
+    pub(super) fn with(&mut self, hosted: &[Hosted]) -> Addresses {
         self.0.retain(|_, (_, at)| at.elapsed() < PROMISE_MAX);
         let promised = self.0.iter().map(|(name, (address, _))| (name.clone(), *address));
         hosted.iter().flat_map(|it| read(it.label(LABEL))).chain(promised).collect()

@@ -11,10 +11,11 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::operations::SubOperationId;
-use longshore_model::projects::{CacheRoute, Neighbour, ProjectRoutes};
+use longshore_model::projects::{CacheRoute, Neighbourhood, ProjectRoutes};
 use parking_lot::Mutex;
 
-use super::Hosting;
+use super::derived::Derived;
+use super::{Hosting, PROJECT_LABEL};
 use crate::core::stored::Stored;
 
 /// The limit is more than a message can have.
@@ -34,6 +35,7 @@ pub(super) struct Table {
     groups: Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
     /// Rises after each change.
     version: AtomicU64,
+    neighbours: Derived<u64, Neighbourhood>,
     saving: tokio::sync::Mutex<()>,
 }
 
@@ -60,13 +62,12 @@ impl Table {
 }
 
 impl Hosting {
-    /// The projects that have a host and a network, by name.
-    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
-        let groups = self.table.groups();
-        let projects = groups.iter().flat_map(|group| &group.projects);
-        let mut all: Vec<Neighbour> = projects.filter_map(ProjectRoutes::neighbour).collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        all
+    /// The projects that have a host and a network.
+    pub(crate) fn neighbours(&self) -> Arc<Neighbourhood> {
+        self.table.neighbours.get(self.routes_version(), || {
+            let groups = self.table.groups();
+            groups.iter().flat_map(|group| &group.projects).filter_map(ProjectRoutes::neighbour).collect()
+        })
     }
 
     /// The names of the deployed projects of these groups.
@@ -116,7 +117,7 @@ impl Hosting {
         services.flat_map(|it| &it.admitted).map(|(node, _)| *node).collect()
     }
 
-    /// Changes with [`Self::neighbours`].
+    /// Rises after each change of the routes.
     pub(crate) fn routes_version(&self) -> u64 {
         self.table.version.load(Ordering::SeqCst)
     }
@@ -128,15 +129,31 @@ impl Hosting {
         }
     }
 
+    /// Whether these routes are new, but only for projects without a container here. A node that
+    /// returns may get the same ones again.
+    fn only_others_change(&self, new: &GroupRoutes) -> bool {
+        let Some(old) = self.table.groups.lock().get(&new.group).cloned() else { return false };
+        let hosted = self.last_hosted();
+        let local = BTreeSet::from_iter(hosted.iter().map(|it| it.label(PROJECT_LABEL)));
+        let is_here = |it: &&ProjectRoutes| {
+            let mut admitted = it.services.iter().flat_map(|it| &it.admitted);
+            local.contains(&*it.name) || admitted.any(|(node, _)| *node == self.parts.core.me)
+        };
+        let own_stay = old.projects.iter().filter(is_here).eq(new.projects.iter().filter(is_here));
+        own_stay && old.projects != new.projects && self.has_listed.load(Ordering::SeqCst)
+    }
+
     /// Returns whether this node has the routes, also after a crash.
     pub(crate) async fn take_routes(&self, routes: GroupRoutes) -> bool {
-        let group = routes.group;
+        let (group, is_foreign) = (routes.group, self.only_others_change(&routes));
         if !self.table.insert(routes) {
             return false;
         }
         self.wake.notify_one();
-        // A container may have been replaced while this node was away.
-        (self.parts.reconcile)();
+        if !is_foreign {
+            // A container may have been replaced while this node was away.
+            (self.parts.reconcile)();
+        }
         let _saving = self.table.saving.lock().await;
         let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
         let saved =

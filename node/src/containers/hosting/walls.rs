@@ -24,6 +24,10 @@ impl<'a> LocalProjects<'a> {
         Self(local)
     }
 
+    pub(super) fn has(&self, project: &str) -> bool {
+        self.0.contains_key(project)
+    }
+
     /// `None`: a node of release 0.14 has sent the routes, without networks.
     pub(super) fn walls_of(&self, service: &ServiceRoutes) -> Option<proxy::Walls> {
         let admitted = self.0.iter().filter(|(name, is_new)| service.walls.admit(name, **is_new));

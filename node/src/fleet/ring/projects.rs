@@ -65,6 +65,17 @@ impl PartitionRouter {
         partition: PartitionId,
     ) -> Result<Vec<ProjectInfo>, PartitionRouterError> {
         let mut all: Vec<ProjectInfo> = Vec::new();
+        while self.knows(FormatLevel::V0_24) {
+            let after = all.last().map(|it| it.project.name.clone());
+            let (group, answer) = self.read(partition, Read::Projects { after }).await?;
+            let Answer::Projects { page, is_last } = answer else {
+                return Err(PartitionRouterError::Nonsense { group });
+            };
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
         while let Some(next) = self
             .read_project(partition, ProjectRead::After(all.last().map(|it| it.project.name.clone())))
             .await?

@@ -8,7 +8,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::operations::SessionId;
-use longshore_model::partition::{CatalogEntry, PartitionState};
+use longshore_model::partition::{CatalogEntry, PartitionState, WorkVersion};
 use parking_lot::Mutex;
 
 use super::CatalogNews;
@@ -31,7 +31,7 @@ type Confirmed = Option<BTreeMap<SessionId, blake3::Hash>>;
 #[derive(Default)]
 struct Led {
     /// The version of the replica's state, and the number of members, that `shares` follow from.
-    read_at: Option<(u64, usize)>,
+    read_at: Option<(WorkVersion, usize)>,
     age: (u64, longshore_core::machine::LogTime),
     shares: BTreeMap<NodeId, Share>,
     /// Only then a node may have a copy that it needs no more.
@@ -83,7 +83,8 @@ impl CatalogPublisher {
             let members: Vec<NodeId> =
                 core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
             for (group, replica) in led {
-                let (known, basis) = (self.led.entry(group).or_default(), (replica.version(), members.len()));
+                let known = self.led.entry(group).or_default();
+                let basis = (replica.with_state(PartitionState::work_version), members.len());
                 if known.read_at.replace(basis) != Some(basis) {
                     replica.with_state(|state| known.read(state, &members));
                 }
@@ -99,13 +100,14 @@ impl CatalogPublisher {
 fn publish(points: &Arc<Points>, group: GroupId, led: &Led, node: NodeId) {
     let (mut all, none) = (led.confirmed.lock(), Share::new());
     let share = led.shares.get(&node).unwrap_or(&none);
-    let sent: BTreeMap<_, _> = share.iter().map(|(name, (hash, _))| (name.clone(), *hash)).collect();
+    let hashes = || share.values().map(|(hash, _)| *hash);
     let had = match all.get(&node) {
         Some(None) => return,
         _ if points.core.peer_state(node) != PeerState::Alive => return drop(all.remove(&node)),
-        Some(Some(had)) if *had == sent => return,
+        Some(Some(had)) if had.values().copied().eq(hashes()) && had.keys().eq(share.keys()) => return,
         _ => all.insert(node, None).flatten(),
     };
+    let sent = share.keys().cloned().zip(hashes()).collect();
     let is_news = |name, hash| had.as_ref().and_then(|had| had.get(name)) != Some(hash);
     let changed = share.iter().filter(|(name, (hash, _))| is_news(*name, hash));
     let mut news: Vec<_> = changed.map(|(_, (_, entry))| CatalogNews::Entry((**entry).clone())).collect();

@@ -144,15 +144,21 @@ impl Service {
         all: &[ProjectInfo],
     ) -> Result<BTreeMap<String, Owner>, ApiError> {
         let mut claims = self.ingress(|it| it.owners.clone());
-        let (is_full, now) = (claims.len() + names.len() > NAMES_MAX, self.core.group.log_time());
+        let new = names.iter().filter(|name| !claims.contains_key(*name)).count();
+        let (is_full, now) = (claims.len() + new > NAMES_MAX, self.core.group.log_time());
         claims.retain(|name, it| {
-            let is_on_record = all
-                .iter()
-                .any(|info| info.project.name.as_str() == it.project && info.project.revision > it.revision);
+            let is_on_record = || {
+                all.iter().any(|info| {
+                    info.project.name.as_str() == it.project && info.project.revision > it.revision
+                })
+            };
             let is_in_the_way = if names.contains(name) { it.project != project } else { is_full };
-            is_in_the_way && (is_on_record || now.0 > it.since.0 + CLAIM_MS)
+            is_in_the_way && (is_on_record() || now.0 > it.since.0 + CLAIM_MS)
         });
         for ProjectInfo { project, .. } in all {
+            if claims.is_empty() {
+                break;
+            }
             let mut kept = Vec::from_iter(
                 project.daily.deploys.iter().filter(|it| it.archives.is_some()).map(|it| it.revision),
             );

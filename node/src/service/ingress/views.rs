@@ -76,10 +76,13 @@ fn sentence(code: Code, views: &[DomainView]) -> Option<(String, Vec<&DomainView
 impl Service {
     /// By name, without their requests.
     pub(super) fn domain_views(&self, is_meant: impl Fn(&str, &RoutedName) -> bool) -> Vec<DomainView> {
-        let names =
-            self.work.projects.hosting().routed_names().into_iter().filter(|(name, it)| is_meant(name, it));
+        let (names, now_ms) = (self.work.projects.hosting().routed_names(), Runtime::unix_time_ms());
+        let meant = Vec::from_iter(names.iter().filter(|(name, it)| is_meant(name, it)));
         self.ingress(|ingress| {
-            names.map(|(name, it)| domain_view(ingress, name, it, Runtime::unix_time_ms())).collect()
+            meant
+                .into_iter()
+                .map(|(name, it)| domain_view(ingress, name.clone(), it.clone(), now_ms))
+                .collect()
         })
     }
 
@@ -95,7 +98,10 @@ impl Service {
     }
 
     pub(in crate::service) fn certificate_problems(&self) -> Vec<Problem> {
-        let views = self.domain_views(|_, _| true);
+        let now_ms = Runtime::unix_time_ms();
+        let is_fine = |it: &Certificate| now_ms < it.not_after_ms && !it.expires_soon(now_ms);
+        let has_one = |name: &str| self.ingress(|it| it.certificate_for(name, now_ms).is_some_and(is_fine));
+        let views = self.domain_views(|name, it| it.tls != Tls::Off && !has_one(name));
         let problem = |code| {
             sentence(code, &views).map(|(what, meant)| {
                 Problem::new(code, what, "`longshore ingress ls` says why")

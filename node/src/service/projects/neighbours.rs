@@ -55,15 +55,19 @@ impl Service {
         }
     }
 
-    /// One sentence for each project of `all` that `own` cannot reach on a network that they share.
-    pub(super) fn apart(&self, own: &Neighbour, all: &[Neighbour]) -> Vec<String> {
+    /// One sentence for each project that `own` cannot reach on a network that they share.
+    pub(super) fn apart(&self, own: &Neighbour) -> Vec<String> {
+        let others = self.work.projects.neighbours();
+        if others.is_alone(own) {
+            return Vec::new();
+        }
         let host = |it: &Neighbour| it.home.map(|node| self.node_name(node)).unwrap_or_default();
         let sentence = |(other, network): (&Neighbour, &String)| {
             let (own, other) =
                 (format!("{} on {}", own.name, host(own)), format!("{} on {}", other.name, host(other)));
             format!("{own} and {other} are apart, although they share the network {network}")
         };
-        own.apart(all).map(sentence).collect()
+        own.apart(others.all()).map(sentence).collect()
     }
 
     /// Begins a job of a session. A move or a failover takes along the projects with data that
@@ -73,7 +77,7 @@ impl Service {
         name: SessionId,
         asked: JobSubmission,
     ) -> Result<JobPlan, ApiError> {
-        let all = self.work.projects.neighbours();
+        let all = self.work.projects.neighbours().all().clone();
         let own = all.iter().find(|it| it.name == name.as_str());
         let own = own.filter(|_| matches!(asked.kind, JobKind::Move | JobKind::Failover));
         let mut companions = own.map(|own| own.companions(&all)).unwrap_or_default();

@@ -191,8 +191,8 @@ impl Service {
     }
 
     fn projects_apart(&self) -> Option<Problem> {
-        let all = self.work.projects.neighbours();
-        let what = all.iter().find_map(|own| self.apart(own, &all).into_iter().next())?;
+        let projects = self.work.projects.neighbours();
+        let what = projects.all().iter().find_map(|own| self.apart(own).into_iter().next())?;
         let remedy = "move one with `longshore project move`, or deploy it again if it has no data";
         Some(Problem::new(Code::ProjectsApart, what, remedy))
     }

@@ -71,7 +71,7 @@ impl Service {
             if is_settled(&info) {
                 self.add_problems(&mut view, &info.project, proxies);
                 let own = info.project.neighbour();
-                view.problems.extend(own.iter().flat_map(|own| self.apart(own, &hosts.projects)));
+                view.problems.extend(own.iter().flat_map(|own| self.apart(own)));
             }
             view
         };

@@ -69,7 +69,7 @@ impl Service {
     }
 
     fn known_here(&self) -> Result<Fleet, ApiError> {
-        let hosts = Hosts { projects: Vec::new(), unix_ms: None, ..self.work.projects.hosts() };
+        let hosts = Hosts { unix_ms: None, ..self.work.projects.hosts() };
         let (points, members) = (&self.work.points, || hosts.states.keys().copied());
         let control = (GroupId::CONTROL, self.core.group.status().voters.iter().map(|it| it.node).collect());
         let groups =

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
@@ -34,8 +35,8 @@ pub struct Hosts {
     pub states: BTreeMap<NodeId, HostState>,
     /// All know the steps and requests of release 0.15.0.
     pub know_0_15: bool,
-    /// The projects of all groups, as of their last routes.
-    pub projects: Vec<Neighbour>,
+    /// At least the companions of the planned project, as of their last routes.
+    pub projects: Arc<[Neighbour]>,
     /// For how many ms each member that is [`HostState::Lost`] has been away.
     pub away_ms: BTreeMap<NodeId, u64>,
     /// Without those members some group has no quorum, so only a recovery removes them.

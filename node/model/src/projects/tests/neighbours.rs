@@ -83,3 +83,13 @@ fn projects_with_data_rank_hosts_alike_and_those_of_each_other_first() {
     all[2].home = Some(last);
     assert_eq!(ranked(&all, 0)[0], last);
 }
+
+#[test]
+fn project_is_alone_unless_another_is_on_one_of_its_networks() {
+    let on = |name, networks: &[&str]| neighbour(name, networks, Hold::Nothing, 1);
+    let all =
+        Neighbourhood::from_iter([on("shop", &["a", "edge"]), on("blog", &["b"]), on("gate", &["edge"])]);
+    assert!(all.is_alone(&on("blog", &["b", "new"])));
+    assert!(!all.is_alone(&on("shop", &["a", "edge"])));
+    assert!(!all.is_alone(&on("without-routes-yet", &["b"])));
+}
