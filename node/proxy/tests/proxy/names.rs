@@ -224,9 +224,10 @@ async fn new_service_leaves_the_other_rules_alone_and_what_is_removed_later_retu
     assert!(before.contains("198.18.0.1") && before.lines().all(|it| after.contains(it)), "{before}{after}");
     let serves = async || reach(CONTAINER, (address, 80)).await == Some('a');
     assert!(serves().await);
-    for removal in ["nft flush ruleset", "ip address flush to 198.18.0.2"] {
-        // By then the proxy has seen its own changes.
-        Runtime::sleep(std::time::Duration::from_millis(2_200)).await;
+    // The proxy has seen its own changes once its socket for address events is empty.
+    let unread_bytes = || shell("awk '$4 == \"00000010\" { print $5 }' /proc/net/netlink");
+    for removal in ["ip address flush to 198.18.0.2", "nft flush ruleset"] {
+        until(async || unread_bytes().trim() == "0").await;
         shell(removal);
         until(serves).await;
     }
