@@ -413,7 +413,7 @@ impl Server {
         (self.problems, self.name_problems) = (problems, name_problems);
     }
 
-    /// The part that takes time for each service, so it needs a reason. The error is about names.
+    /// Updates addresses and listeners after a change or a failure. The error is about names.
     async fn set_sockets(&mut self, routes: &Routes, table: &Table, verifies: bool) -> Result<(), String> {
         let kernel = Arc::clone(&self.kernel);
         let verifies =
