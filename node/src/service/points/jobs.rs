@@ -103,7 +103,7 @@ impl Service {
         }
         if let Some(job) = stuck {
             let why = format!("{} does not respond", self.node_name(job.node()));
-            self.change_session(draft.name(), "cancel", SessionChange::Cancel { job: job.id, why }).await?;
+            self.cancel_unless_ended(draft.name(), job.id, why).await?;
         }
         let is_free = asked.to.is_none()
             && self.caller.rights.node_labels(need, draft.name().as_str()) == [Default::default()];

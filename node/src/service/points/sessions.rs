@@ -112,9 +112,11 @@ impl SessionService for Service {
         let name = parse_session(&name)?;
         self.permit_in(Permission::Restore, &name).await?;
         let job = self.known_session(&name, false).await?.session.job;
-        let job = job.ok_or_else(|| ApiError::new(ErrorCode::Conflict, format!("{name} has no job")))?;
+        let no_job = || ApiError::new(ErrorCode::Conflict, format!("{name} has no job"));
         let why = format!("cancelled by {}", self.caller.actor);
-        self.change_session(&name, "cancel", SessionChange::Cancel { job: job.id, why }).await?;
+        if !self.cancel_unless_ended(&name, job.ok_or_else(no_job)?.id, why).await? {
+            return Err(no_job());
+        }
         self.inspect_session(name.to_string()).await
     }
 }
@@ -214,6 +216,24 @@ impl Service {
         let reply = replied.map_err(|error| session_error(name, error))?;
         self.record_in(name, verb).await;
         Ok(reply)
+    }
+
+    /// Returns whether it was still under way. The group's leader may have ended it first.
+    pub(super) async fn cancel_unless_ended(
+        &self,
+        name: &SessionId,
+        job: JobId,
+        why: String,
+    ) -> Result<bool, ApiError> {
+        let change = SessionChange::Cancel { job, why };
+        match self.router.change_session(name, change).await.map_err(router_error)? {
+            Err(SessionError::Outdated) => Ok(false),
+            Err(error) => Err(session_error(name, error)),
+            Ok(_) => {
+                self.record_in(name, "cancel").await;
+                Ok(true)
+            }
+        }
     }
 
     pub(super) async fn record_in(&self, name: &SessionId, verb: &str) {
