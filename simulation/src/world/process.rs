@@ -139,7 +139,7 @@ impl World {
             host: id,
             recorder: Arc::clone(&self.recorder),
             robbed: self.plan.load.rotates.then(OnceLock::new),
-            image_watcher: self.plan.load.images.map(|_| Arc::downgrade(self)),
+            world: Arc::downgrade(self),
         };
         let ports = context.enter(|| Ports {
             disk: Arc::new(host.disk.clone()),
@@ -248,6 +248,18 @@ impl World {
             Event::Invitation { token, .. } => *self.invitation.lock() = Some(token),
             Event::Listening { .. } => self.on_accepted(id, incarnation),
             Event::Fleet(_) | Event::Ignored(_) | Event::Ready => {}
+        }
+    }
+
+    /// An accepted node opens its replicas before it listens. The checkers must know by then that a
+    /// clone has taken the place of its original.
+    fn on_replica_opened(&self, id: HostId) {
+        let (source, incarnation) = {
+            let hosts = self.hosts.lock();
+            (hosts[&id].disk_source, hosts[&id].incarnation)
+        };
+        if source.is_some_and(|from| from != id) {
+            self.on_accepted(id, incarnation);
         }
     }
 
@@ -393,8 +405,7 @@ struct Watcher {
     host: HostId,
     /// The identity, if a thief tries keys on it.
     robbed: Option<OnceLock<Identity>>,
-    /// The world, if it follows the records of images.
-    image_watcher: Option<Weak<World>>,
+    world: Weak<World>,
     recorder: Arc<Recorder>,
 }
 
@@ -421,9 +432,9 @@ impl Observer for Watcher {
     }
 
     fn on_replica(&self, node: NodeId, replica: Arc<dyn ReplicaView>) {
-        if let Some(world) = self.image_watcher.as_ref().and_then(Weak::upgrade)
-            && replica.status().group.0 == 0
-        {
+        let Some(world) = self.world.upgrade() else { return };
+        world.on_replica_opened(self.host);
+        if world.plan.load.images.is_some() && replica.status().group.0 == 0 {
             drop(runtime::spawn_in(
                 &runtime::current(),
                 world.watch_records(self.host, node, Arc::clone(&replica)),
