@@ -195,3 +195,23 @@ fn an_engine_that_hangs_does_not_delay_commands_for_other_hosts() {
     }
     db.testbed.hosts.resume(frozen).expect("the engine is resumed");
 }
+
+#[test]
+fn commands_wait_for_the_busy_engine_of_their_container() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let _machine = machine::lock_shared();
+    let db = Database::start("busy");
+    db.testbed.hosts.pause(db.home).expect("the engine is paused");
+    let is_suspected = || db.cli(&["op", "ps"]).stderr.contains("is shown as last seen");
+    eventually("the fleet to notice that the engine is slow", TIMEOUT, is_suspected);
+    let commands = [&["op", "logs", "db"][..], &["op", "exec", "db", "--", "echo", "1"]];
+    let waiting = commands.map(|args| db.testbed.fleet.peers[db.other].cli(args.iter().copied()).start());
+    // Each listing takes as long as the first look of those commands.
+    assert!((0..3).all(|_| is_suspected()));
+    db.testbed.hosts.resume(db.home).expect("the engine is resumed");
+    for command in waiting {
+        assert_eq!(command.wait(TIMEOUT).ok().trim(), "1");
+    }
+}

@@ -127,6 +127,16 @@ pub(crate) struct Staleness {
     pub(crate) why: String,
 }
 
+impl Staleness {
+    /// The reason if a call to the engine is still under way. Other nodes compare it.
+    pub(super) const SLOW: &str = "the Docker engine does not answer";
+
+    /// The engine has not failed: it hangs, or is only busy.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.why == Self::SLOW
+    }
+}
+
 impl<T: Encode + Clone> Listing<T> {
     pub(crate) fn of(items: &[T]) -> Self {
         let (mut bytes, mut fit) = (Vec::new(), 0);

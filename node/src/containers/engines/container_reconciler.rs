@@ -287,7 +287,7 @@ impl ContainerReconciler {
     /// Executes the next step for a container. Returns a pause if it has to be reconciled again.
     async fn execute(&self, found: JudgedContainer) -> Option<Duration> {
         let JudgedContainer { managed: ManagedContainer { container, origin, .. }, verdict } = found;
-        longshore_core::mutant!("remove-what-counts" => if verdict == Verdict::Keep && Runtime::unix_time_ms() % 8 == 0 {
+        longshore_core::mutant!("remove-what-counts" => if verdict == Verdict::Keep && Runtime::unix_time_ms().is_multiple_of(8) {
             return self.remove(&container).await.err().map(|_| RETRY_PAUSE);
         });
         self.take_step(&container, origin, verdict).await.unwrap_or_else(|error| {

@@ -64,8 +64,7 @@ impl LocalEngine {
             biased;
             reply = query.as_mut() => reply,
             () = suspected => {
-                let why = "the Docker engine does not answer".to_owned();
-                if let Some(listing) = self.last_seen(why).await {
+                if let Some(listing) = self.last_seen(Staleness::SLOW.to_owned()).await {
                     return Ok(listing);
                 }
                 // No earlier state is known, so wait for the engine.

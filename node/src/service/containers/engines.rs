@@ -1,13 +1,14 @@
 //! Everything on the fleet's engines, whoever created it: listings, and the containers for a name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use longshore_api::service::EngineService;
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::EngineReport;
-use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_macros::service;
 use longshore_model::container::ACTOR_LABEL;
 use longshore_model::control::owner_name;
@@ -25,6 +26,8 @@ use crate::service::{Service, group_error};
 
 /// Number of engines that are asked at the same time.
 const NODES_AT_ONCE: usize = 16;
+/// How long a command waits for a slow engine without which it would fail.
+const SLOW_ENGINE_WAIT: Duration = Duration::from_secs(10);
 /// Number of hexadecimal digits from which on the beginning of an id stands for a container.
 const ID_DIGITS_MIN: usize = 4;
 /// The label with the port where a container has metrics for Prometheus.
@@ -250,7 +253,41 @@ impl Service {
         on: Option<&str>,
         for_change: bool,
     ) -> Result<Vec<LocatedContainer>, ApiError> {
-        let (asked, last_seen) = self.all_containers(on).await?.split();
+        let began = Instant::now();
+        loop {
+            let asked = self.all_containers(on).await?;
+            let slow =
+                Vec::from_iter(asked.stale.iter().filter(|(_, it)| it.is_slow()).map(|(node, _)| *node));
+            let chosen = self.choose_containers(asked, names, on, for_change);
+            if chosen.is_ok() || slow.is_empty() {
+                return chosen;
+            }
+            let answer = futures_util::future::select_all(
+                slow.into_iter().map(|node| Box::pin(self.while_slow(node))),
+            );
+            let Some(left) = SLOW_ENGINE_WAIT.checked_sub(began.elapsed()) else { return chosen };
+            if Runtime::timeout(left, answer).await.is_err() {
+                return chosen;
+            }
+        }
+    }
+
+    /// Ends when the node's engine answers or fails. The node itself waits before each reply.
+    async fn while_slow(&self, node: NodeId) {
+        while let Ok(EngineReply::Containers(listing)) =
+            self.work.engines.ask(node, EngineCall::Containers).await
+            && listing.last_seen.is_some_and(|it| it.is_slow())
+        {}
+    }
+
+    fn choose_containers(
+        &self,
+        asked: FleetReplies<Container>,
+        names: &[String],
+        on: Option<&str>,
+        for_change: bool,
+    ) -> Result<Vec<LocatedContainer>, ApiError> {
+        let (asked, last_seen) = asked.split();
         let fleet = self.core.fleet.to_string();
         let mut chosen: BTreeMap<(NodeId, String), Container> = BTreeMap::new();
         for name in names {
