@@ -27,6 +27,9 @@ pub struct RunResult {
     pub plan: Plan,
     pub version: String,
     pub virtual_ms: u64,
+    /// The times of the plan's faults count from here.
+    #[serde(default)]
+    pub faults_began_ms: u64,
     /// CPU and wall-clock time that the run took. Never hashed or compared.
     pub cpu_ms: u64,
     pub wall_ms: u64,
@@ -65,6 +68,7 @@ impl RunResult {
             plan,
             version: VERSION.to_owned(),
             virtual_ms: 0,
+            faults_began_ms: 0,
             cpu_ms: 0,
             wall_ms: 0,
             trace: TraceSummary { hash: String::new(), events: 0 },

@@ -5,9 +5,10 @@ use futures_util::StreamExt;
 use serde::Serialize;
 
 use super::child::{ChildOutcome, ChildRunner};
-use crate::mutants::Mutant;
+use crate::mutants::{Lead, Mutant};
 use crate::plan::TransportKind;
-use crate::request::Request;
+use crate::plan::scenario::Scenario;
+use crate::request::{Request, Source};
 
 /// The result for one mutant.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -15,6 +16,8 @@ pub struct HuntResult {
     pub mutant: &'static str,
     /// The first seed that found it.
     pub seed: Option<u64>,
+    /// The arguments of `run` that repeat that run.
+    pub arguments: Vec<String>,
     /// Number of seeds that were run, including that one.
     pub seeds: u64,
     pub cpu_ms: u64,
@@ -25,13 +28,28 @@ pub struct HuntResult {
     pub broken: u64,
 }
 
-/// Runs seeds from 0 until one finds the mutant, but at most `seeds_max`. The result does not
-/// depend on `jobs`, since seeds are evaluated in order.
+fn request(mutant: &Mutant, seed: u64, is_planted: bool) -> Request {
+    let mut request = Request::profile(mutant.profiles[(seed % mutant.profiles.len() as u64) as usize]);
+    if let Some(Lead::Scenario(name)) = mutant.lead() {
+        request.source =
+            Source::Scenario(Box::new(Scenario::find(name).expect("it is built in")), name.to_owned());
+    }
+    // Some mutants only exist in this transport.
+    Request {
+        mutant: is_planted.then(|| mutant.name.to_owned()),
+        transport: Some(TransportKind::Memory),
+        ..request
+    }
+}
+
+/// Runs the mutant's lead and then seeds from 0 until one finds it, but at most `seeds_max`. The
+/// result does not depend on `jobs`, since seeds are evaluated in order.
 pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs: usize) -> HuntResult {
     assert!(!mutant.profiles.is_empty(), "every mutant has a profile");
     let mut hunted = HuntResult {
         mutant: mutant.name,
         seed: None,
+        arguments: Vec::new(),
         seeds: 0,
         cpu_ms: 0,
         checker: None,
@@ -39,18 +57,13 @@ pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs:
         broken: 0,
     };
     let one = |seed: u64, is_planted: bool| async move {
-        let profile = mutant.profiles[(seed % mutant.profiles.len() as u64) as usize];
-        let request = Request {
-            mutant: is_planted.then(|| mutant.name.to_owned()),
-            // Some mutants only exist in this transport.
-            transport: Some(TransportKind::Memory),
-            ..Request::profile(profile)
-        };
-        let mut args = request.args_for(seed);
+        let mut args = request(mutant, seed, is_planted).args_for(seed);
         args.extend(["--capsule".to_owned(), "none".to_owned()]);
         (seed, children.run(&args).await)
     };
-    let mut running = futures_util::stream::iter(0..seeds_max).map(|seed| one(seed, true)).buffered(jobs);
+    let first = if let Some(Lead::Seed(seed)) = mutant.lead() { Some(seed) } else { None };
+    let seeds = first.into_iter().chain((0..).filter(|seed| Some(*seed) != first)).take(seeds_max as usize);
+    let mut running = futures_util::stream::iter(seeds).map(|seed| one(seed, true)).buffered(jobs);
     while let Some((seed, ran)) = running.next().await {
         hunted.seeds += 1;
         let result = match ran {
@@ -69,7 +82,7 @@ pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs:
                 hunted.what.get_or_insert(format!("seed {seed} also fails without the mutant"));
                 continue;
             }
-            hunted.seed = Some(seed);
+            (hunted.seed, hunted.arguments) = (Some(seed), request(mutant, seed, true).args_for(seed));
             hunted.checker = Some(violation.checker);
             hunted.what = Some(violation.what);
             break;
@@ -124,5 +137,21 @@ mod tests {
         assert!(fake.calls().iter().any(|made| made.starts_with("run --seed 1 --profile swarm")));
         let missed = block_on(hunt(&children, &MUTANT, 3, 1));
         assert_eq!((missed.seed, missed.seeds), (None, 3));
+    }
+
+    #[test]
+    fn lead_is_followed_first() {
+        let fake = FakeProgram::new();
+        let children = ChildRunner { program: fake.path(), timeout: Duration::from_secs(60) };
+        fake.reports("default", |_| {});
+        let rare = Mutant { name: "ignore-max-loss", ..MUTANT };
+        let Some(Lead::Seed(seed)) = rare.lead() else { panic!("it has a seed") };
+        block_on(hunt(&children, &rare, 2, 1));
+        block_on(hunt(&children, &Mutant { name: "forget-the-lease", ..MUTANT }, 1, 1));
+        let calls = fake.calls();
+        assert!(
+            calls[0].starts_with(&format!("run --seed {seed} ")) && calls[1].starts_with("run --seed 0 ")
+        );
+        assert!(calls[2].starts_with("run --seed 0 --scenario pull-without-a-quorum "), "{calls:?}");
     }
 }

@@ -10,6 +10,7 @@ pub mod hunt;
 pub mod results;
 pub mod shrink;
 mod simpler;
+mod suspects;
 pub mod sweep;
 
 #[cfg(test)]

@@ -1,21 +1,25 @@
 //! Reduces a failing plan: removes faults and commands, then simplifies the rest, as long as the
 //! same rule is still broken for the same project.
 //!
-//! Faults are removed in halves, quarters and so on, and finally one by one (delta debugging:
-//! Zeller and Hildebrandt, 2002). Since random streams are independent, the rest of the run changes
-//! as little as possible.
+//! First only the most suspect faults stay. Then faults are removed with their ends in halves,
+//! quarters and so on, and finally one by one (delta debugging: Zeller and Hildebrandt, 2002). Since
+//! random streams are independent, the rest of the run changes as little as possible.
 
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 
 use super::simpler::{self, Change};
+use super::suspects;
 use crate::observation::Violation;
-use crate::plan::Plan;
 use crate::plan::fair::check_fairness;
+use crate::plan::{Plan, ScheduledFault};
+use crate::result::RunResult;
 
 /// With more faults left, each removal is also tried with other seeds: it changes who leads.
 const FEW_FAULTS: usize = 5;
 const OTHER_SEEDS: u64 = 2;
+/// A try that has not failed this long after the time of the last failure counts as passed.
+const HORIZON_MS: u64 = 20_000;
 /// So many words of a violation tell its rule. Those about registers go on with a history.
 const RULE_WORDS: usize = 4;
 const RULE_WORDS_FOR_A_PROJECT: usize = 10;
@@ -48,34 +52,48 @@ impl Signature {
 
 /// Runs plans.
 pub trait FailureTest {
-    /// Whether it fails as before. Several may be under way.
-    fn fails<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, bool>;
+    /// Its result, if it fails as before. Several may be under way.
+    fn failure<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, Option<RunResult>>;
     /// This one is the smallest so far.
-    fn keep(&self, plan: &Plan);
+    fn keep(&self, failure: RunResult);
 }
 
-/// Reduces the plan of a failed run. The result does not depend on `jobs`.
+/// Reduces the plan of a failed run, and keeps nothing if it no longer fails. The result does not
+/// depend on `jobs`.
 ///
 /// A fair plan stays fair, since an unfair one would fail for another reason.
-pub async fn shrink(plan: &Plan, violation: Option<&Violation>, test: &dyn FailureTest, jobs: usize) -> Plan {
-    let mut search =
-        Search { best: plan.clone(), was_fair: check_fairness(plan).is_ok(), passed: Vec::new(), test, jobs };
-    if let Some(violation) = violation {
-        // Faults count from the formation of the fleet, and violations from the start of the run.
-        let (seen_ms, project) = (violation.at_ns / 1_000_000, Signature::of(violation, plan).project);
-        let earlier: Change = Box::new(move |plan| plan.faults.retain(|it| it.at_ms <= seen_ms));
-        let alone: Change = Box::new(move |plan| {
-            simpler::keep_projects(plan, |name| project.as_ref().is_none_or(|it| it == name))
-        });
-        search.apply(vec![earlier, alone]).await;
+pub async fn shrink(plan: &Plan, violation: Option<&Violation>, test: &dyn FailureTest, jobs: usize) {
+    let best = Plan { until_ms: horizon(violation), ..plan.clone() };
+    let first = vec![(0, Plan { faults: Vec::new(), ..best.clone() }), (1, best.clone())];
+    let was_fair = check_fairness(plan).is_ok();
+    let mut search = Search { best, failed_ms: u64::MAX, was_fair, passed: Vec::new(), test, jobs };
+    if search.keep_first_failing(first).await.is_none() {
+        return;
+    }
+    if let Some(project) = violation.and_then(|it| Signature::of(it, plan).project) {
+        search.apply(vec![Box::new(move |plan| simpler::keep_projects(plan, |it| it == project))]).await;
     }
     search.remove_faults().await;
     search.apply(simpler::changes(&search.best)).await;
-    search.best
+}
+
+fn horizon(violation: Option<&Violation>) -> Option<u64> {
+    violation.map(|it| it.at_ns / 1_000_000 + HORIZON_MS)
+}
+
+/// Removes these faults. `reseed` is added to the seed, if any of them is still there.
+fn without(faults: Vec<ScheduledFault>, reseed: u64) -> Change {
+    Box::new(move |plan| {
+        if plan.faults.extract_if(.., |it| faults.contains(it)).count() > 0 {
+            plan.seed = plan.seed.wrapping_add(reseed);
+        }
+    })
 }
 
 struct Search<'a> {
     best: Plan,
+    /// When it fails, counted like its faults.
+    failed_ms: u64,
     was_fair: bool,
     /// No plan runs twice.
     passed: Vec<Plan>,
@@ -87,58 +105,92 @@ impl Search<'_> {
     /// Keeps each change, in their order, after which the plan still fails. Returns whether any.
     async fn apply(&mut self, changes: Vec<Change>) -> bool {
         let mut from = 0;
-        while let Some((at, plan)) = self.first_failing(&changes[from..]).await {
-            self.test.keep(&plan);
-            (self.best, from) = (plan, from + at + 1);
+        while let Some(at) = self.apply_one(&changes[from..]).await {
+            from += at + 1;
         }
         from > 0
     }
 
-    async fn first_failing(&mut self, changes: &[Change]) -> Option<(usize, Plan)> {
-        let mut plans = Vec::from_iter(changes.iter().enumerate().map(|(at, change)| {
+    /// The same for the first such change. Returns its index.
+    async fn apply_one(&mut self, changes: &[Change]) -> Option<usize> {
+        let plans = changes.iter().map(|change| {
             let mut plan = self.best.clone();
             change(&mut plan);
-            (at, plan)
-        }));
+            plan
+        });
+        self.keep_first_failing(plans.enumerate().filter(|(_, it)| *it != self.best).collect()).await
+    }
+
+    async fn keep_first_failing(&mut self, mut plans: Vec<(usize, Plan)>) -> Option<usize> {
         plans.dedup_by(|a, b| a.1 == b.1);
-        plans.retain(|(_, it)| *it != self.best && !self.passed.contains(it));
+        plans.retain(|(_, it)| !self.passed.contains(it));
         plans.retain(|(_, it)| it.check().is_ok() && (!self.was_fair || check_fairness(it).is_ok()));
         let test = self.test;
         let mut runs = futures_util::stream::iter(plans)
-            .map(|it| async move { (test.fails(&it.1).await, it) })
+            .map(|it| async move { (test.failure(&it.1).await, it) })
             .buffered(self.jobs);
         loop {
-            match runs.next().await? {
-                (true, found) => return Some(found),
-                (false, (_, plan)) => self.passed.push(plan),
+            let (failure, (at, plan)) = runs.next().await?;
+            let Some(failure) = failure else {
+                self.passed.push(plan);
+                continue;
+            };
+            let violation = failure.violation.as_ref();
+            self.failed_ms = violation
+                .map_or(u64::MAX / 2, |it| (it.at_ns / 1_000_000).saturating_sub(failure.faults_began_ms));
+            self.best = Plan { until_ms: horizon(violation), ..plan.clone() };
+            test.keep(RunResult { plan: Plan { until_ms: None, ..plan }, ..failure });
+            return Some(at);
+        }
+    }
+
+    /// Keeps the most suspect faults: five, or else ten, twenty and so on.
+    async fn guess(&mut self) -> bool {
+        let ranked = suspects::ranked(&self.best, self.failed_ms);
+        let (all, mut most, mut guesses) = (ranked.concat().len(), FEW_FAULTS, Vec::<Change>::new());
+        loop {
+            let mut kept = Vec::new();
+            for episode in &ranked {
+                if kept.len() + episode.len() <= most {
+                    kept.extend(episode.iter().cloned());
+                }
             }
+            let keep = move |plan: &mut Plan| plan.faults.retain(|it| kept.contains(it));
+            for reseed in (0..=OTHER_SEEDS).filter(|it| most < all && (*it == 0 || most == FEW_FAULTS)) {
+                let keep = keep.clone();
+                guesses.push(Box::new(move |plan| {
+                    keep(plan);
+                    simpler::begin_early(plan);
+                    plan.seed = plan.seed.wrapping_add(reseed);
+                }));
+            }
+            guesses.push(Box::new(keep));
+            if most >= all {
+                return self.apply_one(&guesses).await.is_some();
+            }
+            most *= 2;
         }
     }
 
     /// The last ones first: that leaves the run as it was until then.
-    async fn remove_chunks(&mut self, size: usize, seeds: std::ops::RangeInclusive<u64>) -> bool {
-        let mut changes: Vec<Change> = Vec::new();
-        for (chunk, seed) in
-            self.best.faults.rchunks(size).flat_map(|it| seeds.clone().map(|seed| (it.to_vec(), seed)))
-        {
-            changes.push(Box::new(move |plan| {
-                if plan.faults.extract_if(.., |it| chunk.contains(it)).count() > 0 {
-                    plan.seed = plan.seed.wrapping_add(seed);
-                }
-            }));
-        }
-        self.apply(changes).await
+    async fn remove_singly(&mut self, seeds: std::ops::RangeInclusive<u64>) -> bool {
+        let episodes =
+            suspects::ranked(&self.best, self.failed_ms).into_iter().rev().filter(|it| it.len() > 1);
+        let all = episodes.chain(self.best.faults.rchunks(1).map(<[_]>::to_vec));
+        self.apply(seeds.flat_map(|seed| all.clone().map(move |it| without(it, seed))).collect()).await
     }
 
     async fn remove_faults(&mut self) {
-        let mut size = self.best.faults.len();
-        while size > 1 {
-            self.remove_chunks(size, 0..=0).await;
-            size = size.min(self.best.faults.len()).div_ceil(2);
+        self.guess().await;
+        let mut size = usize::MAX;
+        while size > 2 {
+            let ranked = suspects::ranked(&self.best, self.failed_ms);
+            size = size.min(ranked.len()).div_ceil(2).max(2);
+            self.apply(ranked.rchunks(size).map(|it| without(it.concat(), 0)).collect()).await;
         }
         // One removal may make another possible.
-        while self.remove_chunks(1, 0..=0).await
-            || self.best.faults.len() > FEW_FAULTS && self.remove_chunks(1, 1..=OTHER_SEEDS).await
+        while self.remove_singly(0..=0).await
+            || self.best.faults.len() > FEW_FAULTS && self.remove_singly(1..=OTHER_SEEDS).await
         {}
     }
 }
@@ -148,27 +200,34 @@ mod tests {
     use super::*;
     use crate::batch::fake::block_on;
     use crate::observation::Property;
+    use crate::plan::Fault;
     use crate::plan::expand::{Options, expand};
     use crate::plan::profile::Profile;
-    use crate::plan::{Fault, ScheduledFault};
-    use crate::result::RunResult;
+    use std::cell::{Cell, RefCell};
 
-    struct Rule(fn(&Plan) -> bool, std::cell::Cell<u64>);
+    struct Rule {
+        fails: fn(&Plan) -> bool,
+        runs: Cell<u64>,
+        best: RefCell<RunResult>,
+    }
 
     impl FailureTest for Rule {
-        fn fails<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, bool> {
-            self.1.update(|it| it + 1);
+        fn failure<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, Option<RunResult>> {
+            self.runs.update(|it| it + 1);
             assert_eq!(check_fairness(plan), Ok(()));
-            Box::pin(std::future::ready((self.0)(plan)))
+            Box::pin(std::future::ready((self.fails)(plan).then(|| self.best.borrow().clone())))
         }
 
-        fn keep(&self, _: &Plan) {}
+        fn keep(&self, failure: RunResult) {
+            self.best.replace(failure);
+        }
     }
 
     /// With the number of runs.
     fn shrunk(result: &RunResult, fails: fn(&Plan) -> bool) -> (Plan, u64) {
-        let rule = Rule(fails, 0.into());
-        (block_on(shrink(&result.plan, result.violation.as_ref(), &rule, 1)), rule.1.get())
+        let rule = Rule { fails, runs: 0.into(), best: result.clone().into() };
+        block_on(shrink(&result.plan, result.violation.as_ref(), &rule, 1));
+        (rule.best.into_inner().plan, rule.runs.get())
     }
 
     fn failed(seed: u64, at_ns: u64) -> RunResult {

@@ -5,6 +5,8 @@ use crate::plan::{Fault, HostId, Latency, Plan};
 
 /// The faults end this long after the last one at the earliest.
 const TAIL_MS: u64 = 10_000;
+/// Clients get so long to create what the first fault can hit.
+const LEAD_MS: u64 = 10_000;
 /// A shorter pause between two faults stays.
 const PAUSE_MIN_MS: u64 = 4_000;
 
@@ -48,6 +50,23 @@ fn remove_last_host(plan: &mut Plan) {
     plan.fleet.hosts.pop();
     plan.faults.retain(|it| it.fault.host() != Some(last));
     plan.unhealed.retain(|it| *it != last);
+    for scheduled in &mut plan.faults {
+        if let Fault::Recover { lost } = &mut scheduled.fault {
+            lost.retain(|it| *it != last);
+        }
+    }
+}
+
+/// Leaves out most of the time before the first fault, which makes a try cheap.
+pub(super) fn begin_early(plan: &mut Plan) {
+    let ms = plan.faults.first().map_or(0, |it| it.at_ms.saturating_sub(LEAD_MS));
+    plan.faults.iter_mut().for_each(|it| it.at_ms -= ms);
+    plan.load.calms.retain_mut(|it| {
+        (it.from_ms, it.to_ms) = (it.from_ms.saturating_sub(ms), it.to_ms.saturating_sub(ms));
+        it.to_ms > 0
+    });
+    plan.fault_ms -= ms;
+    plan.until_ms = plan.until_ms.map(|it| it.saturating_sub(ms));
 }
 
 /// Halves the pause before a fault, which shortens those that it ends.

@@ -18,30 +18,22 @@ use crate::plan::Plan;
 use crate::result::{RunResult, Verdict};
 use crate::story::describe;
 
-/// A try that has not failed this long after the time of the last failure counts as passed.
-const HORIZON_MS: u64 = 20_000;
-
 struct Trials<'a, 'b> {
     children: ChildRunner,
     capsule: &'a Capsule,
     /// The children get their plans in files there.
     folder: &'a Path,
     tried: Cell<u64>,
-    /// The failures that the search has not judged yet, and the smallest one.
-    failed: RefCell<Vec<RunResult>>,
+    /// The smallest failure so far.
     best: RefCell<Option<RunResult>>,
+    has_failed: tokio::sync::Notify,
     console: RefCell<&'a mut Console<'b>>,
 }
 
 impl Trials<'_, '_> {
     async fn failure_of(&self, plan: &Plan) -> Option<RunResult> {
-        let until_ms = self
-            .best
-            .borrow()
-            .as_ref()
-            .and_then(|it| Some(it.violation.as_ref()?.at_ns / 1_000_000 + HORIZON_MS));
         let file = self.folder.join(self.tried.replace(self.tried.get() + 1).to_string());
-        if let Err(error) = std::fs::write(&file, output::json(&Plan { until_ms, ..plan.clone() })) {
+        if let Err(error) = std::fs::write(&file, output::json(plan)) {
             self.console.borrow_mut().report(&format!("warning: cannot write {}: {error}\n", file.display()));
             return None;
         }
@@ -56,20 +48,19 @@ impl Trials<'_, '_> {
         let [wanted, found] = [&self.capsule.violation, &result.violation]
             .map(|it| Some(Signature::of(it.as_ref()?, &self.capsule.plan)));
         let is_same = wanted == found && (wanted.is_some() || ran.verdict() == Verdict::Harness);
-        is_same.then(|| RunResult { plan: plan.clone(), ..result })
+        is_same.then_some(result)
     }
 }
 
 impl FailureTest for Trials<'_, '_> {
-    fn fails<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, bool> {
-        Box::pin(
-            async move { self.failure_of(plan).await.map(|it| self.failed.borrow_mut().push(it)).is_some() },
-        )
+    fn failure<'a>(&'a self, plan: &'a Plan) -> LocalBoxFuture<'a, Option<RunResult>> {
+        Box::pin(self.failure_of(plan))
     }
 
-    fn keep(&self, plan: &Plan) {
-        self.best.replace(self.failed.take().into_iter().find(|it| it.plan == *plan));
-        let faults = output::count(plan.faults.len() as u64, "fault");
+    fn keep(&self, failure: RunResult) {
+        let faults = output::count(failure.plan.faults.len() as u64, "fault");
+        self.best.replace(Some(failure));
+        self.has_failed.notify_one();
         self.console.borrow_mut().report(&format!("try {}: still fails with {faults}\n", self.tried.get()));
     }
 }
@@ -98,30 +89,36 @@ pub(super) fn shrink_capsule(
     execute::can_be_written(&output)?;
     let folder = tempfile::tempdir().map_err(|error| CliError::unwritable(&std::env::temp_dir(), &error))?;
     let children = ChildRunner { program: harness.program.clone(), timeout: args.children.timeout };
-    let (tried, failed, best) = Default::default();
+    let (tried, best, has_failed) = Default::default();
     let trials = Trials {
         children,
         capsule,
         folder: folder.path(),
         tried,
-        failed,
         best,
+        has_failed,
         console: RefCell::new(console),
     };
     let search = async {
-        // If the plan did not fail now, every removal would be rejected after a full run.
-        trials.fails(&capsule.plan).await.then(|| trials.keep(&capsule.plan))?;
-        let shrunk = shrink(&capsule.plan, capsule.violation.as_ref(), &trials, args.children.jobs());
-        Some(Runtime::timeout(args.limit, shrunk).await.is_err())
+        // The time counts once the failure has been repeated.
+        let limit = async {
+            trials.has_failed.notified().await;
+            Runtime::sleep(args.limit).await;
+        };
+        tokio::select! {
+            biased;
+            () = shrink(&capsule.plan, capsule.violation.as_ref(), &trials, args.children.jobs()) => false,
+            () = limit => true,
+        }
     };
-    let ended = interruptible(async |stop| {
+    let is_cut_short = interruptible(async |stop| {
         tokio::select! {
             biased;
             () = stop => Err(CliError::interrupted()),
             ended = search => Ok(ended),
         }
     })??;
-    let (Some(is_cut_short), Some(result), tried) = (ended, trials.best.take(), trials.tried.get()) else {
+    let (Some(result), tried) = (trials.best.take(), trials.tried.get()) else {
         return Err(CliError::new("the capsule's plan no longer fails in the same way")
             .hint("`longshore-sim replay` without --shrink shows its outcome"));
     };

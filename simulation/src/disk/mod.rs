@@ -59,8 +59,9 @@ const SNAPSHOT_DIR: &str = "snapshots";
 /// write (docs/design/storage.md), and the product does not promise to detect it.
 const SPARED_WRITES: usize = 8;
 
-/// A read error hits one of this many reads. A recovery makes a few reads per segment.
-const FAILING_READS: u32 = 12;
+/// A read error hits one of this many reads. A recovery of two segments has reached the end of the
+/// log within them.
+const FAILING_READS: u32 = 16;
 
 /// Delay after which a lying disk really syncs.
 const LIE_MS: u64 = 500;

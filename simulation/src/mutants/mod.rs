@@ -11,6 +11,7 @@
 mod applications;
 mod images;
 mod ingress;
+mod leads;
 mod list;
 mod offsite;
 mod points;
@@ -22,6 +23,7 @@ use crate::disk::{DiskMutant, HostDisk};
 use crate::network::{Fabric, NetworkMutant};
 use crate::plan::profile::Profile;
 
+pub use leads::Lead;
 pub use list::MUTANTS;
 
 /// Tells the user how to build the simulator with the hooks.
@@ -119,6 +121,10 @@ pub struct Mutant {
 }
 
 impl Mutant {
+    pub fn lead(&self) -> Option<Lead> {
+        leads::LEADS.iter().find(|(name, _)| *name == self.name).map(|(_, lead)| *lead)
+    }
+
     /// Whether only a build with the feature `mutants` contains it.
     pub const fn needs_feature(&self) -> bool {
         matches!(self.plant, InjectionPoint::Hook(_))
@@ -202,6 +208,16 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn leads_name_mutants_and_scenarios() {
+        for (name, lead) in leads::LEADS {
+            assert!(MUTANTS.iter().any(|it| it.name == *name), "{name}");
+            if let Lead::Scenario(scenario) = lead {
+                crate::plan::scenario::Scenario::find(scenario).unwrap();
+            }
+        }
+    }
 
     /// Returns (name, file) of every hook in production code.
     fn hooks() -> BTreeSet<(String, String)> {

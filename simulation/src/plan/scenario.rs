@@ -16,14 +16,15 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+pub(crate) use self::faults::ending_faults;
 use self::faults::{FaultRule, TIMING_KEYS};
 pub use self::shipped::SHIPPED;
 use super::applications::{ApplicationLoad, ProjectShape, draw_faults};
 use super::expand::{SETTLE_MS, add_swarm};
 use super::hold::Hold;
 use super::{
-    DiskShape, EngineShape, FleetShape, HOSTS_MAX, HostId, HostShape, Latency, Load, NetworkShape, Plan,
-    RingPlan, TransportKind, UNUSED_RING,
+    Calm, DiskShape, EngineShape, FleetShape, HOSTS_MAX, HostId, HostShape, Latency, Load, NetworkShape,
+    Plan, RingLoad, RingPlan, TransportKind, UNUSED_RING,
 };
 
 /// A valid scenario.
@@ -118,6 +119,8 @@ struct LoadRule {
     runs: u32,
     others: u32,
     timeout_ms: u64,
+    ring: Option<RingLoad>,
+    calms: Vec<Calm>,
 }
 
 impl Default for LoadRule {
@@ -133,6 +136,8 @@ impl Default for LoadRule {
             runs: 0,
             others: 1,
             timeout_ms: 5_000,
+            ring: None,
+            calms: Vec::new(),
         }
     }
 }
@@ -251,6 +256,8 @@ impl Scenario {
                 runs: load.runs,
                 others: load.others,
                 timeout_ms: load.timeout_ms,
+                ring: load.ring,
+                calms: load.calms.clone(),
                 applications,
                 ..Load::default()
             },

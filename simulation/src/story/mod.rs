@@ -56,7 +56,7 @@ pub(crate) struct Loss {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Story {
     /// The time from which the plan counts.
-    began: Option<i64>,
+    pub(crate) began: Option<i64>,
     marks: Vec<Mark>,
     nodes: BTreeMap<HostId, Vec<Bar>>,
     /// By the terms of the control group.

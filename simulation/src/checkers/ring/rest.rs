@@ -19,11 +19,14 @@ const SETTLE_NS: u64 = 30_000_000_000;
 /// A replica may still lack an entry that was committed this recently. The leader announces commits
 /// with its next heartbeat, within half a second.
 const NEWS_NS: u64 = 3_000_000_000;
+/// The same at any time of a run without faults, whose network may still lose messages.
+const LOSSY_NEWS_NS: u64 = 30_000_000_000;
 
 #[derive(Debug)]
 pub struct Rest {
     /// Hosts that are not checked.
     excluded: BTreeSet<HostId>,
+    has_faults: bool,
     running: BTreeSet<HostId>,
     /// Only of running processes.
     statuses: BTreeMap<(HostId, u32), ReplicaStatus>,
@@ -42,6 +45,7 @@ impl Rest {
         excluded.extend(rotten_hosts(plan));
         Self {
             excluded,
+            has_faults: !plan.faults.is_empty(),
             running: BTreeSet::new(),
             statuses: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -62,6 +66,32 @@ impl Rest {
             false => self.unsettled_since_ns.or(Some(at_ns)),
         };
         self.ring = Some(ring.clone());
+    }
+
+    /// The next request hides that a replica has lagged, so this looks before it has caught up.
+    fn status(&mut self, host: HostId, status: &ReplicaStatus, at_ns: u64) -> Result<(), String> {
+        let group = status.group;
+        if let Some(&(committed, since_ns)) = self.committed.get(&group).filter(|_| !self.has_faults)
+            && at_ns - since_ns > LOSSY_NEWS_NS
+        {
+            let replicas = self.running.iter().filter_map(|host| self.statuses.get(&(*host, group)));
+            let mut voters =
+                replicas.filter(|it| status.voters.contains(&it.replica) && it.voters == status.voters);
+            if let Some(ReplicaStatus { replica, .. }) = voters.find(|it| it.applied < Some(committed)) {
+                return Err(format!(
+                    "replica {replica} of group {group} still lacks entry {committed}, which was committed by {}",
+                    seconds(since_ns)
+                ));
+            }
+        }
+        if let Some(index) = status.committed.max(status.applied) {
+            let committed = self.committed.entry(group).or_insert((index, at_ns));
+            if committed.0 < index {
+                *committed = (index, at_ns);
+            }
+        }
+        self.statuses.insert((host, group), status.clone());
+        Ok(())
     }
 
     fn check(&mut self, at_ns: u64) -> Result<(), String> {
@@ -117,6 +147,7 @@ impl Checker for Rest {
 
     fn see(&mut self, observation: &Observation) -> Result<(), Violation> {
         let at_ns = observation.at_ns;
+        let violation = |what| Violation { promise: Property::Liveness, checker: NAME.into(), at_ns, what };
         match &observation.seen {
             Seen::Started { host, .. } => drop(self.running.insert(*host)),
             Seen::Ended { host, .. } => {
@@ -124,24 +155,9 @@ impl Checker for Rest {
                 self.statuses.retain(|(of, _), _| of != host);
             }
             Seen::Closed { host, group, .. } => drop(self.statuses.remove(&(*host, *group))),
-            Seen::Status { host, status } => {
-                if let Some(index) = status.committed.max(status.applied) {
-                    let committed = self.committed.entry(status.group).or_insert((index, at_ns));
-                    if committed.0 < index {
-                        *committed = (index, at_ns);
-                    }
-                }
-                self.statuses.insert((*host, status.group), status.clone());
-            }
+            Seen::Status { host, status } => self.status(*host, status, at_ns).map_err(violation)?,
             Seen::Ring { ring, .. } => self.ring(ring, at_ns),
-            Seen::Quiet => {
-                return self.check(at_ns).map_err(|what| Violation {
-                    promise: Property::Liveness,
-                    checker: NAME.into(),
-                    at_ns,
-                    what,
-                });
-            }
+            Seen::Quiet => self.check(at_ns).map_err(violation)?,
             _ => {}
         }
         Ok(())

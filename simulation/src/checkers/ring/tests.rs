@@ -231,6 +231,25 @@ fn quiesced_groups_lack_no_entries() {
 }
 
 #[test]
+fn lag_that_a_request_ends_is_noticed() {
+    for (faults, wait, expected) in [
+        (&[][..], "+40", Some("replica 2 of group 1 still lacks entry 9")),
+        (&[], "+20", None),
+        (&[Fault::Pause { host: 2 }], "+40", None),
+    ] {
+        let applies = |host: HostId, index| {
+            let status = ReplicaStatus { voters: [1, 2].into(), ..status(host.into(), 1, None, Some(index)) };
+            Seen::Status { host, status: of_group(status, 1, 2) }
+        };
+        let started = |host| Seen::Started { host, incarnation: 1 };
+        let mut history = history(&[started(1), started(2), applies(1, 9), applies(2, 8)]);
+        history.calls(wait);
+        history.see(applies(1, 10));
+        history.expect(wait, Rest::new(&ring_plan(faults)), expected);
+    }
+}
+
+#[test]
 fn every_group_must_serve_after_the_faults() {
     let mut plan = ring_plan(&[]);
     plan.fleet.ring = Some(RingPlan { groups: 2, replication: 3 });

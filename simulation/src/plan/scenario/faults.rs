@@ -394,13 +394,16 @@ fn has_end(fault: &Fault) -> bool {
             | Fault::SlowDisk { .. }
             | Fault::FullDisk { .. }
             | Fault::EngineDown { .. }
+            | Fault::Drain { .. }
+            | Fault::PauseRing
+            | Fault::RegistryDown
             | Fault::EnginePulls { .. }
             | Fault::EngineCalls { .. }
     )
 }
 
 /// The faults that end this one. Empty unless [`has_end`].
-fn ending_faults(fault: &Fault, plan: &Plan) -> Vec<Fault> {
+pub(crate) fn ending_faults(fault: &Fault, plan: &Plan) -> Vec<Fault> {
     let shape = |host: HostId| &plan.fleet.hosts[host as usize - 1];
     match fault {
         Fault::Kill { host }
@@ -424,6 +427,9 @@ fn ending_faults(fault: &Fault, plan: &Plan) -> Vec<Fault> {
         Fault::SlowDisk { host, .. } => vec![Fault::SlowDisk { host: *host, sync: shape(*host).disk.sync }],
         Fault::FullDisk { host, full } => vec![Fault::FullDisk { host: *host, full: !full }],
         Fault::EngineDown { host } => vec![Fault::EngineUp { host: *host }],
+        Fault::Drain { host } => vec![Fault::Undrain { host: *host }],
+        Fault::PauseRing => vec![Fault::ResumeRing],
+        Fault::RegistryDown => vec![Fault::RegistryUp],
         Fault::EnginePulls { host, .. } => vec![
             Fault::EnginePulls { host: *host, pulls: PullBehaviour::Works },
             Fault::EngineUp { host: *host },

@@ -33,7 +33,8 @@ fn built_in_scenarios_are_complete_and_fair() {
         for seed in 0..100 {
             let plan = scenario.plan(seed);
             assert_eq!((plan.check(), check_fairness(&plan)), (Ok(()), Ok(())), "{name}, seed {seed}");
-            assert!(!plan.faults.is_empty() && !plan.hold.is_empty(), "{name}");
+            let has_trouble = !plan.faults.is_empty() || plan.fleet.network.loss_ppm > 0;
+            assert!(has_trouble && !plan.hold.is_empty(), "{name}");
             assert_eq!(scenario.plan(seed), plan);
         }
     }

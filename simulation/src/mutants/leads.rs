@@ -1,0 +1,43 @@
+//! Where to look first for the mutants that the first seeds of their profiles do not find.
+
+/// What is known to expose a mutant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lead {
+    /// Its plan has the situation. If that takes luck too, a change of the node can spoil it.
+    Seed(u64),
+    /// It stages a coincidence for which random plans need hundreds of seeds.
+    Scenario(&'static str),
+}
+
+pub(super) const LEADS: &[(&str, Lead)] = &[
+    ("accept-without-a-sync", Lead::Seed(17)),
+    ("apply-twice-on-retry", Lead::Seed(30)),
+    ("count-a-dead-holder", Lead::Seed(15)),
+    ("count-lease-from-grant", Lead::Seed(2375)),
+    ("deny-what-was-done", Lead::Seed(7)),
+    ("fail-over-to-an-old-deploy", Lead::Seed(459)),
+    ("forget-a-truncation", Lead::Scenario("deposed-leader-restarts")),
+    ("forget-missed-times", Lead::Seed(5)),
+    ("forget-positions", Lead::Seed(8)),
+    ("forget-the-catalog", Lead::Seed(39)),
+    ("forget-the-lease", Lead::Scenario("pull-without-a-quorum")),
+    ("ignore-a-read-error", Lead::Scenario("read-fails-at-a-start")),
+    ("ignore-max-loss", Lead::Seed(173)),
+    ("ignore-the-errors-of-a-canary", Lead::Seed(11)),
+    ("keep-containers-from-before-a-recovery", Lead::Seed(39)),
+    ("keep-rumours-to-oneself", Lead::Seed(716)),
+    ("let-copies-in", Lead::Seed(7)),
+    ("missing-data-is-no-load", Lead::Seed(16)),
+    ("move-the-address-within-its-term", Lead::Seed(16)),
+    ("move-two-replicas-at-once", Lead::Seed(13)),
+    ("never-renew", Lead::Seed(5)),
+    ("quiesce-with-a-lagging-follower", Lead::Scenario("idle-on-a-lossy-network")),
+    ("release-holders-early", Lead::Seed(14)),
+    ("restart-all-at-once", Lead::Seed(56)),
+    ("restart-with-ticks-on", Lead::Seed(30)),
+    ("skip-the-warm-difference", Lead::Seed(1254)),
+    ("stop-without-a-verdict", Lead::Seed(158)),
+    ("trust-an-incomplete-guard", Lead::Seed(9)),
+    ("wait-for-a-dead-holder", Lead::Seed(16)),
+    ("write-past-the-limit", Lead::Seed(11)),
+];
