@@ -41,7 +41,7 @@ impl Signature {
             .map(str::to_owned);
         let words = what
             .split_whitespace()
-            .filter(|word| !word.contains(|it: char| it.is_ascii_digit() || it == '/'));
+            .filter(|word| !word.contains(|it: char| it.is_ascii_digit() || matches!(it, '/' | '"')));
         let rule = words
             .take(if project.is_some() { RULE_WORDS_FOR_A_PROJECT } else { RULE_WORDS })
             .map(str::to_owned)
@@ -87,6 +87,20 @@ fn without(faults: Vec<ScheduledFault>, reseed: u64) -> Change {
         if plan.faults.extract_if(.., |it| faults.contains(it)).count() > 0 {
             plan.seed = plan.seed.wrapping_add(reseed);
         }
+    })
+}
+
+fn only(faults: Vec<ScheduledFault>) -> Change {
+    Box::new(move |plan| plan.faults.retain(|it| faults.contains(it)))
+}
+
+/// The same in a shorter run.
+fn briefly(faults: Vec<ScheduledFault>, reseed: u64) -> Change {
+    let keep = only(faults);
+    Box::new(move |plan| {
+        keep(plan);
+        simpler::begin_early(plan);
+        plan.seed = plan.seed.wrapping_add(reseed);
     })
 }
 
@@ -144,43 +158,47 @@ impl Search<'_> {
         }
     }
 
-    /// Keeps the most suspect faults: five, or else ten, twenty and so on.
-    async fn guess(&mut self) -> bool {
+    /// Keeps only the most suspect faults: five, or else ten, twenty and so on.
+    async fn guess(&mut self) {
         let ranked = suspects::ranked(&self.best, self.failed_ms);
-        let (all, mut most, mut guesses) = (ranked.concat().len(), FEW_FAULTS, Vec::<Change>::new());
-        loop {
+        let first = |most: usize| {
             let mut kept = Vec::new();
             for episode in &ranked {
                 if kept.len() + episode.len() <= most {
                     kept.extend(episode.iter().cloned());
                 }
             }
-            let keep = move |plan: &mut Plan| plan.faults.retain(|it| kept.contains(it));
-            for reseed in (0..=OTHER_SEEDS).filter(|it| most < all && (*it == 0 || most == FEW_FAULTS)) {
-                let keep = keep.clone();
-                guesses.push(Box::new(move |plan| {
-                    keep(plan);
-                    simpler::begin_early(plan);
-                    plan.seed = plan.seed.wrapping_add(reseed);
-                }));
-            }
-            guesses.push(Box::new(keep));
-            if most >= all {
-                return self.apply_one(&guesses).await.is_some();
-            }
-            most *= 2;
+            kept
+        };
+        let mut guesses = Vec::new();
+        // What shows only after the faults often needs none, but some luck.
+        if self.failed_ms > self.best.fault_ms {
+            guesses.extend((1..=OTHER_SEEDS).map(|reseed| briefly(Vec::new(), reseed)));
         }
+        let all = ranked.concat();
+        for most in (0..).map(|it| FEW_FAULTS << it).take_while(|most| *most < all.len()) {
+            let seeds = if most == FEW_FAULTS { OTHER_SEEDS } else { 0 };
+            guesses.extend((0..=seeds).map(|reseed| briefly(first(most), reseed)));
+            guesses.push(only(first(most)));
+        }
+        guesses.push(only(all));
+        self.apply_one(&guesses).await;
     }
 
-    /// The last ones first: that leaves the run as it was until then.
-    async fn remove_singly(&mut self, seeds: std::ops::RangeInclusive<u64>) -> bool {
+    /// Tries each fault with its end, and then each on its own. `reseed`: see [`without`].
+    async fn remove_singly(&mut self, reseed: u64) -> bool {
         let episodes =
             suspects::ranked(&self.best, self.failed_ms).into_iter().rev().filter(|it| it.len() > 1);
+        // The last ones first: that leaves the run as it was until then.
         let all = episodes.chain(self.best.faults.rchunks(1).map(<[_]>::to_vec));
-        self.apply(seeds.flat_map(|seed| all.clone().map(move |it| without(it, seed))).collect()).await
+        let removals = all.map(|it| without(it, reseed));
+        self.apply(removals.chain([Box::new(simpler::end_early) as Change]).collect()).await
     }
 
     async fn remove_faults(&mut self) {
+        if self.best.faults.is_empty() {
+            return;
+        }
         self.guess().await;
         let mut size = usize::MAX;
         while size > 2 {
@@ -189,9 +207,10 @@ impl Search<'_> {
             self.apply(ranked.rchunks(size).map(|it| without(it.concat(), 0)).collect()).await;
         }
         // One removal may make another possible.
-        while self.remove_singly(0..=0).await
-            || self.best.faults.len() > FEW_FAULTS && self.remove_singly(1..=OTHER_SEEDS).await
-        {}
+        let mut reseed = 0;
+        while reseed == 0 || reseed <= OTHER_SEEDS && self.best.faults.len() > FEW_FAULTS {
+            reseed = if self.remove_singly(reseed).await { 0 } else { reseed + 1 };
+        }
     }
 }
 
@@ -260,6 +279,16 @@ mod tests {
             shrunk(&failed(1, 50_000_000_000), |plan| plan.faults.iter().all(|s| s.at_ms <= 50_000)).0.faults,
             []
         );
+    }
+
+    #[test]
+    fn end_of_the_faults_replaces_a_last_start() {
+        let plan = crate::plan::scenario::Scenario::find("host-dies").unwrap().plan(1);
+        let (plan, _) = shrunk(&RunResult::empty(plan), |it| {
+            let returns_ms = it.faults.get(1).map_or(it.fault_ms, |start| start.at_ms);
+            it.faults.first().is_some_and(|loss| returns_ms - loss.at_ms == 30_000)
+        });
+        assert_eq!(plan.faults.len(), 1);
     }
 
     #[test]

@@ -59,7 +59,7 @@ fn remove_last_host(plan: &mut Plan) {
 
 /// Leaves out most of the time before the first fault, which makes a try cheap.
 pub(super) fn begin_early(plan: &mut Plan) {
-    let ms = plan.faults.first().map_or(0, |it| it.at_ms.saturating_sub(LEAD_MS));
+    let ms = plan.faults.first().map_or(plan.fault_ms / 2, |it| it.at_ms.saturating_sub(LEAD_MS));
     plan.faults.iter_mut().for_each(|it| it.at_ms -= ms);
     plan.load.calms.retain_mut(|it| {
         (it.from_ms, it.to_ms) = (it.from_ms.saturating_sub(ms), it.to_ms.saturating_sub(ms));
@@ -67,6 +67,13 @@ pub(super) fn begin_early(plan: &mut Plan) {
     });
     plan.fault_ms -= ms;
     plan.until_ms = plan.until_ms.map(|it| it.saturating_sub(ms));
+}
+
+/// Lets the end of all faults take the place of the last one, which often is an end.
+pub(super) fn end_early(plan: &mut Plan) {
+    if let Some(last) = plan.faults.pop() {
+        plan.fault_ms = last.at_ms;
+    }
 }
 
 /// Halves the pause before a fault, which shortens those that it ends.

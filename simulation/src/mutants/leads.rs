@@ -1,20 +1,20 @@
-//! Where to look first for the mutants that the first seeds of their profiles do not find.
+//! Where to look first for the mutants that the first seeds of their profiles find late or never.
 
 /// What is known to expose a mutant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lead {
     /// Its plan has the situation. If that takes luck too, a change of the node can spoil it.
     Seed(u64),
-    /// It stages a coincidence for which random plans need hundreds of seeds.
+    /// It stages a coincidence that is rare in random plans.
     Scenario(&'static str),
 }
 
 pub(super) const LEADS: &[(&str, Lead)] = &[
     ("accept-without-a-sync", Lead::Seed(17)),
-    ("apply-twice-on-retry", Lead::Seed(30)),
+    ("apply-twice-on-retry", Lead::Scenario("replies-get-lost")),
     ("count-a-dead-holder", Lead::Seed(15)),
     ("count-lease-from-grant", Lead::Seed(2375)),
-    ("deny-what-was-done", Lead::Seed(7)),
+    ("deny-what-was-done", Lead::Scenario("replies-get-lost")),
     ("fail-over-to-an-old-deploy", Lead::Seed(459)),
     ("forget-a-truncation", Lead::Scenario("deposed-leader-restarts")),
     ("forget-missed-times", Lead::Seed(5)),
@@ -33,7 +33,8 @@ pub(super) const LEADS: &[(&str, Lead)] = &[
     ("never-renew", Lead::Seed(5)),
     ("quiesce-with-a-lagging-follower", Lead::Scenario("idle-on-a-lossy-network")),
     ("release-holders-early", Lead::Seed(14)),
-    ("restart-all-at-once", Lead::Seed(56)),
+    ("replica-id-reused-on-return", Lead::Seed(85)),
+    ("restart-all-at-once", Lead::Scenario("all-checks-fail")),
     ("restart-with-ticks-on", Lead::Seed(30)),
     ("skip-the-warm-difference", Lead::Seed(1254)),
     ("stop-without-a-verdict", Lead::Seed(158)),

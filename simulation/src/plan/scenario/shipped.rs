@@ -8,6 +8,7 @@ macro_rules! shipped {
 
 /// Name and text of each scenario.
 pub const SHIPPED: &[(&str, &str)] = shipped![
+    "all-checks-fail",
     "all-lose-power",
     "clock-an-hour-off",
     "deposed-leader-restarts",
@@ -23,6 +24,7 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "pull-while-leader-dies",
     "pull-without-a-quorum",
     "read-fails-at-a-start",
+    "replies-get-lost",
     "rolling-restart",
     "slow-disk",
     "wiped-rejoins",
