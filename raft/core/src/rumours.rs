@@ -52,7 +52,7 @@ struct Known {
     changed: u64,
     /// Who told the last change. It needs not hear it.
     told_by: Option<NodeId>,
-    /// When the first accuser of this life was known.
+    /// When the first accuser of this life was known; without any, when the life was.
     accused_ms: u64,
 }
 
@@ -89,10 +89,12 @@ impl Rumours {
         self.told.clear();
     }
 
-    /// Forgets nodes that have left the fleet. Keeps those whose ids are higher than all of
+    /// Forgets nodes that have left the fleet. Keeps those whose ids are higher than all other
     /// `members`: they have joined, and this node does not know it yet.
     pub fn retain(&mut self, members: &BTreeSet<NodeId>) {
-        let is_kept = |node: &NodeId| members.contains(node) || Some(node) > members.last();
+        // A new node knows its own id before those of the nodes that have joined earlier.
+        let newest = members.iter().rfind(|node| **node != self.me);
+        let is_kept = |node: &NodeId| members.contains(node) || Some(node) > newest;
         self.known.retain(|node, _| is_kept(node));
         self.accusations.retain(|node, _| is_kept(node));
         self.told.retain(|node, _| is_kept(node));
@@ -120,13 +122,25 @@ impl Rumours {
         self.accusations.remove(&node);
     }
 
-    /// Takes in what `from` tells. Returns whether anything was new.
+    /// Takes in what `from` tells. Returns whether there is news to pass on.
     pub fn learn(&mut self, now_ms: u64, from: NodeId, rumours: Vec<Rumour>) -> bool {
         let before = self.version;
         for rumour in rumours.into_iter().take(RUMOURS_MAX) {
+            self.repeat_if_missed(now_ms, &rumour);
             self.merge(now_ms, Some(from), rumour);
         }
         self.version > before
+    }
+
+    /// Who still passes on an accusation long after its refutation has missed that, and would count
+    /// the node as dead for good.
+    fn repeat_if_missed(&mut self, now_ms: u64, told: &Rumour) {
+        let Some(known) = self.known.get_mut(&told.node) else { return };
+        let is_refuted = told.life < known.rumour.life && !told.accusers.is_empty();
+        if is_refuted && now_ms >= known.accused_ms + ALONE_MS {
+            self.version += 1;
+            (known.changed, known.told_by) = (self.version, None);
+        }
     }
 
     fn merge(&mut self, now_ms: u64, told_by: Option<NodeId>, told: Rumour) {
@@ -312,6 +326,24 @@ mod tests {
         r.learn(0, NodeId(2), vec![about(2), about(4), about(7)]);
         r.retain(&BTreeSet::from([ME, NodeId(2), NodeId(5)]));
         assert_eq!(r.known.keys().map(|node| node.0).collect::<Vec<_>>(), [2, 7]);
+    }
+
+    #[test]
+    fn new_node_keeps_the_news_of_earlier_ones_that_it_does_not_know_yet() {
+        let mut r = Rumours::new(NodeId(14));
+        r.learn(0, NodeId(2), vec![rumour(0, &[2, 3])]);
+        r.retain(&BTreeSet::from([2, 3, 14].map(NodeId)));
+        assert_eq!(r.dead(5000), BTreeSet::from([X]));
+    }
+
+    #[test]
+    fn neighbour_that_has_missed_a_refutation_is_told_again() {
+        let (mut r, late) = (Rumours::new(ME), NodeId(3));
+        r.learn(0, NodeId(2), vec![rumour(1, &[])]);
+        r.has_heard(late, r.news_for(late).unwrap().1);
+        assert!(!r.learn(5, late, vec![rumour(0, &[4])]), "the two messages have crossed");
+        assert!(r.learn(5000, late, vec![rumour(0, &[4])]));
+        assert_eq!(r.news_for(late).unwrap().0, [rumour(1, &[])]);
     }
 
     proptest! {
