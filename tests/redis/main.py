@@ -7,6 +7,7 @@ A suite is a module in this folder. Its checks run in their order, on one fleet.
 """
 
 import importlib
+import signal
 import sys
 from pathlib import Path
 
@@ -24,4 +25,6 @@ def main(longshore, name, engines="", *chosen):
         run_checks(suite, fleet, chosen)
 
 
+# So that the fleet is stopped then too.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 main(*sys.argv[1:])
