@@ -25,7 +25,7 @@ pub(super) const LEADS: &[(&str, Lead)] = &[
     ("ignore-max-loss", Lead::Seed(173)),
     ("ignore-the-errors-of-a-canary", Lead::Seed(11)),
     ("keep-containers-from-before-a-recovery", Lead::Seed(39)),
-    ("keep-rumours-to-oneself", Lead::Seed(716)),
+    ("keep-rumours-to-oneself", Lead::Seed(12)),
     ("let-copies-in", Lead::Seed(7)),
     ("missing-data-is-no-load", Lead::Seed(16)),
     ("move-the-address-within-its-term", Lead::Seed(16)),
