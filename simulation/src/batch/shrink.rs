@@ -2,8 +2,8 @@
 //! same rule is still broken for the same project.
 //!
 //! First only the most suspect faults stay. Then faults are removed with their ends in halves,
-//! quarters and so on, and finally one by one (delta debugging: Zeller and Hildebrandt, 2002). Since
-//! random streams are independent, the rest of the run changes as little as possible.
+//! quarters and so on, and finally one by one (delta debugging: Zeller and Hildebrandt, 2002).
+//! Since random streams are independent, the rest of the run changes as little as possible.
 
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
