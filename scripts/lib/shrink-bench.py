@@ -52,15 +52,16 @@ def main() -> None:
     parser.add_argument("bugs", nargs="*", metavar="BUG", help="default: all")
     options = parser.parse_args()
     simulator: str = options.simulator
-    listing = subprocess.run([simulator, "mutants", "--list", "--format", "json", *options.bugs], stdout=subprocess.PIPE, check=False)
+    command = [simulator, "mutants", "--list", "--format", "json", *options.bugs]
+    listing = subprocess.run(command, stdout=subprocess.PIPE, check=False)
     if listing.returncode != 0:
         sys.exit(listing.returncode)
     bugs: list[str] = [it["name"] for it in json.loads(listing.stdout)]
     with tempfile.TemporaryDirectory(prefix="longshore-bench-") as folder, ThreadPoolExecutor(os.cpu_count()) as pool:
         capsules = list(pool.map(lambda bug: find(simulator, bug, Path(folder)), bugs))
         times = {it.stem: took for it in capsules if it and (took := shrink(simulator, it))}
-    if times:
-        print(f"{len(times)} of {len(bugs)}: median {statistics.median(times.values()):.0f} s, at most {max(times.values()):.0f} s")
+    if waits := list(times.values()):
+        print(f"{len(times)} of {len(bugs)}: median {statistics.median(waits):.0f} s, at most {max(waits):.0f} s")
     missed = [bug for bug in bugs if bug not in times or times[bug] > WAIT_MAX_S]
     sys.exit(f"these miss the target: {' '.join(missed)}" if missed else 0)
 
