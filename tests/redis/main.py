@@ -25,6 +25,6 @@ def main(longshore, name, engines="", *chosen):
         run_checks(suite, fleet, chosen)
 
 
-# So that the fleet is stopped then too.
+# SIGTERM must stop the fleet, as Ctrl-C does.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 main(*sys.argv[1:])

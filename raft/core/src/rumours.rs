@@ -52,7 +52,7 @@ struct Known {
     changed: u64,
     /// Who told the last change. It needs not hear it.
     told_by: Option<NodeId>,
-    /// When the first accuser of this life was known; without any, when the life was.
+    /// When this node learned of the first accuser. Without accusers: of this life.
     accused_ms: u64,
 }
 
@@ -132,8 +132,8 @@ impl Rumours {
         self.version > before
     }
 
-    /// Who still passes on an accusation long after its refutation has missed that, and would count
-    /// the node as dead for good.
+    /// Sends a refutation again if a neighbour still spreads the accusation. Otherwise that
+    /// neighbour would count the accused as dead for good.
     fn repeat_if_missed(&mut self, now_ms: u64, told: &Rumour) {
         let Some(known) = self.known.get_mut(&told.node) else { return };
         let is_refuted = told.life < known.rumour.life && !told.accusers.is_empty();

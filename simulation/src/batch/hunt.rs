@@ -42,7 +42,7 @@ fn request(mutant: &Mutant, seed: u64, is_planted: bool) -> Request {
     }
 }
 
-/// Runs the mutant's lead and then seeds from 0 until one finds it, but at most `seeds_max`. The
+/// Runs seeds until one finds the mutant, but at most `seeds_max`. A known seed comes first. The
 /// result does not depend on `jobs`, since seeds are evaluated in order.
 pub async fn hunt(children: &ChildRunner, mutant: &Mutant, seeds_max: u64, jobs: usize) -> HuntResult {
     assert!(!mutant.profiles.is_empty(), "every mutant has a profile");

@@ -106,7 +106,7 @@ fn briefly(faults: Vec<ScheduledFault>, reseed: u64) -> Change {
 
 struct Search<'a> {
     best: Plan,
-    /// When it fails, counted like its faults.
+    /// Time of its failure, from the start of the fault phase.
     failed_ms: u64,
     was_fair: bool,
     /// No plan runs twice.
@@ -171,7 +171,7 @@ impl Search<'_> {
             kept
         };
         let mut guesses = Vec::new();
-        // What shows only after the faults often needs none, but some luck.
+        // A failure after the fault phase often depends on the seed alone.
         if self.failed_ms > self.best.fault_ms {
             guesses.extend((1..=OTHER_SEEDS).map(|reseed| briefly(Vec::new(), reseed)));
         }

@@ -5,7 +5,7 @@ use crate::plan::{Fault, HostId, Latency, Plan};
 
 /// The faults end this long after the last one at the earliest.
 const TAIL_MS: u64 = 10_000;
-/// Clients get so long to create what the first fault can hit.
+/// Time before the first fault, in which the clients create data.
 const LEAD_MS: u64 = 10_000;
 /// A shorter pause between two faults stays.
 const PAUSE_MIN_MS: u64 = 4_000;
@@ -69,7 +69,7 @@ pub(super) fn begin_early(plan: &mut Plan) {
     plan.until_ms = plan.until_ms.map(|it| it.saturating_sub(ms));
 }
 
-/// Lets the end of all faults take the place of the last one, which often is an end.
+/// Heals the fleet in place of the last fault, which is often a start or another repair.
 pub(super) fn end_early(plan: &mut Plan) {
     if let Some(last) = plan.faults.pop() {
         plan.fault_ms = last.at_ms;

@@ -4,11 +4,11 @@
 use crate::plan::scenario::ending_faults;
 use crate::plan::{Fault, Plan, ScheduledFault};
 
-/// A command, or another fault that has no end, counts like one that lasts so long.
+/// Assumed duration of a command, or of another fault without an end.
 const COMMAND_MS: u64 = 10_000;
-/// Even a short fault has an effect, and a fleet has reacted to any after the longer time.
+/// Bounds of the duration that counts. Even a short fault has an effect.
 const EFFECT_MS: std::ops::Range<u64> = 500..30_000;
-/// A fault that has ended so long before the failure is half as suspect.
+/// Time between a fault's end and the failure that halves the fault's score.
 const HALVED_AFTER_MS: u64 = 5_000;
 
 /// A fault with those that end it. Without its end it would be another fault.
