@@ -96,6 +96,14 @@ fn operation_on_three_hosts_is_one_trace() {
 }
 
 #[test]
+fn first_operation_of_a_new_fleet_is_traced() {
+    let _machine = machine::lock_shared();
+    let collector = Collector::start();
+    let fleet = Fleet::with(1, "first", |spec| traced(spec, &collector, "100%"));
+    whole_trace(&collector, &pull(&fleet.peers[0], "first"), 1);
+}
+
+#[test]
 fn failed_operation_is_traced_even_if_its_leader_is_killed() {
     let _machine = machine::lock_shared();
     let collector = Collector::start();

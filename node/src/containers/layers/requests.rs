@@ -15,6 +15,7 @@ use super::providing::{Make, Provided, Sharing, Wanted};
 use super::{Layers, RECORD_TIMEOUT};
 use crate::core::credentials::allowed;
 use crate::docker::{EngineError, LocalImage, OnProgress};
+use crate::fleet::membership::formats::until_raised;
 
 /// An image that is not stored anyway is worth an export if it goes to more hosts than these.
 const HOSTS_ALONE_MAX: u32 = 2;
@@ -81,6 +82,8 @@ impl Layers {
 
     /// For the parts of an operation. The image of a kept run is stored anyway.
     pub(crate) async fn sharing_in(&self, operation: OperationId, is_kept: bool) -> Sharing {
+        // The work may arrive before the news of the raise.
+        until_raised(&self.parts.core).await;
         let alone_max = if is_kept { 1 } else { HOSTS_ALONE_MAX };
         let members = self.parts.core.group.with_state(|state| state.membership.members().count() as u32);
         if members <= alone_max || !self.is_shared() {
@@ -94,6 +97,7 @@ impl Layers {
 
     /// For a service: outside a deploy, an application may be waiting for it.
     pub(crate) async fn sharing_for(&self, spec: &ContainerSpec) -> Sharing {
+        until_raised(&self.parts.core).await;
         let name = spec.service.as_ref().and_then(|setup| setup.project.parse().ok());
         let Some(name) = name.filter(|_| self.is_shared()) else { return Sharing::Alone };
         let info = Runtime::timeout(RECORD_TIMEOUT, Box::pin(self.parts.router.project(&name))).await;

@@ -35,6 +35,14 @@ pub(crate) async fn until_agreed(core: &Core, level: FormatLevel) -> Result<(), 
     core.formats.check(level)
 }
 
+/// Waits for a raise that is due. For work that older formats would allow too, but in a poorer way.
+pub(crate) async fn until_raised(core: &Core) {
+    if core.formats.agreed() < FormatLevel::LATEST {
+        // After a timeout, the poorer way is better than none.
+        let _ = until_agreed(core, core.group.with_state(known_by_all)).await;
+    }
+}
+
 /// Lets this node write new formats once the control group's level shows that all members know
 /// them. Runs until stopped.
 pub(crate) async fn follow_level(core: Arc<Core>, store: NodeStore, stop: CancellationToken) {

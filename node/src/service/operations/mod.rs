@@ -31,7 +31,7 @@ use super::views::operation_view;
 use super::{Service, group_error};
 use crate::containers::operations::{OFFERED_MAX, Offer, PendingPlacement, Pool};
 use crate::fleet::history::{merged, reaches_beyond};
-use crate::fleet::membership::formats::until_agreed;
+use crate::fleet::membership::formats::{until_agreed, until_raised};
 use crate::fleet::ring::PartitionRouterError;
 
 /// Time limit of an operation if the request has none.
@@ -60,6 +60,8 @@ impl OperationService for Service {
         let (copies, need) = (request.replicas.unwrap_or(1), needed_for(&request.action));
         let session = self.session_of(request.session.as_deref(), key.as_deref())?;
         self.permit(need, Target { session: Some(session.as_str()), ..Target::default() }).await?;
+        // The oldest formats have no room for its trace, its client and its labels.
+        until_raised(&self.core).await;
         let requested = self.requested(request.action.clone(), &request.on, copies, &session).await;
         let (mut requested, unreadable) = match requested {
             Ok(requested) => (requested, None),
