@@ -5,11 +5,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::{AUTHORIZATION, RETRY_AFTER, USER_AGENT};
 use axum::http::request::Parts;
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use longshore_core::Instant;
 use longshore_core::access_token::AccessToken;
@@ -32,7 +31,11 @@ pub(super) struct Admission {
 }
 
 /// Gives the request's handler the service that the gate returns for its client.
-pub(super) async fn admit(State(admission): State<Arc<Admission>>, request: Request, next: Next) -> Response {
+pub(super) async fn admit<F: Future<Output = Response>>(
+    admission: &Admission,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     let _open = admission.gate.open_request();
     let (mut parts, body) = request.into_parts();
     // Removed, so that no handler can log the token.
@@ -45,7 +48,7 @@ pub(super) async fn admit(State(admission): State<Arc<Admission>>, request: Requ
             Err(refusal) => return refusal.into_response(),
         }
     }
-    next.run(Request::from_parts(parts, body)).await
+    next(Request::from_parts(parts, body)).await
 }
 
 impl Admission {

@@ -3,12 +3,11 @@
 //! body as a stream instead; these requests end when the client disconnects.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -24,11 +23,7 @@ use crate::errors::Rejection;
 use crate::timer::within;
 use crate::types::{ApiError, ErrorCode};
 
-pub(super) async fn read_whole_body(
-    State(state): State<Arc<MiddlewareState>>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(super) async fn read_whole_body(state: &MiddlewareState, request: Request, next: Next) -> Response {
     if request.method() == Method::GET || request.method() == Method::HEAD {
         return next.run(request).await;
     }
@@ -44,7 +39,7 @@ pub(super) async fn read_whole_body(
     let (parts, body) = request.into_parts();
     let announced =
         parts.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-    let bytes = match read_body(&state, announced, body).await {
+    let bytes = match read_body(state, announced, body).await {
         Ok(bytes) => bytes,
         Err(rejection) => return rejection.into_response(),
     };

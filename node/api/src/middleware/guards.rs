@@ -1,12 +1,10 @@
 //! Controls access to a listener and limits its number of concurrent requests.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use tokio::sync::SemaphorePermit;
 
 use super::{Access, MiddlewareState};
 use crate::types::{ApiError, ErrorCode};
@@ -20,36 +18,32 @@ const SOCKET_HINT: &str = "use the unix socket (longshore --host unix:///PATH, o
 /// Refuses changes that a page of another site makes a browser send. On a read-only listener, also
 /// requires a `Host` header that names this host, a method that reads, and a path that anybody may
 /// read.
-pub(super) async fn check_access(
-    State(state): State<Arc<MiddlewareState>>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(super) fn check_access(access: Access, request: &Request) -> Result<(), ApiError> {
     if !request.method().is_safe() && is_from_other_site(request.headers()) {
         let error = ApiError::new(ErrorCode::Denied, "a web page of another site sent this request");
-        return error.hint("change the fleet with `longshore`, or without the header Origin").into_response();
+        return Err(error.hint("change the fleet with `longshore`, or without the header Origin"));
     }
-    if let Access::ReadOnly { bound } = state.access {
+    if let Access::ReadOnly { bound } = access {
         let host = request.headers().get(header::HOST).and_then(|value| value.to_str().ok());
         if !host.is_some_and(|host| is_local_host(host, bound)) {
             let message = format!("the host name {:?} does not name this host", host.unwrap_or(""));
             let error = ApiError::new(ErrorCode::Denied, message);
-            return error.hint("use localhost, or the address of the listener").into_response();
+            return Err(error.hint("use localhost, or the address of the listener"));
         }
         if request.method() != Method::GET && request.method() != Method::HEAD {
             let error = ApiError::new(
                 ErrorCode::Denied,
                 "changes are not accepted over plain http, which has no access control",
             );
-            return error.hint(SOCKET_HINT).into_response();
+            return Err(error.hint(SOCKET_HINT));
         }
         if PRIVATE_PATHS.iter().any(|path| request.uri().path().starts_with(path)) {
             let message = "users, their rights and the audit log are not served over plain http, which has \
                            no access control";
-            return ApiError::new(ErrorCode::Denied, message).hint(SOCKET_HINT).into_response();
+            return Err(ApiError::new(ErrorCode::Denied, message).hint(SOCKET_HINT));
         }
     }
-    next.run(request).await
+    Ok(())
 }
 
 /// Whether a browser sent the request for a page that does not come from this listener. The browser
@@ -79,21 +73,17 @@ fn is_local_host(host: &str, bound: IpAddr) -> bool {
 
 /// Refuses requests above the limit with `busy`. Health checks are always answered, because they
 /// must work under load.
-pub(super) async fn limit_requests(
-    State(state): State<Arc<MiddlewareState>>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(super) fn take_permit<'a>(
+    state: &'a MiddlewareState,
+    request: &Request,
+) -> Result<Option<SemaphorePermit<'a>>, ApiError> {
     if matches!(request.uri().path(), "/livez" | "/readyz") {
-        return next.run(request).await;
+        return Ok(None);
     }
-    match state.requests.try_acquire() {
-        Ok(_permit) => next.run(request).await,
-        Err(_) => {
-            let message = format!("{} requests are running, which is the limit", state.limits.requests_max);
-            ApiError::new(ErrorCode::Busy, message).hint("try again in a moment").into_response()
-        }
-    }
+    state.requests.try_acquire().map(Some).map_err(|_| {
+        let message = format!("{} requests are running, which is the limit", state.limits.requests_max);
+        ApiError::new(ErrorCode::Busy, message).hint("try again in a moment")
+    })
 }
 
 #[cfg(test)]

@@ -1,12 +1,10 @@
 //! Gives each request an id, a span and a log line, and turns panics into errors.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
 use futures_util::FutureExt;
@@ -26,8 +24,8 @@ const KEYS_PATH: &str = "/v1/keys/";
 pub(super) struct RequestIds(AtomicU64);
 
 impl RequestIds {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(AtomicU64::new(Runtime::random_u64())))
+    pub(super) fn new() -> Self {
+        Self(AtomicU64::new(Runtime::random_u64()))
     }
 
     fn next(&self) -> String {
@@ -37,7 +35,11 @@ impl RequestIds {
     }
 }
 
-pub(super) async fn observe(State(ids): State<Arc<RequestIds>>, request: Request, next: Next) -> Response {
+pub(super) async fn observe<F: Future<Output = Response>>(
+    ids: &RequestIds,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     let started = Instant::now();
     let id = request_id(request.headers()).map_or_else(|| ids.next(), str::to_owned);
     let method = request.method().clone();
@@ -47,7 +49,7 @@ pub(super) async fn observe(State(ids): State<Arc<RequestIds>>, request: Request
         false => tracing::info_span!("request", request_id = id, %method, path),
     };
     let mut response = async {
-        let reply = AssertUnwindSafe(next.run(request)).catch_unwind().await;
+        let reply = AssertUnwindSafe(next(request)).catch_unwind().await;
         let response = reply.unwrap_or_else(|_| {
             tracing::error!("the handler panicked");
             internal("the request caused a panic in longshore; see the node's log").into_response()
