@@ -34,9 +34,7 @@ impl Relay {
             Cargo::Hello(_) if self.is_connecting() => refuse(replier, "it has just started"),
             Cargo::Hello(shown) => {
                 let is_let_in = self.lets_in(from, Some(shown));
-                if is_let_in {
-                    self.begin_detour(from, helper, (own.start.id, shown.start.id));
-                }
+                self.state.write().greeters.extend(is_let_in.then_some(from));
                 replier.reply(message::encode(is_let_in.then_some(own)).into());
             }
             Cargo::TurnedAway => {
@@ -55,6 +53,10 @@ impl Relay {
             }
             Cargo::Request { from_start, to_start } => {
                 let is_greeted = to_start == own.start.id && self.is_admitted(from, from_start);
+                let is_first = is_greeted && self.state.write().greeters.remove(&from);
+                if is_first {
+                    self.begin_detour(from, helper, (to_start, from_start));
+                }
                 match is_greeted {
                     false => refuse(replier, "one of the two nodes has restarted"),
                     true if body.is_empty() => replier.reply(body),

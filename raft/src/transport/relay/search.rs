@@ -112,7 +112,12 @@ impl Relay {
             let own = self.gatekeeper.shown()?;
             let greetings =
                 helpers.iter().take(HELPERS_TRIED).map(|helper| Box::pin(self.greet(*helper, peer, own)));
-            let ((helper, start), _) = select_ok(greetings).await.ok()?;
+            // The first probe may time out or be cancelled while the greetings are under way.
+            let ((helper, start), _) = tokio::select! {
+                biased;
+                true = self.probe(peer) => return None,
+                greeted = select_ok(greetings) => greeted.ok()?,
+            };
             Some((helper, (own.start.id, start)))
         };
         tokio::select! {

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use super::Relay;
 use super::message::{Cargo, Head};
 use crate::recorded::{Records, each};
-use crate::transport::memory::MemoryNetwork;
+use crate::transport::memory::{Link, MemoryNetwork};
 use crate::transport::*;
 
 const A: NodeId = NodeId(1);
@@ -109,6 +109,29 @@ async fn link_that_is_cut_in_any_direction_is_bypassed_until_it_works_again() {
         Runtime::sleep(Duration::from_secs(6)).await;
         assert_eq!((a.relay.detours(), b.relay.detours()), (vec![], vec![]));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_that_is_slow_for_all_gets_no_detour_and_takes_none() {
+    let (network, [a, b, _c]) = fleet().await;
+    for from in [A, C] {
+        network.set_link(from, B, Link { delay_ms: 600..601, ..Link::default() });
+    }
+    a.notice(B).await;
+    Runtime::sleep(TIMEOUT).await;
+    assert_eq!((a.relay.detours(), b.relay.detours()), (vec![], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn link_that_has_lost_only_the_first_probe_gets_no_detour() {
+    let (network, [a, b, _c]) = fleet().await;
+    network.set_link(A, C, Link { delay_ms: 10..11, ..Link::default() });
+    network.cut(A, B);
+    a.ask(B, "lost").await.unwrap_err();
+    Runtime::sleep(Duration::from_millis(50)).await;
+    network.set_link(A, B, Link::default());
+    Runtime::sleep(TIMEOUT).await;
+    assert_eq!((a.relay.detours(), b.relay.detours()), (vec![], vec![]));
 }
 
 #[tokio::test(start_paused = true)]
