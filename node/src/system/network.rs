@@ -9,8 +9,13 @@ use longshore_raft::transport::pki::Identity;
 use longshore_raft::transport::quic::{QuicOptions, QuicSocket, QuicTransport};
 use longshore_raft::transport::{BoxFuture, Gatekeeper, Handler, JoinHandler, TransportRef};
 use parking_lot::Mutex;
+use rustix::net::sockopt;
 
 use crate::ports::{Network, Seed};
+
+/// The usual buffer overflows while packs or layers arrive. The buffer for sending stays small, since
+/// heartbeats wait behind its contents on a slow link.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// The UDP socket is bound before the node starts. So a port in use is detected early, and with
 /// port 0 the actual port is known when the node joins.
@@ -21,6 +26,9 @@ pub(super) struct UdpNetwork {
 impl UdpNetwork {
     pub(super) fn bind(address: SocketAddr) -> std::io::Result<(Self, SocketAddr)> {
         let socket = UdpSocket::bind(address)?;
+        // Beyond `net.core.rmem_max`, this needs `CAP_NET_ADMIN`.
+        let _ = sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES)
+            .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES));
         let bound = socket.local_addr()?;
         Ok((Self { socket: Mutex::new(Some(socket)) }, bound))
     }

@@ -24,6 +24,7 @@
 
 mod admission;
 pub mod api_tls;
+mod batching;
 mod claim;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
@@ -53,6 +54,7 @@ pub mod relay;
 mod test_net;
 mod tls;
 mod traffic;
+mod train;
 pub mod tunnel;
 pub mod user_pki;
 pub mod validity;

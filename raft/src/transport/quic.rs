@@ -15,6 +15,7 @@ use longshore_core::ids::NodeId;
 use longshore_core::{Instant, Runtime};
 use rustls::crypto::CryptoProvider;
 
+use super::batching::{self, Turn};
 use super::claim;
 use super::endpoint::{self, Core, CoreParts, Directory};
 use super::gatekeeper::{CLAIM_MAX_BYTES, ClaimError, Gatekeeper};
@@ -36,20 +37,19 @@ const TOKEN_SECRET: &str = "longshore 2026-11 quic retry token key";
 #[derive(Debug, Clone)]
 pub struct QuicSocket {
     socket: Arc<dyn quinn::AsyncUdpSocket>,
-    runtime: Arc<dyn quinn::Runtime>,
+    /// `None`: tokio.
+    runtime: Option<Arc<dyn quinn::Runtime>>,
 }
 
 impl QuicSocket {
     /// Uses a bound socket on tokio. Call this within a tokio runtime.
     pub fn from_std(socket: std::net::UdpSocket) -> io::Result<Self> {
-        let runtime: Arc<dyn quinn::Runtime> = Arc::new(quinn::TokioRuntime);
-        let socket = runtime.wrap_udp_socket(socket)?;
-        Ok(Self { socket, runtime })
+        Ok(Self { socket: quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket)?, runtime: None })
     }
 
     /// Uses any socket and runtime that quinn supports. For simulations.
     pub fn from_parts(socket: Arc<dyn quinn::AsyncUdpSocket>, runtime: Arc<dyn quinn::Runtime>) -> Self {
-        Self { socket, runtime }
+        Self { socket, runtime: Some(runtime) }
     }
 
     pub(super) fn endpoint(
@@ -57,7 +57,10 @@ impl QuicSocket {
         config: quinn::EndpointConfig,
         server: Option<quinn::ServerConfig>,
     ) -> io::Result<quinn::Endpoint> {
-        quinn::Endpoint::new_with_abstract_socket(config, server, self.socket, self.runtime)
+        match self.runtime {
+            Some(runtime) => quinn::Endpoint::new_with_abstract_socket(config, server, self.socket, runtime),
+            None => batching::endpoint(config, server, self.socket, Turn::Usual),
+        }
     }
 }
 

@@ -4,14 +4,12 @@
 //! stream starts with an *opening*, which is the user's unless it begins with a zero byte. The
 //! peer accepts or refuses it before any data is sent. See `docs/design/proxy.md`.
 
-mod batching;
 mod config;
 mod detours;
 mod diversions;
 mod probes;
 mod socket;
 mod stream;
-mod train;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use quinn::crypto::rustls::QuicServerConfig;
 use rustls::crypto::CryptoProvider;
 
-use super::batching::BatchingRuntime;
 use super::socket::{ConnectionIds, ResetKey, SharedSocket};
+use crate::transport::batching::{self, Turn};
 use crate::transport::pki::Identity;
 use crate::transport::quic::StartError;
 use crate::transport::tls::{self, RuntimeProvider, TlsError};
@@ -44,10 +44,8 @@ pub(super) fn endpoint(
     config.cid_generator(move || Box::new(ConnectionIds(for_ids.clone())));
     let mut client = tls::client_config(identity, &crypto, &[ALPN])?;
     client.transport_config(transport(0, Some(KEEP_ALIVE)));
-    let (server, runtime) = (server(identity, crypto)?, Arc::new(BatchingRuntime::default()));
     let mut endpoint =
-        quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket.clone(), runtime.clone())?;
-    runtime.start_batching(socket);
+        batching::endpoint(config, Some(server(identity, crypto)?), socket.clone(), Turn::Last)?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)
 }

@@ -22,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::diversions::Diversions;
 use super::probes::{Probes, answered_id};
-use super::train::Train;
 
 const TAG_BYTES: usize = 4;
 const ID_BYTES: usize = 12;
@@ -42,7 +41,6 @@ pub(super) struct SharedSocket {
     /// The source of packets after retirement, and a buffer for them.
     successor: OnceLock<(tokio::net::UnixDatagram, Mutex<Vec<u8>>)>,
     reader: AtomicWaker,
-    train: Mutex<Train>,
     /// Cancelled when the successor is gone.
     orphaned: CancellationToken,
     pub(super) diversions: Diversions,
@@ -66,7 +64,6 @@ impl SharedSocket {
             predecessor: Mutex::new(predecessor),
             successor: OnceLock::new(),
             reader: AtomicWaker::new(),
-            train: Mutex::default(),
             orphaned,
         }))
     }
@@ -93,18 +90,6 @@ impl SharedSocket {
 
     fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         self.udp().map_or(Ok(()), |udp| udp.try_send(transmit))
-    }
-
-    /// Polls the task of a connection, and sends what that has left in the [`Train`]. A poll fills
-    /// half of one.
-    pub(super) fn drive(&self, mut poll: impl FnMut() -> Poll<()>) -> Poll<()> {
-        let mut polled = poll();
-        if polled.is_pending() && self.train.lock().len() > 0 {
-            polled = poll();
-        }
-        // The next acknowledgement or timer sends what a full socket refuses.
-        let _ = self.train.lock().flush(|it| self.send(it));
-        polled
     }
 
     fn udp(&self) -> Option<Arc<dyn AsyncUdpSocket>> {
@@ -174,8 +159,7 @@ impl AsyncUdpSocket for SharedSocket {
         if answered_id(transmit.contents).is_none() && self.diversions.divert(transmit) {
             return Ok(());
         }
-        let is_kept = self.train.lock().add(transmit, |it| self.send(it))?;
-        if is_kept { Ok(()) } else { self.send(transmit) }
+        self.send(transmit)
     }
 
     fn poll_recv(
