@@ -85,7 +85,9 @@ impl<'a> Reading<'a> {
             let read = self.scanner()?.read_bytes();
             self.progress.advance(|progress| progress.done_bytes = read);
             if has_ranges && ranges.len() < at_once {
-                let range = self.scan(ahead, Scanner::take_range).await?;
+                // One thread does better with steps, which write straight into the packs.
+                let range =
+                    self.scan(ahead, move |it| if hurries { it.take_range() } else { Ok(None) }).await?;
                 has_ranges = range.is_some();
                 ranges.extend(range.map(|range| Runtime::spawn(Runtime::blocking(move || range.run()))));
             } else if let Some(result) = ranges.next().await {

@@ -55,6 +55,15 @@ pub(super) struct PackStore {
     state: Mutex<State>,
 }
 
+/// Lends the bytes of an offered pack to replies.
+struct SharedPack(Arc<Pack>);
+
+impl AsRef<[u8]> for SharedPack {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.bytes
+    }
+}
+
 impl PackStore {
     pub(super) fn new(disk: Arc<dyn Disk>, floor: MinFreeSpace, grace: Duration) -> Self {
         let (one_bytes, all_bytes) = (PACK_BYTES_MAX as u64, u64::MAX / 4);
@@ -105,9 +114,12 @@ impl PackStore {
     /// Ranges of a pack that is offered. Does not block.
     pub(super) fn read_offered(&self, pack: &Digest, ranges: &[(u32, u32)]) -> Option<Bytes> {
         let pack = self.state.lock().offered.get(pack)?.upgrade()?;
-        let pieces =
-            ranges.iter().map(|(offset, len)| pack.bytes.get(*offset as usize..)?.get(..*len as usize));
-        Some(pieces.collect::<Option<Vec<_>>>()?.concat().into())
+        let all = Bytes::from_owner(SharedPack(pack));
+        let pieces = ranges.iter().map(|(offset, len)| all.get(*offset as usize..)?.get(..*len as usize));
+        match &pieces.collect::<Option<Vec<_>>>()?[..] {
+            [one] => Some(all.slice_ref(one)),
+            many => Some(many.concat().into()),
+        }
     }
 
     /// Ranges of a stored pack, as they are on the disk. `None`: there is no such pack.

@@ -14,6 +14,8 @@ const CHUNK_AVERAGE: usize = 16 << 10;
 pub(crate) const CHUNK_MAX: usize = 64 << 10;
 /// Most bytes of a pack, and of a root.
 pub const PACK_BYTES_MAX: usize = 16 << 20;
+/// A larger pack gets its full room at once. Growing in steps would copy all its bytes again.
+const SMALL_PACK_BYTES: usize = 256 << 10;
 /// More than nonce, flag and tag of a chunk.
 pub(crate) const SEAL_BYTES: usize = 64;
 
@@ -85,6 +87,9 @@ impl Packer {
             self.close();
         }
         let offset = self.open.len();
+        if offset > SMALL_PACK_BYTES {
+            self.open.reserve_exact(PACK_BYTES_MAX - offset);
+        }
         write(&mut self.sealer, &mut self.open);
         Chunk { id, pack: self.number, offset: offset as u32, stored: (self.open.len() - offset) as u32, len }
     }
