@@ -42,6 +42,7 @@ mod membership;
 mod network;
 mod news;
 mod openraft_runtime;
+mod pipeline;
 mod promises;
 mod proposer;
 mod queue;
@@ -51,6 +52,7 @@ mod reads;
 mod route;
 mod session;
 mod snapshot_transfer;
+mod spare;
 mod state;
 #[cfg(test)]
 mod storage_tests;

@@ -1,18 +1,14 @@
 //! openraft's network over the transport: one client per peer and purpose.
 //!
-//! Append requests are pipelined: many are in flight, and their replies are taken in order. The
-//! first failure ends the pipeline, and openraft starts another one after the last acknowledged
-//! entry. A request that only announces a commit waits a moment for one with entries (`news.rs`)
-//! and is answered together with it. Heartbeats have a lane of their own, so that no backlog of
-//! entries costs a leader its lease.
+//! Append requests go through a [`Pipeline`]. Heartbeats have a lane of their own, so that no
+//! backlog of entries costs a leader its lease.
 //! Must never: retry (openraft does), or grant a vote that the peer did not grant.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,31 +18,32 @@ use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::{Instant, Runtime};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::error::{RPCError, ReplicationClosed, StreamingError};
+use openraft::error::{ReplicationClosed, StreamingError};
 use openraft::network::{
     Backoff, NetAppend, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::acknowledged::Acknowledged;
 use super::ballots::VoteTracker;
-use super::config::{APPEND_PIPELINE_BYTES_MAX, APPEND_PIPELINE_MAX, APPEND_TIMEOUT};
 use super::estimate::TimeReport;
 use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
 use super::link::{LinkError, ReplicaLink};
 use super::news::News;
+use super::pipeline::{Appended, Gate, Pipeline, PipelineParts, RpcError};
 use super::promises::Promises;
 use super::router::Router;
 use super::snapshot_transfer;
+use super::spare::SparePauses;
 use super::state::State;
-use super::types::{Entry, LogId, Op, Payload, Snapshot, Types, Vote};
-use super::wire::{Append, GroupBody, Refusal, Reply};
-use crate::transport::{self, Lane, TransportRef};
+use super::types::{Snapshot, Types, Vote};
+use super::wire::{GroupBody, Reply};
+use crate::transport::{Lane, TransportRef};
 
 /// Groups with neighbouring ids share a stream for entries, so that these leave in the same
 /// packets. With more on each, a lost packet would delay more of them. The control group has its
@@ -59,17 +56,8 @@ const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
 const LEARNER_HEARTBEAT_STEP: Duration = Duration::from_millis(5);
 /// First pause after a peer could not be reached. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// Maximum commit announcements that one request may replace.
-const MERGED_MAX: usize = 64;
 /// A peer that returns waits at most this long for its entries.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// How long a request is awaited once a later one has its reply. A replica answers in order, so
-/// either that reply has taken a faster way, or this request is lost.
-const OVERTAKEN_TIMEOUT: Duration = Duration::from_secs(1);
-
-type RpcError = RPCError<Types>;
-/// One result of a pipeline.
-type Appended = Result<StreamAppendResult<Types>, RpcError>;
 
 /// What all clients of one replica share.
 pub(crate) struct NetworkContext {
@@ -209,7 +197,7 @@ impl Client {
         let turn = self
             .waits_for_its_turn()
             .then(|| Box::pin(async move { introductions.until_turn(node).await }) as _);
-        Gate { turn, router, node, purges_seen: laggards.version(), laggards, wait: None }
+        Gate::new(turn, router, node, laggards)
     }
 
     fn unexpected(&self, action: RPCTypes) -> RpcError {
@@ -323,271 +311,23 @@ impl NetStreamAppend<Types> for Client {
             let answers: BoxStream<'s, _> = Box::pin(input.map(|rpc| Ok(Ok(rpc.prev_log_id))));
             return Box::pin(async move { Ok(answers) });
         }
-        let pipeline = Pipeline {
+        let NetworkContext { news, router, state, .. } = &*self.context;
+        let parts = PipelineParts {
             link: self.link.clone(),
             lane: self.lane,
             session: self.sessions.fetch_add(1, Ordering::Relaxed),
             gate: self.gate(),
-            input: Some(input),
-            sent: None,
-            delayed: None,
-            news: self.context.news.clone(),
-            leader: None,
+            pauses: SparePauses::new(state.clone(), Arc::clone(news)),
+            news: Arc::clone(news),
             acknowledged: Arc::clone(&self.acknowledged),
-            router: Arc::clone(&self.context.router),
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-            results: VecDeque::new(),
+            router: Arc::clone(router),
         };
+        let pipeline = Pipeline::new(parts, input);
         let replies = futures_util::stream::unfold(pipeline, |mut pipeline| async move {
             let next = poll_fn(|cx| pipeline.poll_next(cx)).await;
             next.map(|result| (result, pipeline))
         });
         let replies: BoxStream<'s, _> = Box::pin(replies);
         Box::pin(async move { Ok(replies) })
-    }
-}
-
-/// Holds back requests that a suspect would not answer. Attempts would cost a quiescent group
-/// timers and messages for as long as a member is dead.
-struct Gate {
-    /// Resolves when a learner may get its first message from a new leader.
-    turn: Option<transport::BoxFuture<()>>,
-    /// `None`: suspects get requests, too.
-    router: Option<Arc<Router>>,
-    node: NodeId,
-    laggards: Arc<LaggingFollowers>,
-    /// [`LaggingFollowers::version`] when sending began.
-    purges_seen: u64,
-    /// True when the suspect is trusted again, false if entries are to be purged first.
-    wait: Option<transport::BoxFuture<bool>>,
-}
-
-impl Gate {
-    /// Whether to send. False: do not wait for the suspect any longer.
-    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        if let Some(turn) = &mut self.turn {
-            std::task::ready!(turn.as_mut().poll(cx));
-            self.turn = None;
-        }
-        let Some(router) = &self.router else { return Poll::Ready(true) };
-        if self.wait.is_none() && router.is_suspect(self.node) {
-            let (router, node) = (router.clone(), self.node);
-            let laggards = self.laggards.clone();
-            let seen = laggards.version();
-            self.wait = Some(Box::pin(async move {
-                tokio::select! {
-                    biased;
-                    () = router.until_trusted(node) => true,
-                    () = laggards.next_purge(seen) => false,
-                }
-            }));
-        }
-        if let Some(wait) = &mut self.wait {
-            let is_trusted = std::task::ready!(wait.as_mut().poll(cx));
-            self.wait = None;
-            return Poll::Ready(is_trusted);
-        }
-        Poll::Ready(true)
-    }
-}
-
-/// Append requests in flight to one replica, oldest first.
-struct Pipeline<S> {
-    link: ReplicaLink,
-    lane: Lane,
-    session: u64,
-    gate: Gate,
-    /// `None` after the input ended or a request failed.
-    input: Option<S>,
-    /// The end of the log that was sent so far.
-    sent: Option<LogId>,
-    delayed: Option<DelayedAppend>,
-    news: Arc<News>,
-    /// The vote of this replica in its requests. `None` before the first one.
-    leader: Option<Vote>,
-    acknowledged: Arc<Acknowledged>,
-    router: Arc<Router>,
-    in_flight: VecDeque<InFlightAppend>,
-    in_flight_bytes: usize,
-    /// Results of requests that were answered together with another one.
-    results: VecDeque<Option<LogId>>,
-}
-
-/// A commit announcement that waits for entries to travel with.
-struct DelayedAppend {
-    rpc: AppendEntriesRequest<Types>,
-    /// Earlier announcements that this one replaces: the end of the log in each of them.
-    merged: Vec<Option<LogId>>,
-    until: transport::BoxFuture<()>,
-}
-
-struct InFlightAppend {
-    /// The end of the log in each request that this one stands for. Its own comes last.
-    ends: Vec<Option<LogId>>,
-    bytes: usize,
-    reply: transport::BoxFuture<Result<Reply, LinkError>>,
-    is_overtaken: bool,
-}
-
-impl InFlightAppend {
-    /// Whether the replica has dealt with all earlier requests that it has got. Keeps the reply.
-    fn poll_is_answered(&mut self, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(reply) = self.reply.as_mut().poll(cx) else { return false };
-        let is_answered = matches!(reply, Ok(_) | Err(LinkError::Refused(_)));
-        self.reply = Box::pin(std::future::ready(reply));
-        is_answered
-    }
-
-    fn overtaken(self) -> Self {
-        let reply = Runtime::timeout(OVERTAKEN_TIMEOUT, self.reply);
-        let reply = Box::pin(async { reply.await.unwrap_or(Err(Refusal::BrokenPipeline.into())) });
-        Self { reply, is_overtaken: true, ..self }
-    }
-}
-
-impl<S> Pipeline<S>
-where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
-{
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Appended>> {
-        let gate = self.gate.poll_open(cx);
-        if gate == Poll::Ready(false) {
-            return Poll::Ready(Some(Err(self.give_up())));
-        }
-        let open = gate.is_ready();
-        while open
-            && self.in_flight.len() < APPEND_PIPELINE_MAX
-            && self.in_flight_bytes < APPEND_PIPELINE_BYTES_MAX
-        {
-            let Some(input) = &mut self.input else { break };
-            match input.poll_next_unpin(cx) {
-                Poll::Pending => break,
-                Poll::Ready(None) => self.input = None,
-                Poll::Ready(Some(rpc)) => self.submit(rpc),
-            }
-        }
-        let due =
-            open && self.delayed.as_mut().is_some_and(|delayed| delayed.until.as_mut().poll(cx).is_ready());
-        if (due || self.input.is_none())
-            && let Some(DelayedAppend { rpc, merged, .. }) = self.delayed.take()
-        {
-            self.send(&rpc, merged);
-        }
-        if let Some(end) = self.results.pop_front() {
-            return Poll::Ready(Some(Ok(Ok(end))));
-        }
-        let Some(mut oldest) = self.in_flight.pop_front() else {
-            return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
-        };
-        let Poll::Ready(reply) = oldest.reply.as_mut().poll(cx) else {
-            if !oldest.is_overtaken && self.in_flight.back_mut().is_some_and(|it| it.poll_is_answered(cx)) {
-                oldest = oldest.overtaken();
-                cx.waker().wake_by_ref();
-            }
-            self.in_flight.push_front(oldest);
-            return Poll::Pending;
-        };
-        self.in_flight_bytes -= oldest.bytes;
-        let result = reply
-            .and_then(|r| r.into_append_result().map_err(|_| LinkError::Unexpected))
-            .map_err(|e| self.link.rpc_error(e, RPCTypes::AppendEntries, APPEND_TIMEOUT));
-        let expected = oldest.ends.last().copied().flatten();
-        let result = self.compare_with_earlier(result);
-        // Anything but full success voids the requests that were sent after this one.
-        if !matches!(&result, Ok(Ok(last)) if *last == expected) {
-            self.close();
-            return Poll::Ready(Some(result));
-        }
-        if self.gate.laggards.is_too_slow(self.gate.purges_seen, expected.map(|last| last.index)) {
-            return Poll::Ready(Some(Err(self.give_up())));
-        }
-        self.results.extend(oldest.ends);
-        let first = self.results.pop_front().flatten();
-        Poll::Ready(Some(Ok(Ok(first))))
-    }
-
-    /// Reports the replica's node if the replica lacks an entry that it had before. openraft must
-    /// not see such a conflict: it has already counted that entry.
-    fn compare_with_earlier(&self, result: Appended) -> Appended {
-        let Some(leader) = &self.leader else { return result };
-        match &result {
-            Ok(Ok(Some(last))) => self.acknowledged.record(leader, last),
-            Ok(Err(StreamAppendError::Conflict(missing))) if self.acknowledged.had(leader, missing) => {
-                self.router.report_rollback(self.link.node);
-                return Err(self.link.rpc_error(
-                    LinkError::RolledBack,
-                    RPCTypes::AppendEntries,
-                    APPEND_TIMEOUT,
-                ));
-            }
-            _ => {}
-        }
-        result
-    }
-
-    fn close(&mut self) {
-        self.input = None;
-        self.delayed = None;
-        self.in_flight.clear();
-    }
-
-    /// Ends the pipeline, so that openraft can purge entries that the replica lacks.
-    fn give_up(&mut self) -> RpcError {
-        self.close();
-        self.link.rpc_error(LinkError::GivenUp, RPCTypes::AppendEntries, Duration::ZERO)
-    }
-
-    /// Sends a request. If it only announces a commit, it is delayed until the next one replaces
-    /// it.
-    fn submit(&mut self, rpc: AppendEntriesRequest<Types>) {
-        let mut merged = Vec::new();
-        let mut until = None;
-        if let Some(earlier) = self.delayed.take() {
-            merged = earlier.merged;
-            merged.push(earlier.rpc.prev_log_id);
-            until = Some(earlier.until);
-        }
-        let commit = rpc.leader_commit.map_or(0, |commit| commit.index);
-        // The first request of a session asks where the follower's log ends. It must not be
-        // delayed.
-        let is_announcement = rpc.entries.is_empty() && self.sent.is_some() && rpc.prev_log_id == self.sent;
-        match self.news.max_delay(commit).filter(|_| is_announcement && merged.len() < MERGED_MAX) {
-            None => self.send(&rpc, merged),
-            Some(delay) => {
-                let news = self.news.clone();
-                let until = until.unwrap_or_else(|| {
-                    Box::pin(async move {
-                        tokio::select! {
-                            biased;
-                            () = news.until_requested(commit) => {}
-                            () = Runtime::sleep(delay) => {}
-                        }
-                    })
-                });
-                self.delayed = Some(DelayedAppend { rpc, merged, until });
-            }
-        }
-    }
-
-    fn send(&mut self, rpc: &AppendEntriesRequest<Types>, merged: Vec<Option<LogId>>) {
-        self.leader = Some(rpc.vote);
-        let end = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
-        let body = GroupBody::Append(Append::new(self.session, rpc));
-        let reply = self.link.ask(self.lane, body, APPEND_TIMEOUT);
-        let bytes = rpc.entries.iter().map(weight).sum();
-        self.in_flight_bytes += bytes;
-        self.sent = end;
-        let mut ends = merged;
-        ends.push(end);
-        self.in_flight.push_back(InFlightAppend { ends, bytes, reply, is_overtaken: false });
-    }
-}
-
-/// Approximate size of an entry on the wire.
-fn weight(entry: &Entry) -> usize {
-    match &entry.payload {
-        Payload::Normal(batch) => batch.ops.iter().map(Op::weight).sum(),
-        Payload::Blank | Payload::Membership(_) => 0,
     }
 }

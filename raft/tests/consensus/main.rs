@@ -15,6 +15,7 @@ mod reads;
 mod remote;
 mod restart;
 mod snapshots;
+mod spare;
 mod storm;
 mod traffic;
 mod transfer;

@@ -10,6 +10,7 @@ macro_rules! shipped {
 pub const SHIPPED: &[(&str, &str)] = shipped![
     "all-checks-fail",
     "all-lose-power",
+    "busy-group",
     "clock-an-hour-off",
     "deposed-leader-restarts",
     "follower-rot",
