@@ -59,6 +59,8 @@ def check_table_of_frameworks_is_true(hosts):
             wrong.append(f"{name}: {ended.stdout}{ended.stderr[-1500:]}")
     assert not wrong, "\n".join(wrong)
     for number in hosts.numbers:
+        # Nodes publish their problems every 2 s.
+        eventually(lambda number=number: "shop/redis" in hosts.attempt_on(number, "health").stdout, 60)
         says(hosts.attempt_on(number, "health").stdout, "shop/redis was sent", "needs a Redis container")
 
 
