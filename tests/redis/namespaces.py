@@ -132,11 +132,24 @@ def terms(fleet):
     return re.findall(r'"term": *(\d+)', cli(fleet, "group ls --format json"))
 
 
+def until_leaders_are_balanced(fleet, neighbours):
+    """The fleet hands leaderships on to spread the neighbours' load, and each of these begins a term."""
+    first_seen = {}
+    eventually(lambda: time.monotonic() - first_seen.setdefault(tuple(terms(fleet)), time.monotonic()) > 20)
+    longest_ms = 1000 * max(it.longest for it in neighbours)
+    print(f"before any bad input: {len(first_seen) - 1} changes of leaders, and waits of up to {longest_ms:.0f} ms")
+    for it in neighbours:
+        it.longest = 0
+
+
 def check_bad_input_changes_nothing_and_disturbs_no_other_namespace(fleet):
     (client, vanishing, _), (small, *_), others = create(fleet, "bad", ""), create(fleet, "small"), create(fleet, "other")
     for start in range(0, FIELDS, 5000):
         same(client("HSET", "large", *(word for it in range(start, start + 5000) for word in (f"field:{it}", it))), 5000)
-    before, neighbours = terms(fleet), [Neighbour(it) for it in [others[0], *map(Client, fleet.addresses)]]
+    neighbours = [Neighbour(it) for it in [others[0], *map(Client, fleet.addresses)]]
+    if FIELDS >= 1_000_000:
+        until_leaders_are_balanced(fleet, neighbours)
+    before = terms(fleet)
     for script in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
