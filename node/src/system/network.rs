@@ -13,7 +13,7 @@ use rustix::net::sockopt;
 
 use crate::ports::{Network, Seed};
 
-/// The usual buffer overflows while packs or layers arrive. The buffer for sending stays small, since
+/// Room for bursts while packs or layers arrive. The send buffer stays small, since
 /// heartbeats wait behind its contents on a slow link.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 

@@ -1,7 +1,7 @@
 //! Lets the entries of a busy group gather for a follower that its commits do not need.
 //!
-//! A message and a sync cost as much for one entry as for ten. A follower is spare if the leader had
-//! applied an entry before the follower acknowledged it. It then gets nothing for a moment.
+//! A message and a sync cost about as much for one entry as for ten. A follower is spare if it
+//! acknowledges an entry that the leader has already applied. It then gets nothing for a moment.
 //!
 //! Invariant: the followers that made the last commit do not pause, so a quorum gets the next entry
 //! at once. If one of them stalls, that entry waits for the end of one pause.

@@ -35,10 +35,10 @@ pub(crate) async fn until_agreed(core: &Core, level: FormatLevel) -> Result<(), 
     core.formats.check(level)
 }
 
-/// Waits for a raise that is due. For work that older formats would allow too, but in a poorer way.
+/// Waits for a pending raise of the level. For work that loses features with older formats.
 pub(crate) async fn until_raised(core: &Core) {
     if core.formats.agreed() < FormatLevel::LATEST {
-        // After a timeout, the poorer way is better than none.
+        // After a timeout, the work goes on without those features.
         let _ = until_agreed(core, core.group.with_state(known_by_all)).await;
     }
 }

@@ -70,8 +70,8 @@ struct State {
 
     /// Peers for which a task looks for a way.
     searching: BTreeSet<NodeId>,
-    /// Peers that have greeted this node, and have sent no request on a detour since. They send none
-    /// if this node was only slow.
+    /// Peers that have greeted this node, and have sent no request on a detour since. They send
+    /// none if this node was only slow.
     greeters: BTreeSet<NodeId>,
     /// Peers that want a claim, with the helper that has said so.
     claims: BTreeMap<NodeId, NodeId>,
