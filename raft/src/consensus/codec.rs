@@ -8,6 +8,9 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_core::decoding::decode_within;
 
+/// Room for a small command or reply. Without it, a vector would grow four times to this size.
+const FIRST_BYTES: usize = 64;
+
 /// Why bytes could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
@@ -25,7 +28,7 @@ pub(crate) enum CodecError {
 pub(crate) fn encode<T: Encode>(value: &T) -> Vec<u8> {
     // Writing to a Vec cannot fail, and none of our types refuses to be encoded. `encode_to_vec`
     // would encode twice.
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(FIRST_BYTES);
     bincode::encode_into_std_write(value, &mut out, bincode::config::standard())
         .expect("encoding to memory does not fail");
     out
@@ -33,10 +36,10 @@ pub(crate) fn encode<T: Encode>(value: &T) -> Vec<u8> {
 
 /// Encodes a value after one byte of format version.
 pub(crate) fn encode_versioned<T: Encode>(version: u8, value: &T) -> Bytes {
-    let mut out = vec![version];
-    bincode::encode_into_std_write(value, &mut out, bincode::config::standard())
-        .expect("encoding to memory does not fail");
-    out.into()
+    // These values are mostly a few long strings, so it pays to learn their length first.
+    bincode::encode_to_vec((version, value), bincode::config::standard())
+        .expect("encoding to memory does not fail")
+        .into()
 }
 
 /// Decodes a value that takes up all of the bytes.

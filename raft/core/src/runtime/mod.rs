@@ -72,18 +72,18 @@ impl Runtime {
     /// Starts a loop that runs until the process stops. If the loop panics or returns before that,
     /// the process exits.
     pub fn run_loop(name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
-        tasks::start(Self::tasks(), name, Kind::Loop, future);
+        tasks::start(Self::tasks(), name, Kind::Loop, Box::pin(future));
     }
 
     /// Starts a task of a component that may be closed before the process stops. If the task
     /// panics, the process exits.
     pub fn run_worker(name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
-        tasks::start(Self::tasks(), name, Kind::Worker, future);
+        tasks::start(Self::tasks(), name, Kind::Worker, Box::pin(future));
     }
 
     /// Starts a task that serves one request or event. A panic is logged and affects no other task.
     pub fn run_task(name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
-        tasks::start(Self::tasks(), name, Kind::Task, future);
+        tasks::start(Self::tasks(), name, Kind::Task, Box::pin(future));
     }
 
     /// Starts a task whose output the caller awaits. For tasks without an output, use

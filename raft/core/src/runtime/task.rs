@@ -32,6 +32,8 @@ pub enum JoinError {
 
 pub(super) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let (done, output) = oneshot::channel();
+    // Unboxed, the block below would have room for the future twice, and copy it between them.
+    let future = Box::pin(future);
     let task = start(Box::pin(async move {
         // Without a receiver, the output must be dropped here: its destructor may start tasks.
         drop(done.send(future.await));
@@ -40,7 +42,7 @@ pub(super) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is the real implementation")]
-fn start(task: Task) -> Option<tokio::task::JoinHandle<()>> {
+pub(super) fn start(task: Task) -> Option<tokio::task::JoinHandle<()>> {
     match simulated() {
         Some(host) => {
             host.spawn(task);

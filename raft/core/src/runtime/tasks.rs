@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::Runtime;
+use super::host::Task;
 
 /// The background tasks of one process.
 #[derive(Debug, Default)]
@@ -119,19 +120,14 @@ pub(super) enum Kind {
     Task,
 }
 
-pub(super) fn start(
-    tasks: Arc<Tasks>,
-    name: &'static str,
-    kind: Kind,
-    future: impl Future<Output = ()> + Send + 'static,
-) {
+pub(super) fn start(tasks: Arc<Tasks>, name: &'static str, kind: Kind, future: Task) {
     if kind == Kind::Loop {
         tasks.loop_started(name);
     }
     let alive = Arc::clone(&tasks.alive);
-    drop(Runtime::spawn(async move {
+    drop(super::task::start(Box::pin(async move {
         let _alive = alive;
-        let panicked = CatchUnwind(Box::pin(future)).await.is_err();
+        let panicked = CatchUnwind(future).await.is_err();
         if panicked {
             tracing::error!(task = name, "a background task panicked");
         }
@@ -140,11 +136,11 @@ pub(super) fn start(
             Kind::Loop => tasks.loop_returned(name),
             Kind::Worker | Kind::Task => {}
         }
-    }));
+    })));
 }
 
 /// Turns a panic of the future into an error.
-struct CatchUnwind(Pin<Box<dyn Future<Output = ()> + Send>>);
+struct CatchUnwind(Task);
 
 impl Future for CatchUnwind {
     type Output = Result<(), ()>;
@@ -168,8 +164,13 @@ mod tests {
     async fn loop_that_panics_or_returns_is_named() {
         for (panics, what_happened) in [(true, "panicked"), (false, "returned before the node stopped")] {
             let tasks = Arc::new(Tasks::default());
-            start(tasks.clone(), "other", Kind::Loop, std::future::pending());
-            start(tasks.clone(), "sweeper", Kind::Loop, async move { assert!(!panics, "on purpose") });
+            start(tasks.clone(), "other", Kind::Loop, Box::pin(std::future::pending()));
+            start(
+                tasks.clone(),
+                "sweeper",
+                Kind::Loop,
+                Box::pin(async move { assert!(!panics, "on purpose") }),
+            );
             let failed = Runtime::timeout(TIMEOUT, tasks.failed()).await.unwrap();
             assert_eq!(failed, format!("the background task \"sweeper\" {what_happened}"));
         }
@@ -180,8 +181,8 @@ mod tests {
         let tasks = Arc::new(Tasks::default());
         let stop = Arc::new(Notify::new());
         let stopped = stop.clone();
-        start(tasks.clone(), "stops", Kind::Loop, async move { stopped.notified().await });
-        start(tasks.clone(), "hangs", Kind::Loop, std::future::pending());
+        start(tasks.clone(), "stops", Kind::Loop, Box::pin(async move { stopped.notified().await }));
+        start(tasks.clone(), "hangs", Kind::Loop, Box::pin(std::future::pending()));
         tasks.stop();
         stop.notify_one();
         assert_eq!(tasks.ended(Duration::from_millis(50)).await, ["hangs"]);
@@ -191,10 +192,10 @@ mod tests {
     #[tokio::test]
     async fn request_panic_and_worker_return_are_no_failures() {
         let tasks = Arc::new(Tasks::default());
-        start(tasks.clone(), "request", Kind::Task, async { panic!("on purpose") });
-        start(tasks.clone(), "group", Kind::Worker, async {});
+        start(tasks.clone(), "request", Kind::Task, Box::pin(async { panic!("on purpose") }));
+        start(tasks.clone(), "group", Kind::Worker, Box::pin(async {}));
         assert!(Runtime::timeout(Duration::from_millis(50), tasks.failed()).await.is_err());
-        start(tasks.clone(), "group", Kind::Worker, async { panic!("on purpose") });
+        start(tasks.clone(), "group", Kind::Worker, Box::pin(async { panic!("on purpose") }));
         let failed = Runtime::timeout(TIMEOUT, tasks.failed()).await.unwrap();
         assert_eq!(failed, "the background task \"group\" panicked");
     }
