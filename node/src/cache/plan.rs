@@ -110,6 +110,12 @@ impl KeyPlan {
 }
 
 impl KeyTask {
+    /// The most frequent request, if it needs none of the checks of [`KeyPlan::parse`].
+    pub(super) fn plain_get(name: &str, words: &mut Vec<Bytes>) -> Option<Self> {
+        let key = words.pop_if(|key| name == "get" && check_key(key).is_ok())?;
+        Some(Self { key, action: Action::Read(View::Value) })
+    }
+
     /// The reply if the key is too long to exist, and the task would not create it.
     pub(super) fn certain_miss(&self) -> Option<Reply> {
         match &self.action {

@@ -127,7 +127,7 @@ impl Runner {
         // A client of a cluster moves between nodes without a token, so only the leader is sure to
         // have its writes.
         let is_shared = scope.slots.as_ref().is_some_and(|slots| slots.is_shared()) && !scope.reads_any_slot;
-        let has_passed_barrier = || replica.is_some_and(|replica| replica.age().is_some());
+        let has_passed_barrier = || replica.is_some_and(|replica| replica.has_age());
         match scope.consistency() {
             Consistency::Strong => {
                 mutant!("strong-reads-from-any-replica" => return Need::AgeMs(None));
@@ -188,7 +188,7 @@ impl Runner {
             (Need::Index(index), _) => replica.applied_index() >= index,
             (Need::AgeMs(Some(ms)), _) => replica.age().is_some_and(|age| age <= Duration::from_millis(ms)),
             // After a start, the state can be days old.
-            (Need::AgeMs(None), _) => replica.age().is_some() || !self.router.may_have_quorum(group),
+            (Need::AgeMs(None), _) => replica.has_age() || !self.router.may_have_quorum(group),
         }
     }
 

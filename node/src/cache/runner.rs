@@ -90,6 +90,13 @@ impl Run {
         self.paused.is_empty()
     }
 
+    /// Like [`Runner::next_reply`], without a wait and without a move.
+    pub(super) fn next_if_complete(&mut self) -> Option<&Reply> {
+        let reply = self.replies.get(self.next)?.as_ref().filter(|_| self.paused.is_empty())?;
+        self.next += 1;
+        Some(reply)
+    }
+
     fn collect(&mut self) {
         self.paused.retain(|_, group| {
             group.done.drain(..).for_each(|(at, reply)| self.replies[at] = Some(reply));

@@ -235,6 +235,11 @@ impl<M: StateMachine> Group<M> {
         self.core.current_at.lock().map(|at| at.elapsed())
     }
 
+    /// Whether [`Self::age`] is known. Reads no clock.
+    pub fn has_age(&self) -> bool {
+        self.core.current_at.lock().is_some()
+    }
+
     /// Adds a member without a vote, and returns when the change is committed. The member then
     /// catches up ([`GroupStatus::matched`]). Like all membership changes, this works on the leader
     /// only.

@@ -173,6 +173,10 @@ impl Keys {
         (needed, freed): (u64, u64),
         share: Share,
     ) -> Result<(), KeyError> {
+        // The sum for one namespace would visit every partition.
+        if self.bytes - freed + needed <= share.bytes_max.min(GROUP_BYTES_MAX) {
+            return Ok(());
+        }
         let mut used_bytes = self.namespace_bytes(namespace);
         let bytes_max = share.bytes_max.min(GROUP_BYTES_MAX.saturating_sub(self.bytes - used_bytes));
         while used_bytes - freed + needed > bytes_max {

@@ -207,7 +207,7 @@ impl Keys {
         if self.histories.is_superseded(&name, &write, &before) {
             return Ok(());
         }
-        let old = self.find(at.time, &name.0, &name.1)?.map(|entry| (entry.value.clone(), entry.is_packed));
+        let old = self.find(at.time, &name.0, &name.1)?.map(|entry| (entry.blob(), entry.is_packed));
         let history = self.histories.open(name.clone(), at.index, &before);
         let by_default = share.and_then(|share| share.ttl_ms).map(|ms| LogTime(at.time.0.saturating_add(ms)));
         let won = merge_into(history, write, by_default);

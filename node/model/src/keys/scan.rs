@@ -121,7 +121,7 @@ impl Keys {
             entry.heat.rise();
         }
         Ok(found.map(|e| StoredValue {
-            value: e.value.clone(),
+            value: e.blob(),
             version: e.version,
             ttl_ms: e.ttl_ms(now),
             is_packed: e.is_packed,
@@ -149,7 +149,7 @@ impl Keys {
                 return Ok(until(page, last));
             }
             if entry.is_live(now) {
-                let value = scan.with_values.then(|| entry.value.clone());
+                let value = scan.with_values.then(|| entry.blob());
                 let (version, ttl_ms) = (entry.version, entry.ttl_ms(now));
                 let found =
                     PageEntry { key: Arc::from(&**key), value, version, ttl_ms, is_packed: entry.is_packed };

@@ -4,8 +4,11 @@
 //! entry has a version of its own, at most `last_version`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use byteview::ByteView;
 use longshore_core::Blob;
 use longshore_core::machine::LogTime;
 
@@ -13,9 +16,10 @@ use super::entries::{Entries, KeyName};
 use super::eviction::{Heat, LocalNumber};
 use super::limits::{EXPIRY_OVERHEAD_BYTES, KEY_OVERHEAD_BYTES, NAMESPACE_OVERHEAD_BYTES};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) value: Blob,
+    /// Up to 20 bytes are in the entry itself, which saves a reader two cache misses.
+    pub(super) value: ByteView,
     pub(super) version: u64,
     /// From this moment on, the entry counts as absent.
     pub(super) expires: Option<LogTime>,
@@ -24,7 +28,18 @@ pub(super) struct Entry {
     pub(super) heat: Heat,
 }
 
+/// Values may be secret.
+impl fmt::Debug for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (self.blob(), self.version, self.expires, self.is_packed).fmt(f)
+    }
+}
+
 impl Entry {
+    pub(super) fn blob(&self) -> Blob {
+        Blob(Bytes::from_owner(self.value.clone()))
+    }
+
     pub(super) fn is_live(&self, now: LogTime) -> bool {
         self.expires.is_none_or(|at| now < at)
     }

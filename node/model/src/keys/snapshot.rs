@@ -31,7 +31,7 @@ type Read = Record<String, Vec<u8>, Blob>;
 
 impl Keys {
     pub(crate) fn write(&self, out: &mut BlockWriter) {
-        type Written<'a> = Record<&'a str, &'a [u8], &'a Blob>;
+        type Written<'a> = Record<&'a str, &'a [u8], &'a [u8]>;
         for (partition, shard) in self.range.iter().zip(&self.shards) {
             let (last_version, writes) = (shard.last_version, shard.writes);
             out.record(&Written::Partition { partition, last_version, writes });
@@ -87,7 +87,7 @@ impl Keys {
                         shards_seen - 1,
                         namespace,
                         &key,
-                        Entry { value, version, expires, is_packed, heat: Heat::default() },
+                        Entry { value: value[..].into(), version, expires, is_packed, heat: Heat::default() },
                     )?;
                     last_key = Some(key);
                 }

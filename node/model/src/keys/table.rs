@@ -114,7 +114,7 @@ impl Keys {
         share: Option<Share>,
     ) -> Result<KeyReply, KeyError> {
         let condition = command.condition();
-        let shard = self.index_of(partition, command.namespace(), command.key())?;
+        let shard = self.index_of(Some(partition), command.namespace(), command.key())?;
         let is_packed = matches!(command, KeyCommand::SetPacked { .. });
         match command {
             KeyCommand::Set { namespace, key, value, lifetime, .. }
@@ -138,11 +138,17 @@ impl Keys {
         }
     }
 
-    /// The shard of a key. Fails unless `partition` is the key's own and one of this group's.
-    fn index_of(&self, partition: PartitionId, namespace: &str, key: &[u8]) -> Result<usize, KeyError> {
+    /// The shard of a key. Fails if another group has it, or if `partition` is not its own.
+    fn index_of(
+        &self,
+        partition: Option<PartitionId>,
+        namespace: &str,
+        key: &[u8],
+    ) -> Result<usize, KeyError> {
         check_namespace(namespace)?;
         check_stored_key(key)?;
         let owner = partition_of(key);
+        let partition = partition.unwrap_or(owner);
         let index = self.range.index_of(owner).filter(|_| owner == partition);
         index.ok_or(KeyError::WrongPartition { addressed: partition, owner })
     }
@@ -185,7 +191,7 @@ impl Keys {
         self.check_room(needed, freed)?;
 
         let version = self.shards[at.shard].next_version();
-        let entry = Entry { value, version, expires, is_packed, heat: Heat::default() };
+        let entry = Entry { value: value[..].into(), version, expires, is_packed, heat: Heat::default() };
         let ttl_ms = entry.ttl_ms(at.now);
         let (location, old) = self.change(at.shard, |s| s.put(at.namespace, at.key, entry));
         if let Some(old) = old {
@@ -349,7 +355,7 @@ impl Keys {
 
     /// The live entry of a key, for reads.
     pub(super) fn find(&self, now: LogTime, namespace: &str, key: &[u8]) -> Result<Option<&Entry>, KeyError> {
-        let shard = self.index_of(partition_of(key), namespace, key)?;
+        let shard = self.index_of(None, namespace, key)?;
         Ok(self.live(Target { now, shard, namespace, key, share: None }))
     }
 }

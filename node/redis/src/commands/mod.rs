@@ -3,6 +3,8 @@
 mod missing;
 mod table;
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 
 pub use self::missing::{Missing, missing};
@@ -48,9 +50,20 @@ pub fn find(request: &[Bytes]) -> Result<&'static CommandInfo, Reply> {
 
 /// In any case.
 pub fn named(name: &[u8]) -> Option<&'static CommandInfo> {
-    let found =
-        COMMANDS.binary_search_by(|info| info.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase)));
-    found.ok().map(|at| &COMMANDS[at])
+    static NUMBERS: LazyLock<Vec<Option<u128>>> =
+        LazyLock::new(|| COMMANDS.iter().map(|info| name_as_number(info.name.as_bytes())).collect());
+    NUMBERS
+        .binary_search(&name_as_number(name))
+        .ok()
+        .map(|at| &COMMANDS[at])
+        .filter(|info| info.name.len() == name.len())
+}
+
+/// Has the order of the name in lower case, and is quicker to compare. `None`: it is too long.
+fn name_as_number(name: &[u8]) -> Option<u128> {
+    let unused = size_of::<u128>().checked_sub(name.len())?;
+    let number = name.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_lowercase()));
+    number.checked_shl(8 * unused as u32)
 }
 
 fn unknown(request: &[Bytes]) -> Reply {
@@ -149,6 +162,12 @@ mod tests {
     #[test]
     fn commands_are_found_in_any_case_and_errors_are_those_of_redis() {
         assert!(COMMANDS.is_sorted_by(|a, b| a.name < b.name), "the search needs this order");
+        for info in COMMANDS {
+            assert_eq!(named(info.name.as_bytes()).map(|it| it.name), Some(info.name));
+        }
+        for name in ["", "get\0", "\0get", "ge", "a-name-of-over-16-bytes"] {
+            assert!(named(name.as_bytes()).is_none(), "{name:?}");
+        }
         assert_eq!(find(&request("GeT k")).unwrap().name, "get");
         let error = |line: &str| match find(&request(line)) {
             Err(Reply::Error(text)) => text,

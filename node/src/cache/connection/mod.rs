@@ -131,7 +131,16 @@ impl Connection {
             pipeline.tasks.reserve(requests.len());
         }
         for request in requests {
-            let taken = match self.admit(request) {
+            let mut admitted = self.admit(request);
+            let has_all_slots = self.session.scope.whole.is_none() && self.session.scope.slots.is_none();
+            if let (true, Ok((info, words))) = (has_all_slots, &mut admitted)
+                && let Some(task) = KeyTask::plain_get(info.name, words)
+            {
+                pipeline.requests.push(Ok((1, Joined::One)));
+                pipeline.tasks.push(task);
+                continue;
+            }
+            let taken = match admitted {
                 Ok((info, words)) if self.session.scope.whole.is_some() => {
                     self.take_whole(info, words, &mut pipeline).await?
                 }
@@ -269,6 +278,10 @@ impl Connection {
         };
         for request in requests {
             let reply = match request {
+                Ok((_, Joined::One)) if let Some(reply) = run.next_if_complete() => {
+                    self.reply_one(reply).await?;
+                    continue;
+                }
                 Ok((_, Joined::One)) => self.next_reply(&mut run).await,
                 // Its values do not fit into memory together.
                 Ok((count, Joined::List)) if !run.is_complete() => {
