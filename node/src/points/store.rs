@@ -135,7 +135,7 @@ impl PackStore {
         let room = BlobReservation { bytes: Some(pack.bytes.into()), spare_bytes: 0, is_claimed: true };
         let mut writer = self.blobs()?.begin(room)?;
         pieces.iter().try_for_each(|piece| writer.append(piece))?;
-        let is_stored = writer.finish(Some(BlobDigest(pack.digest)), self.now())?.is_some();
+        let is_stored = writer.finish_uncached(BlobDigest(pack.digest), self.now())?.is_some();
         if is_stored {
             self.state.lock().checked.insert(pack.digest, Some(self.now()));
         }

@@ -92,6 +92,13 @@ impl BlobWriter {
         Ok(())
     }
 
+    /// Like [`Self::finish`], for a blob that is rarely read. It leaves the page cache to the
+    /// host's applications.
+    pub fn finish_uncached(self, expected: BlobDigest, now: Duration) -> BlobResult<Option<BlobInfo>> {
+        let file = self.file.clone();
+        self.finish(Some(expected), now).inspect(|_| file.iter().for_each(|file| file.uncache()))
+    }
+
     /// Makes the blob durable and names it by its digest. If a blob with this digest exists, the
     /// new file replaces it, because the old one may be damaged. If the digest differs from
     /// `expected`, discards the blob and returns `None`.

@@ -82,6 +82,8 @@ pub trait DiskFile: Send + Sync + Debug {
     }
     /// Makes contents and length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
+    /// Hints that the synced contents will not be read soon, so they need not stay in memory.
+    fn uncache(&self) {}
 }
 
 /// Creates a folder and its parents, and makes their names durable.
