@@ -77,6 +77,7 @@ pub struct Tunnel {
     socket: Arc<SharedSocket>,
     handler: Box<dyn Fn(Incoming) + Send + Sync>,
     directory: Mutex<Directory>,
+    started: Instant,
     stop: CancellationToken,
     stopped: CancellationToken,
     /// Ends all detours: the newest process must get the packets of new connections.
@@ -130,8 +131,17 @@ impl Tunnel {
         let endpoint = config::endpoint(&identity, &socket)?;
         let (directory, stopped) = (Mutex::default(), CancellationToken::new());
         let retired = stop.child_token();
-        let tunnel =
-            Arc::new(Self { identity, endpoint, socket, handler, directory, stop, stopped, retired });
+        let tunnel = Arc::new(Self {
+            identity,
+            endpoint,
+            socket,
+            handler,
+            directory,
+            started: Runtime::now(),
+            stop,
+            stopped,
+            retired,
+        });
         Runtime::run_worker("tunnel", tunnel.clone().run());
         Ok(tunnel)
     }

@@ -112,7 +112,9 @@ impl Tunnel {
         let (mut acknowledged, mut quiet_looks) = (None, 0);
         let (mut searches, mut pause) = (0, WATCH_INTERVAL);
         loop {
-            Runtime::sleep(WATCH_INTERVAL).await;
+            // All peers have their looks at the same moments, so the process wakes once for all.
+            let past = self.started.elapsed().as_micros() % WATCH_INTERVAL.as_micros();
+            Runtime::sleep(WATCH_INTERVAL - Duration::from_micros(past as u64)).await;
             // Other packets also arrive if only the way there is broken.
             let now = peer.usable_link().map(|link| link.connection.stats().frame_rx.acks);
             quiet_looks =
