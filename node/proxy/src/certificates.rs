@@ -6,15 +6,19 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use longshore_certificates::tls::{Loaded, Tls};
+use longshore_core::CowBox;
 use longshore_core::Runtime;
 
 use crate::folder::private_file;
+
+/// The hash of a certificate for each name.
+type Hashes = CowBox<BTreeMap<String, String>>;
 
 pub(crate) struct Certificates {
     folder: PathBuf,
     by_hash: BTreeMap<String, Loaded>,
     /// The hash that each name is served with. An old one stays until its successor is here.
-    served: BTreeMap<String, String>,
+    served: Hashes,
     /// Files that the disk lacks, and why.
     unsaved: BTreeMap<String, String>,
     pub(crate) problem: Option<String>,
@@ -41,7 +45,7 @@ impl Certificates {
     pub(crate) async fn load(proxy_folder: &Path) -> Self {
         let [folder, read] = [(); 2].map(|()| proxy_folder.join("certificates"));
         let by_hash = Runtime::blocking(move || read_all(&read)).await.unwrap_or_default();
-        Self { folder, by_hash, served: BTreeMap::new(), unsaved: BTreeMap::new(), problem: None }
+        Self { folder, by_hash, served: Hashes::default(), unsaved: BTreeMap::new(), problem: None }
     }
 
     pub(crate) fn add(&mut self, mut files: BTreeMap<String, String>) {
@@ -51,16 +55,22 @@ impl Certificates {
         self.unsaved.extend(files);
     }
 
-    pub(crate) fn missing(&self, wanted: &BTreeMap<String, String>) -> BTreeSet<String> {
+    pub(crate) fn missing(&self, wanted: &Hashes) -> BTreeSet<String> {
+        if self.served == *wanted {
+            return BTreeSet::new();
+        }
         wanted.values().filter(|hash| !self.by_hash.contains_key(*hash)).cloned().collect()
     }
 
     /// Serves the `wanted` hash of each name, and keeps only those files.
-    pub(crate) async fn serve(&mut self, wanted: &BTreeMap<String, String>, tls: &Tls) {
-        if self.served != *wanted {
+    pub(crate) async fn serve(&mut self, wanted: &Hashes, tls: &Tls) {
+        if self.served == *wanted {
+            // So the next comparison takes no time.
+            self.served = wanted.clone();
+        } else {
             let best =
                 |name, hash| if self.by_hash.contains_key(hash) { Some(hash) } else { self.served.get(name) };
-            self.served = wanted
+            *self.served = wanted
                 .iter()
                 .filter_map(|(name, hash)| Some((name.clone(), best(name, hash)?.clone())))
                 .collect();

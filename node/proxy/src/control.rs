@@ -212,7 +212,7 @@ mod tests {
             removed: vec![3],
             upstreams: vec![],
         };
-        let services = vec![ServiceRoutes { name: name.into(), ..Default::default() }];
+        let services = vec![ServiceRoutes { name: name.into(), ..Default::default() }.into()];
         Request::Apply(Box::new(List { setup, routes: Routes { services, ..Default::default() } }))
     }
 

@@ -157,7 +157,8 @@ impl Listeners {
 
     /// Adds the listeners that are missing.
     pub(crate) fn report(&self, table: &Table, status: &mut Status) {
-        let web = self.open.keys().filter(|bind| matches!(table.listeners.get(bind), Some(Purpose::Web(_))));
+        let open = table.published().map(|(bind, _)| bind).filter(|bind| self.open.contains_key(bind));
+        let web = open.filter(|bind| matches!(table.listeners.get(bind), Some(Purpose::Web(_))));
         status.web.listens = web.count() == 2;
         for (bind, Failure { why, .. }) in &self.failed {
             match table.listeners.get(bind) {

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use longshore_core::CowBox;
+
 use crate::routes::{Client, Routes, Walls};
 use crate::subnet::Subnet;
 
@@ -18,7 +20,7 @@ pub(crate) enum Origin {
     Address(IpAddr),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Entry {
     project: String,
     walls: Option<Walls>,
@@ -26,13 +28,13 @@ struct Entry {
 }
 
 /// Names are in lower case.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Reach {
-    services: BTreeMap<Ipv4Addr, Entry>,
+    services: CowBox<BTreeMap<Ipv4Addr, Entry>>,
     /// By `name.project`, each with that name. A service's own name comes before aliases.
-    names: BTreeMap<String, Vec<(String, Ipv4Addr)>>,
+    names: CowBox<BTreeMap<String, Vec<(String, Ipv4Addr)>>>,
     /// By `project.internal`.
-    zones: BTreeMap<String, Vec<Ipv4Addr>>,
+    zones: CowBox<BTreeMap<String, Vec<Ipv4Addr>>>,
     clients: BTreeMap<IpAddr, Client>,
     /// With the project and the name of the network.
     bridges: Vec<(Subnet, String, String)>,
@@ -53,14 +55,19 @@ impl Reach {
             reach.zones.entry(format!("{project}{SUFFIX}").to_lowercase()).or_default().push(address);
             reach.services.insert(address, Entry { project, walls, is_cache: service.is_cache });
         }
-        for client in &routes.clients {
-            reach.clients.extend(client.addresses.values().map(|address| (*address, client.clone())));
-        }
+        reach.set_clients(&routes.clients);
         for it in &routes.bridges {
             let subnet = Subnet::parse(&it.subnet);
             reach.bridges.extend(subnet.map(|subnet| (subnet, it.project.clone(), it.network.clone())));
         }
         reach
+    }
+
+    pub(crate) fn set_clients(&mut self, clients: &[Client]) {
+        self.clients = clients
+            .iter()
+            .flat_map(|client| client.addresses.values().map(|address| (*address, client.clone())))
+            .collect();
     }
 
     /// The projects on the bridge with this address, each with the name of its network.

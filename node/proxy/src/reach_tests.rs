@@ -24,14 +24,17 @@ fn routes(services: &[Drawn]) -> Routes {
         let names =
             networks.iter().map(|it| (format!("n{it}"), [name.clone(), format!("{name}.on{it}")].into()));
         let projects = allowed.iter().map(|it| format!("p{it}")).collect();
-        routes.services.push(ServiceRoutes {
-            project: project.clone(),
-            aliases: networks.iter().map(|it| format!("{name}.on{it}")).collect(),
-            address: Some(address(number)),
-            walls: Some(Walls { names: names.collect(), projects, is_open: false }),
-            name,
-            ..ServiceRoutes::default()
-        });
+        routes.services.push(
+            ServiceRoutes {
+                project: project.clone(),
+                aliases: networks.iter().map(|it| format!("{name}.on{it}")).collect(),
+                address: Some(address(number)),
+                walls: Some(Walls { names: names.collect(), projects, is_open: false }),
+                name,
+                ..ServiceRoutes::default()
+            }
+            .into(),
+        );
         routes.bridges.extend(networks.iter().map(|it| Bridge {
             project: project.clone(),
             network: format!("n{it}"),

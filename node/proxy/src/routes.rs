@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use longshore_core::CowBox;
 use serde::{Deserialize, Serialize};
 
 use crate::web::{Ingress, Route, WebStatus};
@@ -13,7 +14,7 @@ use crate::web::{Ingress, Route, WebStatus};
 pub struct Routes {
     /// The proxies of the other nodes that `services` name, and a few more for detours, by node id.
     pub peers: BTreeMap<u64, SocketAddr>,
-    pub services: Vec<ServiceRoutes>,
+    pub services: Vec<CowBox<ServiceRoutes>>,
     /// The Docker networks on this host. Only their containers may use names and service addresses.
     pub bridges: Vec<Bridge>,
     /// The containers of projects on this host.
@@ -36,7 +37,22 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub(crate) fn with_services(&self, services: Vec<ServiceRoutes>) -> Self {
+    /// Whether both have the same services, names, ports and networks, as during most of an update.
+    pub(crate) fn differs_only_in_containers(&self, other: &Self) -> bool {
+        let frame = |it: &Self| {
+            let (peers, clients, udp_ports, forwarding) = Default::default();
+            Self { peers, clients, udp_ports, forwarding, ..it.with_services(Vec::new()) }
+        };
+        let bare = |it: &ServiceRoutes| {
+            let (backends, nodes, shares, canary) = Default::default();
+            ServiceRoutes { backends, nodes, shares, canary, ..it.clone() }
+        };
+        let has_same_services = self.services.len() == other.services.len()
+            && self.services.iter().zip(&other.services).all(|(a, b)| a == b || bare(a) == bare(b));
+        has_same_services && frame(self) == frame(other)
+    }
+
+    pub(crate) fn with_services(&self, services: Vec<CowBox<ServiceRoutes>>) -> Self {
         Self {
             services,
             peers: self.peers.clone(),

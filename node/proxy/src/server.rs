@@ -155,7 +155,8 @@ impl Server {
             lock: Arc::new(take(Role::Lock)?),
         };
         let routes = list.as_ref().map(|list| list.routes.clone()).unwrap_or_default();
-        let addresses = Table::new(&routes).addresses.into_iter().chain(routes.forwarding.served());
+        let addresses =
+            Table::new(&routes).addresses.into_inner().into_iter().chain(routes.forwarding.served());
         let mut server = Self {
             addresses: Addresses::new(addresses.collect()),
             flows: Flows::default(),
@@ -345,21 +346,35 @@ impl Server {
         if self.list.as_deref() != Some(&list) {
             // Peers first: the new table wakes connections that ask for them.
             self.tunnel.set_peers(&list);
-            self.set_table(&list.routes).await;
+            match self.list.clone().filter(|last| last.routes.differs_only_in_containers(&list.routes)) {
+                Some(last) => {
+                    self.use_table(
+                        self.shared.router.table().with_containers(&last.routes, &list.routes),
+                        &list.routes,
+                    )
+                    .await;
+                    self.has_sockets &= last.routes.forwarding == list.routes.forwarding;
+                }
+                None => self.set_table(&list.routes).await,
+            }
             (self.list, self.is_saved) = (Some(Arc::new(list)), false);
         }
     }
 
-    /// The rules for the replies come first, so that no connection hides its client meanwhile.
     async fn set_table(&mut self, routes: &Routes) {
         let mut table = Table::new(routes);
         table.add_sites(Sites::new(routes, &self.shared.router.table().sites));
+        self.use_table(table, routes).await;
+        self.has_sockets = false;
+    }
+
+    /// The rules for the replies come first, so that no connection hides its client meanwhile.
+    async fn use_table(&mut self, mut table: Table, routes: &Routes) {
         let failure = self.replies.keep(table.is_transparent, false).await.err();
         table.is_transparent &= failure.is_none();
         let is_off = || (!routes.is_transparent).then(|| "the setting `proxy.transparent` is off".to_owned());
         self.hides_clients = failure.or_else(is_off);
         self.shared.router.set_table(table);
-        self.has_sockets = false;
     }
 
     /// Makes sockets, addresses and the saved list match the list. `verifies`: also looks whether
@@ -475,6 +490,7 @@ impl Server {
 
     async fn status(&mut self) -> Status {
         let table = self.shared.router.table();
+        let wanted = self.list.as_ref().map(|list| list.routes.ingress.certificates.clone());
         let mut status = Status {
             version: env!("CARGO_PKG_VERSION").into(),
             list_id: self.list_id,
@@ -488,7 +504,7 @@ impl Server {
                 .concat(),
             web: WebStatus {
                 listens: false,
-                missing: self.certificates.missing(&table.sites.ingress.certificates),
+                missing: self.certificates.missing(&wanted.unwrap_or_default()),
                 can_hold: self.float.can_hold(),
                 containers: self.shared.router.loads(),
                 traffic: table.sites.traffic(),

@@ -115,14 +115,10 @@ impl Sites {
     }
 
     pub(crate) fn traffic(&self) -> Vec<Traffic> {
-        let used = self
-            .meters
-            .iter()
-            .map(|(key, meter)| (key, meter.read()))
-            .filter(|(_, it)| *it != Traffic::default());
-        used.map(|(key, counts)| {
+        let used = self.meters.iter().filter(|(_, meter)| meter.was_used());
+        used.map(|(key, meter)| {
             let [project, service, domain] = key.clone();
-            Traffic { project, service, domain, ..counts }
+            Traffic { project, service, domain, ..meter.read() }
         })
         .collect()
     }
@@ -141,8 +137,10 @@ mod tests {
         };
         let routes =
             [("a.test", ""), ("a.test", "/admin"), ("*.a.test", ""), ("b.a.test", "/api")].map(route).into();
-        let routes =
-            Routes { services: vec![ServiceRoutes { routes, ..Default::default() }], ..Routes::default() };
+        let routes = Routes {
+            services: vec![ServiceRoutes { routes, ..Default::default() }.into()],
+            ..Routes::default()
+        };
         Sites::new(&routes, &Sites::default())
             .find(host, path)
             .map_or_else(|status| status.as_str().to_owned(), |it| it.route.domain.clone() + &it.route.path)

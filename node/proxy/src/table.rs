@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use longshore_core::CowBox;
 use serde::{Deserialize, Serialize};
 
 use crate::reach::{Origin, Reach};
@@ -73,7 +75,7 @@ pub(crate) enum Purpose {
     Dns,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Service {
     /// The ports that other proxies may ask for.
     ports: BTreeSet<u16>,
@@ -82,18 +84,39 @@ pub(crate) struct Service {
     pub(crate) backends: Vec<Backend>,
     pub(crate) nodes: Vec<u64>,
     /// Counts connections, for round robin.
-    pub(crate) turn: AtomicUsize,
+    pub(crate) turn: Arc<AtomicUsize>,
     pub(crate) shares: Vec<u64>,
     pub(crate) is_cache: bool,
     /// With its percent of the clients.
     pub(crate) canary: Option<(u8, Box<Service>)>,
 }
 
-#[derive(Debug, Default)]
+impl Service {
+    fn new(routes: &ServiceRoutes, ports: BTreeSet<u16>, private_ports: BTreeSet<u16>) -> Self {
+        let canary = routes.canary.clone().map(|it| {
+            let (backends, nodes) = (Vec::from_iter(it.backend), Vec::from_iter(it.node));
+            (it.percent, Box::new(Self { backends, shares: nodes.clone(), nodes, ..Self::default() }))
+        });
+        Self {
+            ports,
+            private_ports,
+            backends: routes.backends.clone(),
+            nodes: routes.nodes.clone(),
+            turn: Arc::default(),
+            shares: routes.shares.clone(),
+            is_cache: routes.is_cache,
+            canary,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    pub(crate) listeners: BTreeMap<Bind, Purpose>,
+    pub(crate) listeners: CowBox<BTreeMap<Bind, Purpose>>,
+    /// Those of published ports, and of requests by host name.
+    published: BTreeSet<Bind>,
     /// The addresses that must be local to this host.
-    pub(crate) addresses: BTreeSet<Ipv4Addr>,
+    pub(crate) addresses: CowBox<BTreeSet<Ipv4Addr>>,
     /// The bridges whose containers ask for names, by their gateways.
     pub(crate) asking: BTreeMap<Ipv4Addr, Subnet>,
     /// Connections to containers come from their clients' addresses.
@@ -103,9 +126,9 @@ pub(crate) struct Table {
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) problems: Vec<String>,
     /// By project and name.
-    services: BTreeMap<String, BTreeMap<String, Service>>,
+    services: BTreeMap<String, CowBox<BTreeMap<String, Service>>>,
     pub(crate) reach: Reach,
-    pub(crate) sites: Sites,
+    pub(crate) sites: Arc<Sites>,
     /// The ids of the containers that get connections or requests.
     pub(crate) containers: BTreeSet<String>,
     balancers: Vec<Subnet>,
@@ -133,8 +156,29 @@ impl Table {
                 table.asking.insert(gateway, subnet);
             }
         }
-        table.is_transparent = routes.is_transparent && table.outer_listeners().next().is_some();
-        table
+        table.completed(routes)
+    }
+
+    /// The table for `routes`, from this one for `before`. They differ only in their containers.
+    pub(crate) fn with_containers(&self, before: &Routes, routes: &Routes) -> Self {
+        let mut table = self.clone();
+        for (_, new) in before.services.iter().zip(&routes.services).filter(|(old, new)| old != new) {
+            if let Some(it) = table.services.get_mut(&new.project).and_then(|all| all.get_mut(&new.name)) {
+                *it = Service::new(new, it.ports.clone(), it.private_ports.clone());
+            }
+        }
+        table.reach.set_clients(&routes.clients);
+        table.completed(routes)
+    }
+
+    fn completed(mut self, routes: &Routes) -> Self {
+        let backends = routes
+            .services
+            .iter()
+            .flat_map(|it| it.backends.iter().chain(it.canary.iter().flat_map(|it| &it.backend)));
+        self.containers = backends.map(|backend| backend.id.clone()).collect();
+        self.is_transparent = routes.is_transparent && self.outer_listeners().next().is_some();
+        self
     }
 
     /// The published ports whose clients can be other machines.
@@ -144,7 +188,7 @@ impl Table {
     }
 
     pub(crate) fn published(&self) -> impl Iterator<Item = (Bind, &Target)> {
-        self.listeners.iter().filter_map(|(bind, purpose)| match purpose {
+        self.published.iter().filter_map(|bind| match &self.listeners[bind] {
             Purpose::Published(target) | Purpose::Web(target) => Some((*bind, target)),
             Purpose::Exposed(_) | Purpose::Dns => None,
         })
@@ -178,7 +222,9 @@ impl Table {
                 private_ports.insert(published.target);
                 self.caveats.push(target.caveat(published.port, Caveat::Private(ip)));
             }
-            match self.listeners.entry(Bind { port: published.port, ip: published.ip.or(default_ip) }) {
+            let bind = Bind { port: published.port, ip: published.ip.or(default_ip) };
+            self.published.insert(bind);
+            match self.listeners.entry(bind) {
                 btree_map::Entry::Vacant(free) => drop(free.insert(Purpose::Published(target))),
                 btree_map::Entry::Occupied(taken) => {
                     if let Purpose::Published(other) = taken.get()
@@ -195,23 +241,7 @@ impl Table {
             private_ports.remove(&open.target);
         }
         let ports = routes.published.iter().map(|port| port.target).chain(routes.exposed.clone()).collect();
-        let (backends, nodes) = (routes.backends.clone(), routes.nodes.clone());
-        let canary = routes.canary.clone().map(|it| {
-            let (backends, nodes) = (Vec::from_iter(it.backend), Vec::from_iter(it.node));
-            (it.percent, Box::new(Service { backends, shares: nodes.clone(), nodes, ..Service::default() }))
-        });
-        let all = backends.iter().chain(canary.iter().flat_map(|(_, it)| &it.backends));
-        self.containers.extend(all.map(|backend| backend.id.clone()));
-        let service = Service {
-            ports,
-            private_ports,
-            backends,
-            nodes,
-            turn: AtomicUsize::new(0),
-            shares: routes.shares.clone(),
-            is_cache: routes.is_cache,
-            canary,
-        };
+        let service = Service::new(routes, ports, private_ports);
         self.services.entry(routes.project.clone()).or_default().insert(routes.name.clone(), service);
     }
 
@@ -232,16 +262,15 @@ impl Table {
                 port,
                 proxy_protocol: false,
             };
-            let purpose = self
-                .listeners
-                .entry(Bind { port, ip: sites.ingress.ip })
-                .or_insert(Purpose::Web(target.clone()));
+            let bind = Bind { port, ip: sites.ingress.ip };
+            self.published.insert(bind);
+            let purpose = self.listeners.entry(bind).or_insert(Purpose::Web(target.clone()));
             if let Purpose::Published(other) = purpose {
                 self.conflicts
                     .push(target.conflict(port, format!("it is published by the project {}", other.project)));
             }
         }
-        self.sites = sites;
+        self.sites = Arc::new(sites);
     }
 
     fn add_address(&mut self, routes: &ServiceRoutes) {
@@ -299,4 +328,66 @@ impl Table {
 
 fn target_of(routes: &ServiceRoutes, port: u16, proxy_protocol: bool) -> Target {
     Target { project: routes.project.clone(), service: routes.name.clone(), port, proxy_protocol }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::routes::{Canary, Client, Published};
+    use crate::test_cases::seeded;
+    use crate::web::Route;
+
+    fn whole(routes: &Routes) -> Table {
+        let mut table = Table::new(routes);
+        table.add_sites(Sites::new(routes, &Sites::default()));
+        table
+    }
+
+    /// The kinds 0 to 4 change only containers.
+    fn change(routes: &mut Routes, (kind, at, n): (u8, usize, u8)) {
+        let (service, ip, port) = (&mut routes.services[at], IpAddr::from([10, 0, 0, n]), u16::from(n) + 1);
+        let backend =
+            Backend { id: n.to_string(), ip, ports: BTreeMap::new(), way_back: None, only_port: None };
+        match kind {
+            0 => service.backends = vec![backend; n.into()],
+            1 => service.nodes = vec![n.into()],
+            2 => service.shares = vec![1; n.into()],
+            3 => {
+                service.canary = (n > 0).then_some(Canary { percent: n, backend: Some(backend), node: None })
+            }
+            4 => {
+                routes.clients = vec![Client { project: "p".into(), addresses: [("net".into(), ip)].into() }]
+            }
+            5 => service.published = vec![Published { ip: None, port, target: port, proxy_protocol: false }],
+            6 => service.routes = vec![Route { port, ..Route::default() }],
+            7 => service.address = Some([198, 18, at as u8, n].into()),
+            8 => routes.default_ip = Some(ip),
+            9 => routes.is_transparent = n > 0,
+            _ => routes.ingress.http_port = port,
+        }
+    }
+
+    proptest! {
+        #![proptest_config(seeded())]
+
+        #[test]
+        fn table_with_other_containers_equals_a_new_one(
+            changes in prop::collection::vec((0..11_u8, 0..3_usize, 0..3_u8), 1..20),
+        ) {
+            let service = |name: &str| ServiceRoutes { name: name.into(), ..Default::default() }.into();
+            let mut routes = Routes { services: ["a", "b", "c"].map(service).into(), ..Routes::default() };
+            for one in changes {
+                let before = routes.clone();
+                change(&mut routes, one);
+                if before.differs_only_in_containers(&routes) {
+                    let patched = whole(&before).with_containers(&before, &routes);
+                    prop_assert_eq!(format!("{patched:?}"), format!("{:?}", whole(&routes)));
+                } else {
+                    prop_assert!(one.0 > 4);
+                }
+            }
+        }
+    }
 }

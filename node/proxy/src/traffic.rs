@@ -36,6 +36,11 @@ impl Meter {
         Flight { meter: self.clone(), began: Instant::now(), answer: None }
     }
 
+    pub(crate) fn was_used(&self) -> bool {
+        let counts = self.0.lock();
+        counts.all.in_flight > 0 || !counts.slices.is_empty()
+    }
+
     pub(crate) fn read(&self) -> Traffic {
         let (counts, now) = (self.0.lock(), Instant::now());
         let recent = counts.slices.iter().filter(|(at, _)| now - *at < MINUTE);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use longshore_core::CowBox;
 use serde::{Deserialize, Serialize};
 
 /// Every host answers it, for any name, with [`Ingress::fleet`].
@@ -29,7 +30,7 @@ pub struct Ingress {
     pub thumbprint: String,
     pub challenged: BTreeSet<String>,
     /// By name: the hash under which the proxy stores its certificate.
-    pub certificates: BTreeMap<String, String>,
+    pub certificates: CowBox<BTreeMap<String, String>>,
     /// By project: its page. Empty: the usual one.
     pub paused: BTreeMap<String, String>,
     pub float: Option<Float>,

@@ -1,6 +1,7 @@
 //! What all parts of a running node share.
 
 pub(crate) mod credentials;
+pub(crate) mod derived;
 pub(crate) mod lineage;
 pub(crate) mod node_store;
 pub(crate) mod observed_replica;

@@ -126,7 +126,8 @@ impl Points {
         if !self.core.group.with_state(|state| state.wholes.values().any(is_own)) {
             return Ok(Vec::new());
         }
-        let services = self.router.project(name).await?.into_iter().flat_map(|it| it.project.services);
+        let services =
+            self.router.project(name).await?.into_iter().flat_map(|it| it.project.services.clone());
         Ok(services.filter(|it| it.cache.is_some()).map(|it| cache_name(name.as_str(), &it.name)).collect())
     }
 

@@ -174,7 +174,7 @@ impl Attempt {
         let others = project.iter().flat_map(|it| &it.runs).filter(|run| run.volumes().is_empty());
         runs.extend(others.cloned());
         Ok(CatalogEntry {
-            project: project.map(|it| it.project),
+            project: project.map(|it| it.project.into_inner()),
             runs,
             ..CatalogEntry::of_session(session, (0, info.now))
         })

@@ -218,7 +218,8 @@ impl Points {
     /// According to this node's replicas of these groups.
     pub(super) fn gaps_of(&self, groups: &[GroupId]) -> Vec<Gap> {
         let mut gaps = Vec::new();
-        for replica in groups.iter().filter_map(|group| self.router.serving_replica(*group)) {
+        for &group in groups {
+            let Some(replica) = self.router.serving_replica(group) else { continue };
             let now = replica.log_time();
             replica.with_state(|state| {
                 let mut runs: BTreeMap<&SessionId, Vec<&Kept>> = BTreeMap::new();
@@ -229,7 +230,8 @@ impl Points {
                     runs.iter()
                         .filter_map(|(name, runs)| self.gap(name, state.sessions().get(name), runs, now)),
                 );
-                gaps.extend(state.projects().all().flat_map(uncovered));
+                let find = || state.projects().all().flat_map(uncovered).collect();
+                gaps.extend_from_slice(&self.uncovered.of(group).get(state.work_version(), find));
                 for session in state.sessions().all() {
                     gaps.extend(self.offsite_gap(
                         session,

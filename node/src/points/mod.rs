@@ -51,6 +51,7 @@ use std::sync::atomic::AtomicU64;
 
 use longshore_core::NodeId;
 use longshore_model::operations::SessionId;
+use longshore_model::partition::WorkVersion;
 use longshore_model::sessions::{SessionChange, SessionInfo, SessionRead, SessionReply};
 use longshore_raft::transport::TransportRef;
 use longshore_storage::{Disk, MinFreeSpace};
@@ -72,6 +73,7 @@ use crate::cache::Wholes;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};
 use crate::containers::leases::Leases;
 use crate::core::Core;
+use crate::core::derived::DerivedByGroup;
 use crate::core::turns::Turns;
 use crate::docker::ContainerEngine;
 use crate::fleet::ring::PartitionRouter;
@@ -119,6 +121,7 @@ pub(crate) struct Points {
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
+    uncovered: DerivedByGroup<WorkVersion, Vec<uncovered::Gap>>,
     /// Duties with a task. True: it must look again when it is done.
     working: Mutex<BTreeMap<(SessionId, Duty), bool>>,
     scheduled: Semaphore,
@@ -166,6 +169,7 @@ impl Points {
             stop,
             catalog: catalog::Catalog::new(Arc::clone(&disk)),
             offered: AtomicU64::new(0),
+            uncovered: DerivedByGroup::default(),
             store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),
             working: Mutex::default(),
             scheduled: Semaphore::new(SCHEDULED_AT_ONCE),

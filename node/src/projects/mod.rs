@@ -28,14 +28,15 @@ mod recorded_tests;
 mod returns;
 mod signs_of_life;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use longshore_core::membership::NodeRecord;
-use longshore_core::{FormatLevel, NodeId};
+use longshore_core::{FormatLevel, GroupId, NodeId};
 use longshore_model::operations::placement::{Candidate, Ineligible};
+use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::{HostState, Hosts, Neighbourhood, Plan, ProjectInfo, Seen, plan};
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
@@ -47,6 +48,7 @@ use crate::containers::operations::{
     NodeOutage, Offers, OutageWatch, ShutdownNotices, candidate, open_parts, unable,
 };
 use crate::core::Core;
+use crate::core::derived::DerivedByGroup;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 
 /// How long a host must be suspect before its projects move. It is suspect half a second after it
@@ -76,6 +78,8 @@ pub(crate) struct Projects {
     signs: Mutex<signs_of_life::SignsOfLife>,
     absences: Mutex<returns::Absences>,
     clock: Mutex<clock::ClockWatch>,
+    /// See [`Self::short_services`]. They also depend on the hosts that are down.
+    short: DerivedByGroup<(WorkVersion, BTreeSet<NodeId>), Vec<String>>,
 }
 
 type Outages = BTreeMap<NodeId, NodeOutage>;
@@ -85,8 +89,27 @@ impl Projects {
         let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
         let outages =
             OutageWatch::new(Arc::clone(&parts.core), Arc::clone(&parts.shutdown_notices), MOVE_AFTER);
-        let (signs, absences, clock) = Default::default();
-        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs, absences, clock })
+        let (signs, absences, clock, short) = Default::default();
+        Arc::new(Self { parts, router, outages: Mutex::new(outages), signs, absences, clock, short })
+    }
+
+    /// The services of a group that lack containers, as `project/service`.
+    pub(crate) fn short_services(&self, group: GroupId, state: &PartitionState) -> Arc<Vec<String>> {
+        let mut down =
+            BTreeSet::from_iter(state.operations().kept().flat_map(|run| &run.copies).map(|copy| copy.node));
+        down.retain(|node| !self.parts.core.is_alive(*node));
+        self.short.of(group).get((state.work_version(), down.clone()), || {
+            let mut names = Vec::new();
+            for project in state.projects().all() {
+                let short = project.short_services(state.operations(), |node| !down.contains(&node));
+                let outdated =
+                    project.outdated_services(&Vec::from_iter(state.operations().of_project(&project.name)));
+                names.extend(
+                    short.iter().chain(&outdated).map(|service| format!("{}/{service}", project.name)),
+                );
+            }
+            names
+        })
     }
 
     /// The proxy of this host, as of its last answer.

@@ -70,7 +70,7 @@ impl Publisher {
             if delivery.is_sending || delivery.confirmed.is_some_and(|(of, _)| of == generation) {
                 continue;
             }
-            let own: Vec<ProjectRoutes> = self.routes.iter().map(|routes| routes.for_node(node)).collect();
+            let own: Vec<_> = self.routes.iter().map(|routes| routes.for_node(node).into()).collect();
             let hash = blake3::hash(&codec::encode(&own).unwrap_or_default());
             if let Some((of, _)) = delivery.confirmed.as_mut().filter(|(_, known)| *known == hash) {
                 *of = generation;

@@ -33,7 +33,7 @@ fn routes() -> GroupRoutes {
     };
     let project =
         ProjectRoutes { name: "shop".into(), services: vec![service], networks: ["net".to_owned()].into() };
-    GroupRoutes { group: GroupId(7), age: (808, LogTime(809)), projects: vec![project] }
+    GroupRoutes { group: GroupId(7), age: (808, LogTime(809)), projects: vec![project.into()] }
 }
 
 fn seen() -> Seen {

@@ -7,6 +7,7 @@
 
 pub mod access_token;
 pub mod blob;
+pub mod cow_box;
 pub mod decoding;
 pub mod detector;
 pub mod format;
@@ -23,6 +24,7 @@ pub mod token;
 pub mod voters;
 
 pub use blob::Blob;
+pub use cow_box::CowBox;
 pub use format::FormatLevel;
 pub use ids::{ClientId, FleetId, GroupId, NodeId, ReplicaId};
 pub use lineage::DataVersion;

@@ -1,6 +1,7 @@
 //! Commands and reads of projects, and their replies.
 
 use bincode::{Decode, Encode};
+use longshore_core::CowBox;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 
@@ -195,7 +196,7 @@ pub enum ProjectRead {
 /// A project with all that its plan depends on in its group.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ProjectInfo {
-    pub project: Project,
+    pub project: CowBox<Project>,
     /// Oldest first.
     pub runs: Vec<Kept>,
     /// The nodes that have its newest recovery point. Since release 0.16.0.

@@ -238,7 +238,7 @@ fn projects_are_encoded_as_recorded() {
     let mut records = Records::beside(file!());
     let info = ProjectInfo {
         one_offs: Default::default(),
-        project: project(),
+        project: project().into(),
         runs: Vec::new(),
         holders: Vec::new().into(),
         has_job: true,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use longshore_core::CowBox;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::PartitionRange;
 use longshore_core::{FormatLevel, NodeId};
@@ -57,7 +58,7 @@ impl Surroundings<'_> {
 /// The records of a group's projects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Projects {
-    records: BTreeMap<SessionId, Project>,
+    records: BTreeMap<SessionId, CowBox<Project>>,
     /// The group has had a project, so that nodes may have routes of it.
     was_used: bool,
     /// Encoded since release 0.18.0. None is empty.
@@ -124,7 +125,7 @@ impl Projects {
         operations: &Operations,
         (level, now): (FormatLevel, LogTime),
     ) {
-        let Some(project) = self.records.get_mut(name).filter(|_| level >= FormatLevel::V0_15) else {
+        let Some(project) = self.get_mut(name).filter(|_| level >= FormatLevel::V0_15) else {
             return;
         };
         let before = project.completed.0.clone();
@@ -143,7 +144,7 @@ impl Projects {
         mut new: Deployment,
     ) -> ProjectReply {
         new.check(name)?;
-        let mut project = self.records.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
+        let mut project = self.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
         let from = new.provenance.take().unwrap_or_default();
         if project.revision != new.after
             || !project.allows(&from.cause, &Vec::from_iter(around.operations.of_project(name)))
@@ -198,7 +199,7 @@ impl Projects {
         (project.origin, project.addresses) = (new.origin, addresses);
         project.secrets_revision = new.secrets_revision;
         let revision = project.revision;
-        self.records.insert(name.clone(), project);
+        self.records.insert(name.clone(), project.into());
         self.was_used = true;
         Ok(revision)
     }
@@ -235,7 +236,7 @@ impl Projects {
     ) -> ProjectReply {
         if matches!(change, DailyChange::Automation(AutomationChange::Follow(..))) {
             self.check_count(around.operations, name)?;
-            self.records.entry(name.clone()).or_insert_with(|| Project::named(name.clone()));
+            self.records.entry(name.clone()).or_insert_with(|| Project::named(name.clone()).into());
             self.was_used = true;
         }
         self.records.get_mut(name).ok_or(ProjectError::Unknown)?.change_daily(around, change)
@@ -330,12 +331,12 @@ impl Projects {
 
     /// By name.
     pub fn all(&self) -> impl Iterator<Item = &Project> {
-        self.records.values()
+        self.records.values().map(|it| &**it)
     }
 
     /// The project of this session.
     pub fn get(&self, name: &SessionId) -> Option<&Project> {
-        self.records.get(name)
+        self.records.get(name).map(|it| &**it)
     }
 
     /// What a good deploy of a project has run, if that is kept.
@@ -344,11 +345,14 @@ impl Projects {
     }
 
     pub(crate) fn of_one(project: Option<Project>) -> Self {
-        Self { records: project.into_iter().map(|it| (it.name.clone(), it)).collect(), ..Self::default() }
+        Self {
+            records: project.into_iter().map(|it| (it.name.clone(), it.into())).collect(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Project> {
-        self.records.get_mut(name)
+        self.records.get_mut(name).map(|it| &mut **it)
     }
 
     /// Adds a project that the group has lost. Returns false if it is invalid, or there is no room.
@@ -372,7 +376,7 @@ impl Projects {
         project.addresses.extend(moved.into_iter().filter_map(|(name, number)| Some((name, number?))));
         (project.began, project.changed, self.was_used) = (now, now, true);
         project.daily.deploys.iter_mut().for_each(|entry| entry.archives = None);
-        self.records.insert(project.name.clone(), project);
+        self.records.insert(project.name.clone(), project.into());
         true
     }
 
@@ -404,7 +408,7 @@ impl Projects {
         read: &ProjectRead,
     ) -> Option<ProjectInfo> {
         let project = match read {
-            ProjectRead::One(name) => self.get(name)?,
+            ProjectRead::One(name) => self.records.get(name)?,
             ProjectRead::After(name) => {
                 let from = name.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
                 self.records.range((from, Bound::Unbounded)).next()?.1
@@ -448,7 +452,7 @@ impl Projects {
             let is_whole = project.all_services().all(|service| service.container.service.is_some());
             if !is_whole
                 || !range.contains(name.partition())
-                || records.insert(name.clone(), project).is_some()
+                || records.insert(name.clone(), project.into()).is_some()
             {
                 return Err(BlockError::Invalid(format!(
                     "project {name} is damaged, in the wrong group, or twice"

@@ -272,7 +272,7 @@ fn failed_update_returns_all_services_and_never_has_two_databases() {
     let before = fleet.running();
     assert_eq!(fleet.deploy(vec![database("db:2"), after_db(service("web", "bad:2", 1))]), Phase::RolledBack);
     assert_eq!(fleet.running(), before);
-    assert!(fleet.info().project.failure.unwrap().why.ends_with("exited with code 3"));
+    assert!(fleet.info().project.into_inner().failure.unwrap().why.ends_with("exited with code 3"));
     let count = |running: &[String], image: &str| running.iter().filter(|it| it.starts_with(image)).count();
     assert!(fleet.history.iter().any(|(running, _)| count(running, "db:2") == 1));
     assert!(
@@ -298,7 +298,7 @@ fn first_deploy_keeps_what_runs_and_is_no_success_the_second_time() {
         vec![service("cache", "cache:1", 1), database("bad:1"), after_db(service("web", "web:1", 1))]
     });
     assert_eq!(fleet.deploy(services()), Phase::Incomplete);
-    assert_eq!(Vec::from_iter(fleet.info().project.unready), ["db", "web"]);
+    assert_eq!(Vec::from_iter(fleet.info().project.into_inner().unready), ["db", "web"]);
     assert_eq!(fleet.running(), ["bad:1 h1", "cache:1 h1"]);
     assert_ne!(fleet.deploy(services()), Phase::Deployed);
 }
@@ -475,7 +475,7 @@ fn pages_of(fleet: &Fleet) -> Vec<Vec<crate::operations::SessionId>> {
         let Answer::Projects { page, is_last } = fleet.state.query(fleet.at.time, query) else {
             panic!("no page")
         };
-        pages.push(page.into_iter().map(|it| it.project.name).collect());
+        pages.push(page.into_iter().map(|it| it.project.name.clone()).collect());
         if is_last {
             return pages;
         }

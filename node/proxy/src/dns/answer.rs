@@ -94,8 +94,10 @@ mod tests {
             gateway: [172, net, 0, 1].into(),
             uses_names: true,
         };
-        let (services, bridges) =
-            (vec![service("shop", 1), service("blog", 2)], vec![bridge("shop", 20), bridge("blog", 21)]);
+        let (services, bridges) = (
+            vec![service("shop", 1).into(), service("blog", 2).into()],
+            vec![bridge("shop", 20), bridge("blog", 21)],
+        );
         Table::new(&Routes { services, bridges, ..Default::default() })
     }
 

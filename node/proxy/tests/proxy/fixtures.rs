@@ -115,7 +115,7 @@ impl Host {
             published: vec![Published { ip: Some(ip), port: PORT, target: TARGET, proxy_protocol: false }],
             ..Default::default()
         };
-        let (routes, process) = (Routes { services: vec![web], ..Default::default() }, serve(&folder));
+        let (routes, process) = (Routes { services: vec![web.into()], ..Default::default() }, serve(&folder));
         let sender = longshore_proxy::RouteSender::new(folder.path().to_owned());
         let host = Self { node, ip, folder, setup, routes, process, sender };
         until(async || !host.try_apply().await.is_err_and(|error| error.is_absent())).await;
@@ -159,7 +159,7 @@ impl Host {
     }
 
     pub(crate) async fn set_backends(&mut self, backends: &[&Backend]) -> Status {
-        self.web().backends = backends.iter().copied().cloned().collect();
+        self.web().backends = backends.iter().map(|it| (*it).clone().into()).collect();
         self.apply().await
     }
 

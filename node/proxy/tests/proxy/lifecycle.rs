@@ -26,7 +26,7 @@ async fn a_port_in_use_is_reported_and_served_once_it_is_free() {
     let (address, first) = (other.local_addr().unwrap(), host.web().published[0].clone());
     host.web().published.push(Published { port: address.port(), ..first.clone() });
     let twin = ServiceRoutes { project: "blog".into(), published: vec![first], ..Default::default() };
-    host.routes.services.push(twin);
+    host.routes.services.push(twin.into());
     let conflicts = host.set_backends(&[&echo('a').await]).await.conflicts;
     let user = port_user(host.folder.path(), address.port()).await.unwrap().unwrap();
     assert!(user.starts_with("proxy-") && user.ends_with(&format!(" (process {})", std::process::id())));

@@ -218,7 +218,7 @@ async fn new_service_leaves_the_other_rules_alone_and_what_is_removed_later_retu
     let (before, mut other) = (shell("nft --handle list ruleset"), host.web().clone());
     let address = Ipv4Addr::new(198, 18, 0, 2);
     (other.name, other.address, other.published) = ("other".into(), Some(address), Vec::new());
-    host.routes.services.push(other);
+    host.routes.services.push(other.into());
     host.apply().await;
     let after = shell("nft --handle list ruleset");
     assert!(before.contains("198.18.0.1") && before.lines().all(|it| after.contains(it)), "{before}{after}");
@@ -245,7 +245,7 @@ async fn a_published_wildcard_and_a_service_address_share_a_port() {
     other.published = vec![Published { ip: None, port: 80, target: TARGET, proxy_protocol: false }];
     let web = host.web().clone();
     for services in [vec![&web], vec![&web, &other], vec![&other], vec![&web, &other], vec![&web]] {
-        host.routes.services = services.iter().copied().cloned().collect();
+        host.routes.services = services.iter().map(|it| (*it).clone().into()).collect();
         let status = host.apply().await;
         assert!(status.conflicts.is_empty() && status.name_problems.is_empty(), "{status:?}");
         assert_eq!(reach(CONTAINER, (WEB, 80)).await, services.contains(&&web).then_some('a'));
@@ -256,7 +256,7 @@ async fn a_published_wildcard_and_a_service_address_share_a_port() {
     foreign.set_reuseaddr(true).unwrap();
     foreign.bind(([0; 4], 80).into()).unwrap();
     let _foreign = foreign.listen(1).unwrap();
-    host.routes.services.push(other);
+    host.routes.services.push(other.into());
     assert_eq!(host.apply().await.conflicts.len(), 1);
 }
 

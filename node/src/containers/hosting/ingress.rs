@@ -13,14 +13,17 @@ use longshore_model::projects::{ProjectRoutes, Requests};
 use parking_lot::Mutex;
 
 use super::Hosting;
-use super::derived::Derived;
 use crate::core::credentials::{SITE_KEY, open_project_secret};
+use crate::core::derived::Derived;
 use crate::ports::proxy;
 
 /// Certificates in one call of the proxy, which syncs each.
 const CERTIFICATES_AT_ONCE: usize = 100;
 
 type Exchange = (Arc<proxy::Routes>, proxy::WebStatus);
+
+/// The version of the control state, [`Hosting::ingress_basis`], and the names.
+type IngressBasis = (u64, (bool, usize), Arc<BTreeMap<String, RoutedName>>);
 
 #[derive(Default)]
 pub(super) struct Front {
@@ -29,6 +32,7 @@ pub(super) struct Front {
     /// What the proxy has last got, and its answer.
     last: Mutex<Option<Arc<Exchange>>>,
     names: Derived<[u64; 2], BTreeMap<String, RoutedName>>,
+    ingress: Derived<IngressBasis, proxy::Ingress>,
 }
 
 /// What the proxy of a host does for requests by name.
@@ -44,7 +48,7 @@ pub(crate) struct FrontState {
 pub(crate) type LoggedRequest = (u64, u16, u64, [String; 5]);
 
 /// A name that the fleet serves.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RoutedName {
     pub(crate) project: String,
     pub(crate) services: BTreeSet<String>,
@@ -147,7 +151,16 @@ impl Hosting {
     }
 
     pub(super) fn ingress(&self, ip: Option<IpAddr>) -> proxy::Ingress {
-        let (core, names, now_ms) = (&self.parts.core, self.routed_names(), Runtime::unix_time_ms());
+        let (version, names) = (self.parts.core.group.version(), self.routed_names());
+        let known = self
+            .front
+            .ingress
+            .get((version, self.ingress_basis(), Arc::clone(&names)), || self.ingress_for(&names));
+        proxy::Ingress { ip, ..proxy::Ingress::clone(&known) }
+    }
+
+    fn ingress_for(&self, names: &BTreeMap<String, RoutedName>) -> proxy::Ingress {
+        let (core, now_ms) = (&self.parts.core, Runtime::unix_time_ms());
         let is_stale = !self.front.is_current.load(Ordering::SeqCst);
         core.group.with_state(|ControlState { ingress, .. }| {
             let thumbprint = ingress.account.as_ref().map(|it| it.thumbprint.clone()).unwrap_or_default();
@@ -163,7 +176,7 @@ impl Hosting {
             // it must not hide that of the wildcard.
             let valid = ingress.own.iter().filter(|it| now_ms < it.not_after_ms);
             let named = names.keys().chain(valid.flat_map(|it| &it.names));
-            let certificates = named
+            let certificates: BTreeMap<_, _> = named
                 .filter_map(|name| Some((name.clone(), ingress.certificate_for(name, now_ms)?.hash.clone())))
                 .collect();
             let ([http_port, https_port], term) =
@@ -171,13 +184,13 @@ impl Hosting {
             proxy::Ingress {
                 is_stale,
                 fleet: self.fleet_mark(),
-                ip,
+                ip: None,
                 http_port,
                 https_port,
                 trusted: ingress.settings.trusted.clone(),
                 thumbprint,
                 challenged,
-                certificates,
+                certificates: certificates.into(),
                 paused: ingress.paused.clone(),
                 float: ingress.settings.float.map(|address| proxy::Float { address, term }),
             }

@@ -17,7 +17,6 @@
 //! | [`walls`] | which containers may reach which services |
 //! | [`ingress`] | routes by host name, and their certificates |
 //! | [`routes`] | all of that together, for the proxy |
-//! | [`derived`] | keeps such values until their sources change |
 //! | [`remarks`] | what the proxy has found, in words |
 //! | [`agent`] | keeps the proxy current, renames containers, and removes what is left |
 //!
@@ -27,7 +26,6 @@ mod agent;
 mod compose;
 mod containers;
 mod data;
-mod derived;
 pub(crate) mod exits;
 mod failed;
 mod health;
@@ -120,7 +118,7 @@ pub(crate) struct Hosting {
     routing: tokio::sync::Mutex<()>,
     /// As of the proxy's last answer.
     proxy: Mutex<ProxyState>,
-    routes: derived::Derived<routes::Basis, crate::ports::proxy::Routes>,
+    routes: routes::LastRoutes,
     broken_ways: Mutex<remarks::BrokenWays>,
     /// Held while something is set up, and exclusively while something is removed.
     changing: tokio::sync::RwLock<()>,

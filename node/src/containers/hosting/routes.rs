@@ -5,13 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use longshore_core::CowBox;
 use longshore_core::NodeId;
 use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
+use parking_lot::Mutex;
 
 use super::containers::Hosted;
 use super::stable::Addresses;
 use super::walls::{LocalProjects, bridges, clients};
 use super::{Hosting, PROJECT_LABEL, SERVICE_LABEL};
+use crate::core::derived::Derived;
 use crate::ports::proxy;
 
 /// A proxy listens on the UDP port of its node plus this: 7403 by default.
@@ -22,7 +25,7 @@ const NEIGHBOURS: usize = 3;
 
 /// All that the proxy's routes follow from. Projects on other hosts do not make it larger.
 #[derive(PartialEq)]
-pub(super) struct Basis {
+struct Basis {
     /// Of the leaders' routes, the control state, and the reading of the containers.
     versions: [u64; 3],
     has_listed: bool,
@@ -32,6 +35,33 @@ pub(super) struct Basis {
     promised: Addresses,
     health: Vec<(bool, bool)>,
     ingress: (bool, usize),
+}
+
+/// What the routes of a project without a container here depend on, besides itself and its names.
+#[derive(PartialEq)]
+struct Around {
+    local: LocalProjects,
+    neighbours: Vec<NodeId>,
+    peers: BTreeMap<u64, SocketAddr>,
+}
+
+type Services = Vec<CowBox<proxy::ServiceRoutes>>;
+
+/// Such a project: what its leader has sent, and what the proxy gets.
+struct FarProject {
+    sent: CowBox<ProjectRoutes>,
+    services: Services,
+    /// The owners of its names and their logins are those of this version.
+    control_version: u64,
+}
+
+type FarProjects = BTreeMap<String, FarProject>;
+
+/// What was computed last, so that a change of one project leaves the others alone.
+#[derive(Default)]
+pub(super) struct LastRoutes {
+    all: Derived<Basis, proxy::Routes>,
+    far: Mutex<Option<(Around, FarProjects)>>,
 }
 
 pub(super) fn proxy_of(node: SocketAddr) -> SocketAddr {
@@ -72,7 +102,7 @@ impl Hosting {
             (self.following_nodes(), self.health_basis(&hosted), self.ingress_basis());
         let basis =
             Basis { versions, has_listed, default_ip, neighbours, withdrawn, promised, health, ingress };
-        self.routes.get(basis, || {
+        self.routes.all.get(basis, || {
             let projects = Vec::from_iter(groups.iter().flat_map(|group| &group.projects));
             proxy::Routes { keeps_forwarding: !has_listed, ..self.routes(&projects, &hosted) }
         })
@@ -88,7 +118,7 @@ impl Hosting {
     }
 
     /// A node that does not answer stays in the routes: its proxy may serve while it restarts.
-    fn routes(&self, projects: &[&ProjectRoutes], hosted: &[Hosted]) -> proxy::Routes {
+    fn routes(&self, projects: &[&CowBox<ProjectRoutes>], hosted: &[Hosted]) -> proxy::Routes {
         let core = &self.parts.core;
         let all = || {
             projects
@@ -102,32 +132,19 @@ impl Hosting {
             .chain(all().filter_map(|(_, service)| Some(service.web.canary?.0)))
             .chain(neighbours.iter().copied())
             .collect();
-        let own = self.parts.address;
         let peers: BTreeMap<u64, SocketAddr> = core.group.with_state(|state| {
             let member =
                 |node: NodeId| state.membership.get(node).filter(|record| record.standing.is_member());
             let others = nodes.iter().filter(|node| **node != core.me).filter_map(|node| member(*node));
             others.map(|it| (it.id.0, proxy_of(it.profile.address))).collect()
         });
-        // Several nodes can share a host, each with a loopback address of its own.
-        let default_ip = Some(own.ip()).filter(IpAddr::is_loopback);
-        let local = LocalProjects::new(projects, hosted);
-        let services = all().map(|(project, service)| {
-            let hosted = if local.has(&project.name) { hosted } else { &[] };
-            let mut routes = self.service_routes(&project.name, service, hosted, &local);
-            if routes.is_cache {
-                routes.nodes = neighbours.iter().map(|node| node.0).collect();
-            }
-            routes.nodes.retain(|node| peers.contains_key(node));
-            routes.shares.retain(|node| peers.contains_key(node));
-            routes.routes = self.site_routes(&project.name, &service.web.routes, projects);
-            routes.published.iter_mut().for_each(|port| port.ip = port.ip.or(default_ip));
-            routes
-        });
+        let default_ip = self.own_loopback();
+        let services = self.services(projects, hosted, neighbours, peers.clone());
         // Nodes that share a host also share the address of the DNS server, so a test would fail.
         let bridges = bridges(hosted, default_ip.is_none());
-        let (services, balancers): (Vec<_>, _) = (services.collect(), self.parts.proxy.balancers.clone());
-        let forwarding = self.forwarding(hosted, all().map(|(_, service)| service).zip(&services));
+        let balancers = self.parts.proxy.balancers.clone();
+        let forwarding =
+            self.forwarding(hosted, all().map(|(_, service)| service).zip(services.iter().map(|it| &**it)));
         let udp_ports = hosted.iter().flat_map(Hosted::udp_ports).collect();
         proxy::Routes {
             peers,
@@ -146,12 +163,62 @@ impl Hosting {
         }
     }
 
+    /// Several nodes can share a host, each with a loopback address of its own.
+    fn own_loopback(&self) -> Option<IpAddr> {
+        Some(self.parts.address.ip()).filter(IpAddr::is_loopback)
+    }
+
+    fn services(
+        &self,
+        projects: &[&CowBox<ProjectRoutes>],
+        hosted: &[Hosted],
+        neighbours: Vec<NodeId>,
+        peers: BTreeMap<u64, SocketAddr>,
+    ) -> Services {
+        let control_version = self.parts.core.group.version();
+        let plain = Vec::from_iter(projects.iter().map(|it| &***it));
+        let around = Around { local: LocalProjects::new(&plain, hosted), neighbours, peers };
+        let last = self.routes.far.lock().take().filter(|(known, _)| *known == around);
+        let (mut last, mut far, mut all) =
+            (last.map(|(_, it)| it).unwrap_or_default(), FarProjects::new(), Services::new());
+        for &project in projects {
+            let is_local = around.local.has(&project.name);
+            let compute = |it| {
+                self.service_routes(&project.name, it, if is_local { hosted } else { &[] }, &around).into()
+            };
+            let known = last.remove(&project.name).filter(|it| it.sent == *project);
+            let is_current = known.as_ref().is_some_and(|it| it.control_version == control_version);
+            let mut services =
+                known.map_or_else(|| project.services.iter().map(compute).collect(), |it| it.services);
+            // A gate depends on another project.
+            let may_differ =
+                |it: &ServiceRoutes| it.web.routes.iter().any(|it| !is_current || it.forward_auth.is_some());
+            for (service, routes) in
+                project.services.iter().zip(&mut services).filter(|(it, _)| may_differ(it))
+            {
+                let sites = self.site_routes(&project.name, &service.web.routes, &plain);
+                if routes.routes != sites {
+                    routes.routes = sites;
+                }
+            }
+            all.extend_from_slice(&services);
+            if !is_local {
+                far.insert(
+                    project.name.clone(),
+                    FarProject { sent: project.clone(), services, control_version },
+                );
+            }
+        }
+        *self.routes.far.lock() = Some((around, far));
+        all
+    }
+
     fn service_routes(
         &self,
         project: &str,
         service: &ServiceRoutes,
         hosted: &[Hosted],
-        local: &LocalProjects<'_>,
+        Around { local, neighbours, peers }: &Around,
     ) -> proxy::ServiceRoutes {
         let (me, withdrawn) = (self.parts.core.me, self.withdrawn.lock());
         let serves = |it: &&Hosted| {
@@ -163,7 +230,7 @@ impl Hosting {
         let has_others = service.admitted.iter().any(|(node, _)| *node != me);
         let serving = self.best_of(hosted.iter().filter(serves).collect(), has_others);
         let published = service.published.iter().map(|it| proxy::Published {
-            ip: it.ip,
+            ip: it.ip.or(self.own_loopback()),
             port: it.port,
             target: it.target,
             proxy_protocol: it.proxy_protocol,
@@ -181,10 +248,20 @@ impl Hosting {
                 node: (node != me).then_some(node.0),
             }
         });
+        let is_peer = |node: &u64| peers.contains_key(node);
+        let mut shares = Vec::from_iter(service.admitted.iter().map(|(node, _)| node.0).filter(is_peer));
+        let nodes: Vec<u64> = match service.cache.is_some() {
+            true => neighbours.iter().map(|node| node.0).filter(is_peer).collect(),
+            false => BTreeSet::from_iter(&shares).into_iter().copied().collect(),
+        };
+        // With only one way there is nothing to weigh, so an update there changes nothing here.
+        if serving.is_empty() && nodes.len() == 1 {
+            shares.dedup();
+        }
         proxy::ServiceRoutes {
             routes: Vec::new(),
             is_cache: service.cache.is_some(),
-            shares: service.admitted.iter().map(|(node, _)| node.0).collect(),
+            shares,
             canary,
             default_ip: own.find_map(|it| it.details.default_ip),
             project: project.to_owned(),
@@ -195,13 +272,7 @@ impl Hosting {
             walls: local.walls_of(service),
             exposed: service.exposed.clone(),
             backends: serving.into_iter().filter_map(Hosted::backend).collect(),
-            nodes: service
-                .admitted
-                .iter()
-                .map(|(node, _)| node.0)
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
+            nodes,
         }
     }
 }

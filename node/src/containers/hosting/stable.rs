@@ -199,7 +199,7 @@ impl Hosting {
         };
         let name = project.parse().map_err(|error| undecided(&error))?;
         let info = self.parts.router.project(&name).await.map_err(|error| undecided(&error))?;
-        Ok(info.map(|info| info.project.services).unwrap_or_default())
+        Ok(info.map(|info| info.project.services.clone()).unwrap_or_default())
     }
 
     /// Where the addresses lead. `services`: the routes from the leaders, and those for the proxy.

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
+use longshore_core::CowBox;
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{CacheRoute, Neighbourhood, ProjectRoutes};
 use parking_lot::Mutex;
 
-use super::derived::Derived;
 use super::{Hosting, PROJECT_LABEL};
+use crate::core::derived::Derived;
 use crate::core::stored::Stored;
 
 /// The limit is more than a message can have.
@@ -27,7 +28,7 @@ pub(crate) struct GroupRoutes {
     pub(crate) group: GroupId,
     /// Of the group's state. A deposed leader may still send older routes.
     pub(crate) age: (u64, LogTime),
-    pub(crate) projects: Vec<ProjectRoutes>,
+    pub(crate) projects: Vec<CowBox<ProjectRoutes>>,
 }
 
 #[derive(Default)]
@@ -50,10 +51,18 @@ impl Table {
     }
 
     /// Returns false if newer ones are known.
-    fn insert(&self, routes: GroupRoutes) -> bool {
+    fn insert(&self, mut routes: GroupRoutes) -> bool {
         let mut groups = self.groups.lock();
         let is_new = groups.get(&routes.group).is_none_or(|known| known.age <= routes.age);
         if is_new {
+            // Unchanged projects keep their memory, so that later comparisons take no time.
+            let known = groups.get(&routes.group).into_iter().flat_map(|it| &it.projects);
+            let known = BTreeMap::from_iter(known.map(|it| (&it.name, it)));
+            for project in &mut routes.projects {
+                if let Some(same) = known.get(&project.name).filter(|it| **it == project) {
+                    project.clone_from(same);
+                }
+            }
             groups.insert(routes.group, Arc::new(routes));
             self.version.fetch_add(1, Ordering::SeqCst);
         }
@@ -66,7 +75,7 @@ impl Hosting {
     pub(crate) fn neighbours(&self) -> Arc<Neighbourhood> {
         self.table.neighbours.get(self.routes_version(), || {
             let groups = self.table.groups();
-            groups.iter().flat_map(|group| &group.projects).filter_map(ProjectRoutes::neighbour).collect()
+            groups.iter().flat_map(|group| &group.projects).filter_map(|it| it.neighbour()).collect()
         })
     }
 
@@ -135,7 +144,7 @@ impl Hosting {
         let Some(old) = self.table.groups.lock().get(&new.group).cloned() else { return false };
         let hosted = self.last_hosted();
         let local = BTreeSet::from_iter(hosted.iter().map(|it| it.label(PROJECT_LABEL)));
-        let is_here = |it: &&ProjectRoutes| {
+        let is_here = |it: &&CowBox<ProjectRoutes>| {
             let mut admitted = it.services.iter().flat_map(|it| &it.admitted);
             local.contains(&*it.name) || admitted.any(|(node, _)| *node == self.parts.core.me)
         };

@@ -11,11 +11,13 @@ use crate::ports::Subnet;
 
 /// The projects with a container on this host, each with whether it is from release 0.17.0 or
 /// later.
-pub(super) struct LocalProjects<'a>(BTreeMap<&'a str, bool>);
+#[derive(PartialEq)]
+pub(super) struct LocalProjects(BTreeMap<String, bool>);
 
-impl<'a> LocalProjects<'a> {
-    pub(super) fn new(projects: &[&ProjectRoutes], hosted: &'a [Hosted]) -> Self {
-        let mut local: BTreeMap<_, _> = hosted.iter().map(|it| (it.label(PROJECT_LABEL), true)).collect();
+impl LocalProjects {
+    pub(super) fn new(projects: &[&ProjectRoutes], hosted: &[Hosted]) -> Self {
+        let mut local: BTreeMap<_, _> =
+            hosted.iter().map(|it| (it.label(PROJECT_LABEL).to_owned(), true)).collect();
         for project in projects {
             if let Some(is_new) = local.get_mut(&*project.name) {
                 *is_new = project.services.iter().all(|it| it.walls.is_of_new_project);
@@ -33,7 +35,7 @@ impl<'a> LocalProjects<'a> {
         let admitted = self.0.iter().filter(|(name, is_new)| service.walls.admit(name, **is_new));
         Some(proxy::Walls {
             names: service.site.0.as_ref()?.names.clone(),
-            projects: admitted.map(|(name, _)| (*name).to_owned()).collect(),
+            projects: admitted.map(|(name, _)| name.clone()).collect(),
             is_open: !service.walls.is_closed,
         })
     }

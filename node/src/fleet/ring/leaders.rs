@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use longshore_core::detector::PeerState;
 use longshore_core::membership::MemberStatus;
-use longshore_core::ring::leaders::{GroupView, LeaderLimits, plan_transfers};
+use longshore_core::ring::leaders::{GroupView, LeaderLimits, Transfer, plan_transfers};
 use longshore_core::{GroupId, Instant, NodeId, Runtime};
 use longshore_model::control::{Command, GroupLeader, LeadershipReport, Reply};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::Replicas;
 use super::load::{CommandRate, is_worth_reporting};
 use crate::core::Core;
+use crate::core::derived::Derived;
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,12 +37,14 @@ pub(crate) struct LeaderBalancer {
     /// Of each group that this node leads.
     rates: BTreeMap<GroupId, CommandRate>,
     measured: Instant,
+    /// For these groups and usable nodes.
+    plan: Derived<(Vec<GroupView>, BTreeSet<NodeId>), Vec<Transfer>>,
 }
 
 impl LeaderBalancer {
     pub(crate) fn new(core: Arc<Core>, replicas: Arc<Replicas>) -> Self {
         let (rates, measured) = (BTreeMap::new(), Instant::now());
-        Self { core, replicas, rates, measured }
+        Self { core, replicas, rates, measured, plan: Derived::default() }
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -136,7 +139,8 @@ impl LeaderBalancer {
             (views, usable)
         });
         let mut any = false;
-        for transfer in plan_transfers(&views, &usable, &LeaderLimits::for_groups(views.len())) {
+        let plan = || plan_transfers(&views, &usable, &LeaderLimits::for_groups(views.len()));
+        for transfer in self.plan.get((views.clone(), usable.clone()), plan).iter() {
             let Some(replica) = self.replicas.get(transfer.group) else { continue };
             if replica.replica() != transfer.from || !replica.is_leader() {
                 continue;

@@ -24,8 +24,9 @@ const ENTRY_BYTES_MAX: usize = 960 << 10;
 /// The entries that a node should have, each with its hash.
 type Share = BTreeMap<SessionId, (blake3::Hash, Arc<CatalogEntry>)>;
 
-/// What a node has confirmed. `None`: it is being sent.
-type Confirmed = Option<BTreeMap<SessionId, blake3::Hash>>;
+/// What a node has confirmed, and the last reading at which that was its share.
+/// `None`: it is being sent.
+type Confirmed = Option<(BTreeMap<SessionId, blake3::Hash>, u64)>;
 
 /// One for each group that this node leads, for as long as it does.
 #[derive(Default)]
@@ -34,6 +35,8 @@ struct Led {
     read_at: Option<(WorkVersion, usize)>,
     age: (u64, longshore_core::machine::LogTime),
     shares: BTreeMap<NodeId, Share>,
+    /// Counts how often they were read.
+    reading: u64,
     /// Only then a node may have a copy that it needs no more.
     was_used: bool,
     confirmed: Arc<Mutex<BTreeMap<NodeId, Confirmed>>>,
@@ -49,6 +52,7 @@ pub(crate) struct CatalogPublisher {
 impl Led {
     fn read(&mut self, state: &PartitionState, members: &[NodeId]) {
         (self.age, self.shares) = (state.age(), BTreeMap::new());
+        self.reading += 1;
         for name in state.applications() {
             let mut entry = state.catalog_entry(name);
             let nodes =
@@ -101,13 +105,17 @@ fn publish(points: &Arc<Points>, group: GroupId, led: &Led, node: NodeId) {
     let (mut all, none) = (led.confirmed.lock(), Share::new());
     let share = led.shares.get(&node).unwrap_or(&none);
     let hashes = || share.values().map(|(hash, _)| *hash);
-    let had = match all.get(&node) {
+    let had = match all.get_mut(&node) {
         Some(None) => return,
         _ if points.core.peer_state(node) != PeerState::Alive => return drop(all.remove(&node)),
-        Some(Some(had)) if had.values().copied().eq(hashes()) && had.keys().eq(share.keys()) => return,
-        _ => all.insert(node, None).flatten(),
+        Some(Some((_, reading))) if *reading == led.reading => return,
+        Some(Some((had, reading))) if had.values().copied().eq(hashes()) && had.keys().eq(share.keys()) => {
+            *reading = led.reading;
+            return;
+        }
+        _ => all.insert(node, None).flatten().map(|(had, _)| had),
     };
-    let sent = share.keys().cloned().zip(hashes()).collect();
+    let sent = (share.keys().cloned().zip(hashes()).collect(), led.reading);
     let is_news = |name, hash| had.as_ref().and_then(|had| had.get(name)) != Some(hash);
     let changed = share.iter().filter(|(name, (hash, _))| is_news(*name, hash));
     let mut news: Vec<_> = changed.map(|(_, (_, entry))| CatalogNews::Entry((**entry).clone())).collect();

@@ -94,7 +94,7 @@ impl RebuildService for Service {
         let stored = points.iter().filter_map(|point| SessionId::existing(&point.session).ok());
         let view = |name: SessionId| {
             let info = sessions.iter().find(|info| info.session.name == name);
-            let project = projects.iter().map(|info| &info.project).find(|it| it.name == name);
+            let project = projects.iter().map(|info| &*info.project).find(|it| it.name == name);
             let (known, mut own) = (
                 Known { name: &name, info, project },
                 points.iter().filter(|it| it.session == name.as_str()),
@@ -142,7 +142,7 @@ impl RebuildService for Service {
         let (info, project) =
             (self.session(&name, false).await?, self.router.project(&name).await.map_err(router_error)?);
         let known =
-            Known { name: &name, info: info.as_ref(), project: project.as_ref().map(|it| &it.project) };
+            Known { name: &name, info: info.as_ref(), project: project.as_ref().map(|it| &*it.project) };
         let point =
             self.imported(known.info, taken_at_ms).ok_or_else(|| refusal("has no such imported point"))?;
         if self.is_back(&rebuild, known) {

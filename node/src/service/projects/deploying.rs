@@ -29,7 +29,7 @@ pub(super) fn check_unique(
     services: &[model::Service],
     all: &[ProjectInfo],
 ) -> Result<(), ApiError> {
-    let others = all.iter().map(|info| &info.project).filter(|project| project.name != *name);
+    let others = all.iter().map(|info| &*info.project).filter(|project| project.name != *name);
     let others =
         others.flat_map(|project| project.services.iter().map(move |service| (&project.name, service)));
     for (project, other) in others.chain(services.iter().map(|service| (name, service))) {
@@ -163,7 +163,7 @@ impl Service {
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
         let all = self.router.projects().await.map_err(router_error)?;
         let info = all.iter().find(|info| info.project.name == *name);
-        let known = info.map(|info| &info.project);
+        let known = info.map(|info| &*info.project);
         let from = self.provenance_of(request)?;
         let is_same = |it: &Project| {
             it.origin == request.origin || from.repository.is_some() && it.daily.repository == from.repository

@@ -15,7 +15,7 @@ const STALE: &str = "its group has no quorum, so this is the last known deploy; 
 
 fn info_of(CatalogEntry { project, runs, age: (_, now), .. }: CatalogEntry) -> Option<ProjectInfo> {
     Some(ProjectInfo {
-        project: project?,
+        project: project?.into(),
         runs,
         holders: Vec::new().into(),
         has_job: false,

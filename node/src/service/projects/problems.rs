@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use longshore_core::{GroupId, NodeId, Runtime};
-use longshore_model::operations::Kept;
 use longshore_model::projects::{Cause, Outcome, Phase, Project, STUCK_AFTER_MS};
 
 use crate::containers::hosting::{PortRemark, RemarkKind, ServiceNames};
@@ -202,19 +201,10 @@ impl Service {
         replicas: Vec<(GroupId, PartitionReplica)>,
     ) -> Option<Problem> {
         let mut names = BTreeSet::new();
-        for (_, replica) in replicas {
-            replica.with_state(|state| {
-                for project in state.projects().all() {
-                    let short = project.short_services(state.operations(), |node| self.core.is_alive(node));
-                    let runs: Vec<&Kept> = state.operations().of_project(&project.name).collect();
-                    names.extend(
-                        short
-                            .into_iter()
-                            .chain(project.outdated_services(&runs))
-                            .map(|service| format!("{}/{service}", project.name)),
-                    );
-                }
-            });
+        for (group, replica) in replicas {
+            names.extend(
+                replica.with_state(|state| self.work.projects.short_services(group, state)).iter().cloned(),
+            );
         }
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| {

@@ -53,7 +53,7 @@ pub(super) fn check_names(
     all: &[ProjectInfo],
 ) -> Result<(), ApiError> {
     let (own, others): (Vec<_>, Vec<_>) =
-        all.iter().map(|info| &info.project).partition(|it| it.name == *name);
+        all.iter().map(|info| &*info.project).partition(|it| it.name == *name);
     let confined = Vec::from_iter(
         others.into_iter().filter(|it| it.services.iter().any(|it| it.container.is_confined())),
     );

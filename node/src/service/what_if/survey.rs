@@ -128,7 +128,7 @@ impl Service {
             let (project, runs) = all.entry(info.project.name.clone()).or_default();
             runs.retain(|it| it.service().is_none() && !it.is_one_off());
             runs.extend(info.runs.into_iter().chain(info.one_offs.0));
-            (*project, now) = (Some(info.project), now.max(info.now));
+            (*project, now) = (Some(info.project.into_inner()), now.max(info.now));
         }
         for info in router.sessions_at(first, None).await.ok()? {
             now = now.max(info.now);

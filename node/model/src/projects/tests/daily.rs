@@ -68,7 +68,9 @@ fn year_with_clock_jumps_and_deposed_leaders_accounts_for_each_night_once() {
                     .change(ProjectChange::Steps { edits: fleet.info().project.edits, steps })
                     .is_err()
         );
-        seen.extend(fleet.info().project.daily.0.one_offs.all.into_iter().map(|it| (it.number, it)));
+        seen.extend(
+            fleet.info().project.into_inner().daily.0.one_offs.all.into_iter().map(|it| (it.number, it)),
+        );
     }
     let times = |it: &OneOff| if let Some((Outcome::Missed(count), _)) = it.end { count } else { 1 };
     let days = seen.values().map(|it| if let Trigger::Due(ms) = it.trigger { ms / 24 / HOUR_MS } else { 0 });

@@ -77,7 +77,7 @@ fn slow_job_that_fails_runs_once_and_its_rollback_runs_none() {
     let mut fleet = Fleet::new(2);
     assert_eq!(fleet.deploy_with_job(migrated("job:1", "web:1"), 0), (Phase::Deployed, 1));
     assert_eq!(fleet.deploy_with_job(migrated("job:2", "web:2"), 1), (Phase::RolledBack, 1));
-    assert!(fleet.info().project.failure.unwrap().why.ends_with("exited with code 1"));
+    assert!(fleet.info().project.into_inner().failure.unwrap().why.ends_with("exited with code 1"));
     assert!(fleet.history.iter().all(|(running, _)| running.iter().all(|it| !it.starts_with("web:2"))));
     assert!(fleet.plan().is_idle);
     assert_eq!(fleet.info().project.short_services(fleet.state.operations(), |_| true), [""; 0]);
@@ -160,7 +160,7 @@ fn deploy_ends_the_pause_after_a_failed_start() {
     fleet.report("web", CopyNews::Lost { why: "an old error".into() });
     fleet.begin(vec![service("web", "web:1", 1)]);
     fleet.rounds(20);
-    assert_eq!((fleet.info().project.phase, fleet.info().project.failure), (Phase::Deployed, None));
+    assert_eq!((fleet.info().project.phase, fleet.info().project.failure.clone()), (Phase::Deployed, None));
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl ContainerReconciler {
             }
         };
         let Some(run) = runs.iter().find(|run| run.run == id) else { return Ok(()) };
-        let (volumes, owner) = (run.volumes(), VolumeOwner::of(run, project.as_ref().map(|it| &it.project)));
+        let (volumes, owner) = (run.volumes(), VolumeOwner::of(run, project.as_ref().map(|it| &*it.project)));
         self.hosting.note_volumes(&owner, &volumes).await?;
         if is_job(container, project.as_ref()) || project.is_none() && volumes.is_empty() {
             return Ok(());

@@ -309,7 +309,7 @@ impl Hosting {
         let read = SessionRead::One { name: name.clone(), with_values: false };
         let info = self.parts.router.sessions(name.partition(), read).await.map_err(undecided)?.pop();
         let project = self.read_project(name.as_str()).await?.map(|info| info.project);
-        if !is_needed(&note, info.as_ref(), project.as_ref(), self.parts.core.me) {
+        if !is_needed(&note, info.as_ref(), project.as_deref(), self.parts.core.me) {
             self.data.volumes.problems.lock().remove(volume);
             return self.change_note(volume, |_| None).await.map(|()| None);
         }
