@@ -89,7 +89,23 @@ macro_rules! event {
     ($($arg:tt)*) => { $crate::trace::record(format_args!($($arg)*)) };
 }
 
-/// A short digest of bytes for events, so that a changed byte changes the trace.
+/// Stands for a packet or a write in events, so that a changed byte changes the trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Checksum(u32);
+
+impl Checksum {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self(crc32c::crc32c(bytes))
+    }
+}
+
+impl fmt::Display for Checksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::LowerHex::fmt(&self.0, f)
+    }
+}
+
+/// A short hash of bytes.
 pub fn digest(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..12].to_owned()
 }

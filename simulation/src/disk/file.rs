@@ -13,7 +13,7 @@ use longshore_storage::{Disk, MemDisk};
 use super::{BACKGROUND_SYNC_MS, DiskMutant, HostDisk, LIE_MS, LOG_DIR, SPARED_WRITES, is_in};
 use crate::event;
 use crate::runtime::{current, sleep_global, spawn_in};
-use crate::trace::digest;
+use crate::trace::Checksum;
 
 #[derive(Debug)]
 struct HostFile {
@@ -167,7 +167,7 @@ impl DiskFile for HostFile {
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
         self.enter("write")?;
         let written = self.file.write_at(data, offset);
-        let call = format_args!("write {} {offset}+{} {}", self.path, data.len(), digest(data));
+        let call = format_args!("write {} {offset}+{} {}", self.path, data.len(), Checksum::of(data));
         self.disk.done(&written, call);
         if written.is_ok() {
             self.disk.note_log_write(&self.path, offset..offset + data.len() as u64);

@@ -20,9 +20,10 @@ use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 
 use super::fabric::{Fabric, Outgoing};
-use super::packet::{Digest, Kind, Payload};
+use super::packet::{Kind, Payload};
 use crate::plan::HostId;
 use crate::runtime::{Context, current, global_ns, instant_at, sleep_global, spawn_in};
+use crate::trace::Checksum;
 
 /// Most datagrams in the queue of a socket. More are lost, as in a kernel.
 const QUEUE_MAX: usize = 4096;
@@ -120,7 +121,7 @@ impl quinn::AsyncUdpSocket for Socket {
                 kind: Kind::Datagram,
                 lane: None,
                 len: bytes.len(),
-                digest: Digest::of(&bytes),
+                digest: Checksum::of(&bytes),
                 payload: Payload::Datagram { from: self.address, to: transmit.destination, bytes },
             });
         }

@@ -21,9 +21,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::datagram::Socket;
-use super::packet::{
-    Answer, Caller, Digest, Failure, Kind, LaneKey, Packet, Payload, ProcessId, ReturnAddress,
-};
+use super::packet::{Answer, Caller, Failure, Kind, LaneKey, Packet, Payload, ProcessId, ReturnAddress};
 use super::process::Process;
 use super::rules::{ActiveRule, Fate, decide_fate, is_cut};
 use super::tamper::NetworkMutant;
@@ -31,6 +29,7 @@ use crate::event;
 use crate::plan::{HostId, NetworkShape, Rule};
 use crate::random;
 use crate::runtime::{Context, current, global_ns, instant_at, sleep_global, spawn_in};
+use crate::trace::Checksum;
 
 /// The port of all nodes, as in production.
 const NODE_PORT: u16 = 7400;
@@ -132,7 +131,7 @@ pub(super) struct Outgoing {
     pub(super) kind: Kind,
     pub(super) lane: Option<LaneKey>,
     pub(super) len: usize,
-    pub(super) digest: Digest,
+    pub(super) digest: Checksum,
     pub(super) payload: Payload,
 }
 
@@ -335,7 +334,7 @@ impl Fabric {
         let now = global_ns();
         let state = &mut *self.state.lock();
         let number = state.stats.sent;
-        let label = Box::default();
+        let label = String::new();
         let packet = Packet { label, number, from, to, kind, len, digest, lane, payload }.labelled();
         state.stats.sent += 1;
         state.stats.bytes += len as u64;
@@ -493,10 +492,10 @@ impl Fabric {
         answer: Answer,
     ) {
         let (len, digest) = match &answer {
-            Ok(body) => (body.len(), Digest::of(body)),
+            Ok(body) => (body.len(), Checksum::of(body)),
             Err(failure) => {
                 let text = format!("{failure:?}");
-                (text.len(), Digest::of(text.as_bytes()))
+                (text.len(), Checksum::of(text.as_bytes()))
             }
         };
         self.send(Outgoing {

@@ -17,8 +17,9 @@ use longshore_raft::transport::join::{
 use longshore_raft::transport::{BoxFuture, JoinHandler};
 
 use super::fabric::{Fabric, Outgoing};
-use super::packet::{Answer, Digest, Failure, Kind, Payload, ReturnAddress};
+use super::packet::{Answer, Failure, Kind, Payload, ReturnAddress};
 use super::process::Process;
+use crate::trace::Checksum;
 
 /// Parses seeds as addresses. The simulation has no host names.
 pub(super) fn resolve(seeds: &[Seed]) -> Result<Vec<SocketAddr>, JoinError> {
@@ -88,7 +89,7 @@ async fn ask(
         kind,
         lane: None,
         len: bytes.len(),
-        digest: Digest::of(bytes),
+        digest: Checksum::of(bytes),
         payload,
     };
     let hello = exchange(process, CONNECT_TIMEOUT, |sender| {

@@ -24,10 +24,11 @@ use longshore_raft::transport::{
 
 use super::fabric::{Fabric, Outgoing};
 use super::join::{self, RequestGuard};
-use super::packet::{Caller, CloseReason, Digest, Failure, Kind, LaneKey, Payload};
+use super::packet::{Caller, CloseReason, Failure, Kind, LaneKey, Payload};
 use super::process::{Endpoint, Process};
 use crate::event;
 use crate::plan::HostId;
+use crate::trace::Checksum;
 
 /// The network port of one process for the memory transport.
 pub(super) struct MessageNetwork {
@@ -172,7 +173,7 @@ impl Transport for MessageTransport {
                 kind: Kind::Request(kind),
                 lane: Some(LaneKey { process: self.process.id, to, lane }),
                 len,
-                digest: Digest::of(&body),
+                digest: Checksum::of(&body),
                 payload: Payload::Request { from, to, lane, body, sender },
             }),
         }
@@ -232,7 +233,7 @@ impl Transport for MessageTransport {
                     kind: Kind::Claim,
                     lane: None,
                     len: claim.len(),
-                    digest: Digest::of(&claim),
+                    digest: Checksum::of(&claim),
                     payload: Payload::Claim { from, to, body: claim.clone(), sender },
                 });
             });

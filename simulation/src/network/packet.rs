@@ -1,6 +1,6 @@
 //! Packets of the fabric: messages of the memory transport, or datagrams of QUIC.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -9,6 +9,10 @@ use longshore_raft::consensus::inspect_wire::MessageKind;
 use longshore_raft::transport::Lane;
 
 use crate::plan::HostId;
+use crate::trace::Checksum;
+
+/// Enough for most labels.
+const LABEL_BYTES: usize = 64;
 
 /// Numbers all processes of the run that have had a network port.
 pub(super) type ProcessId = u64;
@@ -19,24 +23,6 @@ pub(super) struct LaneKey {
     pub(super) process: ProcessId,
     pub(super) to: NodeId,
     pub(super) lane: Lane,
-}
-
-/// A short digest of a payload for events. Equal to [`crate::trace::digest`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Digest(u64);
-
-impl Digest {
-    pub(super) fn of(payload: &[u8]) -> Self {
-        let hash = blake3::hash(payload);
-        let first = hash.as_bytes().first_chunk::<8>().expect("a hash has 32 bytes");
-        Self(u64::from_be_bytes(*first) >> 16)
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:012x}", self.0)
-    }
 }
 
 /// The kind of a packet, as events show it.
@@ -178,14 +164,14 @@ impl Payload {
 pub(super) struct Packet {
     /// Description for events. Created once by [`Packet::labelled`], since each packet appears in
     /// at least two events.
-    pub(super) label: Box<str>,
+    pub(super) label: String,
     /// Unique number of the packet. Duplicates have the number of the original.
     pub(super) number: u64,
     pub(super) from: HostId,
     pub(super) to: HostId,
     pub(super) kind: Kind,
     pub(super) len: usize,
-    pub(super) digest: Digest,
+    pub(super) digest: Checksum,
     pub(super) lane: Option<LaneKey>,
     pub(super) payload: Payload,
 }
@@ -194,7 +180,9 @@ impl Packet {
     /// Sets the label from the other fields.
     pub(super) fn labelled(self) -> Self {
         let Self { number, from, to, kind, len, digest, .. } = &self;
-        let label = format!("#{number} {from}->{to} {kind} {len}B {digest}").into();
+        let mut label = String::with_capacity(LABEL_BYTES);
+        write!(label, "#{number} {from}->{to} {kind} {len}B {digest}")
+            .expect("writing to a string does not fail");
         Self { label, ..self }
     }
 }

@@ -19,12 +19,11 @@ use tokio::sync::oneshot;
 
 use super::fabric::{Fabric, Outgoing};
 use super::join;
-use super::packet::{
-    Answer, Caller, CloseReason, Digest, Failure, Kind, Packet, Payload, ProcessId, ReturnAddress,
-};
+use super::packet::{Answer, Caller, CloseReason, Failure, Kind, Packet, Payload, ProcessId, ReturnAddress};
 use crate::event;
 use crate::plan::HostId;
 use crate::runtime::{Context, spawn_in};
+use crate::trace::Checksum;
 
 /// Most messages that wait for a paused process. More are lost.
 const BACKLOG_MAX: usize = 4096;
@@ -459,7 +458,7 @@ impl Process {
             kind: Kind::Goodbye(why),
             lane: None,
             len: 0,
-            digest: Digest::of(&[]),
+            digest: Checksum::of(&[]),
             payload: Payload::Goodbye { from, to, why },
         });
     }
