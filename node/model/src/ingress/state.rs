@@ -239,7 +239,10 @@ impl Ingress {
             IngressCommand::Hold { term, node } => {
                 require(self.term.checked_add(1) == Some(term) && self.settings.float.is_some(), OUTDATED)?;
                 self.holder = Some(node);
-                longshore_core::mutant!("move-the-address-within-its-term" => return Ok(()));
+                longshore_core::mutant!("move-the-address-within-its-term" => {
+                    self.edits += 1;
+                    return Ok(());
+                });
                 self.term = term;
             }
         }

@@ -22,7 +22,7 @@ const CERTIFICATES_AT_ONCE: usize = 100;
 
 type Exchange = (Arc<proxy::Routes>, proxy::WebStatus);
 
-/// The version of the control state, [`Hosting::ingress_basis`], and the names.
+/// [`Hosting::ingress_edits`], [`Hosting::ingress_basis`], and the names.
 type IngressBasis = (u64, (bool, usize), Arc<BTreeMap<String, RoutedName>>);
 
 #[derive(Default)]
@@ -93,7 +93,12 @@ fn for_proxy(state: &ControlState, project: &str, route: &Route, all: &[&Project
 
 impl Hosting {
     pub(crate) fn routed_names(&self) -> Arc<BTreeMap<String, RoutedName>> {
-        self.front.names.get([self.routes_version(), self.parts.core.group.version()], || self.find_names())
+        self.front.names.get([self.routes_version(), self.ingress_edits()], || self.find_names())
+    }
+
+    /// Counts the changes of owners, certificates and settings.
+    pub(super) fn ingress_edits(&self) -> u64 {
+        self.parts.core.group.with_state(|state| state.ingress.edits)
     }
 
     fn find_names(&self) -> BTreeMap<String, RoutedName> {
@@ -151,11 +156,11 @@ impl Hosting {
     }
 
     pub(super) fn ingress(&self, ip: Option<IpAddr>) -> proxy::Ingress {
-        let (version, names) = (self.parts.core.group.version(), self.routed_names());
+        let (edits, names) = (self.ingress_edits(), self.routed_names());
         let known = self
             .front
             .ingress
-            .get((version, self.ingress_basis(), Arc::clone(&names)), || self.ingress_for(&names));
+            .get((edits, self.ingress_basis(), Arc::clone(&names)), || self.ingress_for(&names));
         proxy::Ingress { ip, ..proxy::Ingress::clone(&known) }
     }
 

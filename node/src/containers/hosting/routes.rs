@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use longshore_core::CowBox;
 use longshore_core::NodeId;
+use longshore_model::ingress::Route;
 use longshore_model::projects::{ProjectRoutes, ServiceRoutes};
 use parking_lot::Mutex;
 
@@ -51,8 +52,8 @@ type Services = Vec<CowBox<proxy::ServiceRoutes>>;
 struct FarProject {
     sent: CowBox<ProjectRoutes>,
     services: Services,
-    /// The owners of its names and their logins are those of this version.
-    control_version: u64,
+    /// The owners of its names are those after this many edits.
+    ingress_edits: u64,
 }
 
 type FarProjects = BTreeMap<String, FarProject>;
@@ -175,7 +176,7 @@ impl Hosting {
         neighbours: Vec<NodeId>,
         peers: BTreeMap<u64, SocketAddr>,
     ) -> Services {
-        let control_version = self.parts.core.group.version();
+        let ingress_edits = self.ingress_edits();
         let plain = Vec::from_iter(projects.iter().map(|it| &***it));
         let around = Around { local: LocalProjects::new(&plain, hosted), neighbours, peers };
         let last = self.routes.far.lock().take().filter(|(known, _)| *known == around);
@@ -187,12 +188,12 @@ impl Hosting {
                 self.service_routes(&project.name, it, if is_local { hosted } else { &[] }, &around).into()
             };
             let known = last.remove(&project.name).filter(|it| it.sent == *project);
-            let is_current = known.as_ref().is_some_and(|it| it.control_version == control_version);
+            let is_current = known.as_ref().is_some_and(|it| it.ingress_edits == ingress_edits);
             let mut services =
                 known.map_or_else(|| project.services.iter().map(compute).collect(), |it| it.services);
-            // A gate depends on another project.
-            let may_differ =
-                |it: &ServiceRoutes| it.web.routes.iter().any(|it| !is_current || it.forward_auth.is_some());
+            // A gate depends on another project, and logins on a secret.
+            let has_guard = |it: &Route| it.forward_auth.is_some() || it.logins.is_some();
+            let may_differ = |it: &ServiceRoutes| it.web.routes.iter().any(|it| !is_current || has_guard(it));
             for (service, routes) in
                 project.services.iter().zip(&mut services).filter(|(it, _)| may_differ(it))
             {
@@ -205,7 +206,7 @@ impl Hosting {
             if !is_local {
                 far.insert(
                     project.name.clone(),
-                    FarProject { sent: project.clone(), services, control_version },
+                    FarProject { sent: project.clone(), services, ingress_edits },
                 );
             }
         }

@@ -211,12 +211,14 @@ impl Hosting {
         let (mut addresses, mut forwarding) =
             (self.promised.lock().with(hosted), proxy::Forwarding::default());
         let (mut serving, mut elsewhere) = (BTreeSet::new(), BTreeMap::new());
+        let networks = BTreeSet::from_iter(addresses.keys().map(|(network, _)| network));
         for (service, routes) in services.take_while(|_| !addresses.is_empty()) {
             serving.extend(routes.backends.iter().map(|backend| &backend.id));
             let Some(address) = routes.address.filter(|_| routes.is_cache || !routes.nodes.is_empty()) else {
                 continue;
             };
-            for (network, names) in service.site.0.iter().flat_map(|site| &site.names) {
+            let all = service.site.0.iter().flat_map(|site| &site.names);
+            for (network, names) in all.filter(|(network, _)| networks.contains(network)) {
                 elsewhere.extend(names.iter().map(|name| ((network.clone(), name.clone()), address)));
             }
         }

@@ -37,7 +37,8 @@ pub(super) struct Table {
     /// Rises after each change.
     version: AtomicU64,
     neighbours: Derived<u64, Neighbourhood>,
-    saving: tokio::sync::Mutex<()>,
+    /// What this process has stored. Held while it stores more.
+    saved: tokio::sync::Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
 }
 
 impl Table {
@@ -63,8 +64,10 @@ impl Table {
                     project.clone_from(same);
                 }
             }
+            // A new leader sends the same again, and so does one that has suspected this node.
+            let differs = groups.get(&routes.group).is_none_or(|known| known.projects != routes.projects);
             groups.insert(routes.group, Arc::new(routes));
-            self.version.fetch_add(1, Ordering::SeqCst);
+            self.version.fetch_add(differs.into(), Ordering::SeqCst);
         }
         is_new
     }
@@ -163,12 +166,34 @@ impl Hosting {
             // A container may have been replaced while this node was away.
             (self.parts.reconcile)();
         }
-        let _saving = self.table.saving.lock().await;
+        let mut saved = self.table.saved.lock().await;
         let (disk, newest) = (Arc::clone(&self.parts.disk), Arc::clone(&self.table.groups.lock()[&group]));
-        let saved =
-            Runtime::blocking(move || ROUTES.save(&*disk, &group.to_string(), &*newest)).await.flatten();
-        saved
-            .inspect_err(|error| tracing::debug!(%group, %error, "cannot store the routes of projects"))
-            .is_ok()
+        if saved.remove(&group).as_ref() != Some(&newest) {
+            let routes = Arc::clone(&newest);
+            if let Err(error) =
+                Runtime::blocking(move || ROUTES.save(&*disk, &group.to_string(), &*routes)).await.flatten()
+            {
+                tracing::debug!(%group, %error, "cannot store the routes of projects");
+                return false;
+            }
+        }
+        saved.insert(group, newest);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_routes_are_no_change_but_refuse_older_ones() {
+        let (table, at) = (Table::default(), |ms| GroupRoutes {
+            group: GroupId(1),
+            age: (0, LogTime(ms)),
+            projects: Vec::new(),
+        });
+        assert_eq!([1, 3, 2].map(|ms| table.insert(at(ms))), [true, true, false]);
+        assert_eq!(table.version.load(Ordering::SeqCst), 1);
     }
 }
