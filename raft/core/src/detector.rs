@@ -9,6 +9,8 @@
 //! that it has not heard this node for that long. The second rule catches links that work in one
 //! direction only. A peer has failed after [`DetectorConfig::failed_ms`] without a heartbeat.
 //!
+//! While many heartbeats come late, peers get more time (`overload.rs`).
+//!
 //! Invariants:
 //! - a peer's state changes only in [`Detector::heard`] and [`Detector::tick`], and each change is
 //!   returned once;
@@ -19,6 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::ids::NodeId;
+use crate::overload::Overload;
 
 /// Number of clock samples for the median: 1.5 s at ten heartbeats a second.
 const SKEW_SAMPLES: usize = 15;
@@ -116,12 +119,13 @@ pub struct Detector {
     now_ms: u64,
     /// When this process's last pause ended.
     awake_since_ms: u64,
+    overload: Overload,
 }
 
 impl Detector {
     pub fn new(config: DetectorConfig, now_ms: u64) -> Self {
         assert!(config.suspect_ms < config.failed_ms, "a peer must be suspected before it has failed");
-        Self { config, peers: BTreeMap::new(), now_ms, awake_since_ms: now_ms }
+        Self { config, peers: BTreeMap::new(), now_ms, awake_since_ms: now_ms, overload: Overload::default() }
     }
 
     /// Replaces the set of peers. A new peer is watched, and counts as heard now, so that it has
@@ -189,9 +193,15 @@ impl Detector {
         if peer.watch == Watch::Never {
             return HeartbeatOutcome::default();
         }
+        if before == Some(heard.incarnation)
+            && let Some(late_ms) = peer.silent_ms(now, &config).checked_sub(config.suspect_ms)
+        {
+            self.overload.note_late(now, late_ms);
+        }
+        let grace_ms = self.overload.grace_ms(now);
         peer.last_ms = now;
         // While this process was paused it sent nothing, so that time does not count.
-        peer.deaf = heard.deaf_ms.min(awake_ms) >= config.suspect_ms;
+        peer.deaf = heard.deaf_ms.min(awake_ms) >= peer.patience_ms(&config, grace_ms);
         peer.slow_disk = heard.unsynced_ms > config.slow_disk_ms;
         if let Some(skew) = heard.skew_ms {
             peer.skews.push_back(skew);
@@ -200,19 +210,20 @@ impl Detector {
             }
         }
         let restarted = before.is_some_and(|before| before != heard.incarnation);
-        HeartbeatOutcome { transition: peer.judge(node, now, &config), restarted }
+        HeartbeatOutcome { transition: peer.judge(node, now, &config, grace_ms), restarted }
     }
 
     /// Re-evaluates all peers. Call it no later than [`Detector::next_deadline_ms`].
     pub fn tick(&mut self, now_ms: u64) -> Vec<Transition> {
         let now = self.advance(now_ms);
-        let config = self.config;
-        self.peers.iter_mut().filter_map(|(&node, peer)| peer.judge(node, now, &config)).collect()
+        let (config, grace_ms) = (self.config, self.overload.grace_ms(now));
+        self.peers.iter_mut().filter_map(|(&node, peer)| peer.judge(node, now, &config, grace_ms)).collect()
     }
 
     /// The earliest time at which a peer's state changes if no heartbeat arrives.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.peers.values().filter_map(|peer| peer.next_change_ms(&self.config)).min()
+        let grace_ms = self.overload.grace_ms(self.now_ms);
+        self.peers.values().filter_map(|peer| peer.next_change_ms(&self.config, grace_ms)).min()
     }
 
     /// The state of `node`. Nodes that are not watched count as failed.
@@ -276,11 +287,23 @@ impl Detector {
 }
 
 impl Peer {
-    fn judge(&mut self, node: NodeId, now: u64, config: &DetectorConfig) -> Option<Transition> {
+    /// The silence that makes it a suspect. Grace clears no suspect, and delays no report.
+    fn patience_ms(&self, config: &DetectorConfig, grace_ms: u64) -> u64 {
+        let gets_grace = self.state == PeerState::Alive && self.watch != Watch::Never;
+        config.failed_ms.min(config.suspect_ms + if gets_grace { grace_ms } else { 0 })
+    }
+
+    fn judge(
+        &mut self,
+        node: NodeId,
+        now: u64,
+        config: &DetectorConfig,
+        grace_ms: u64,
+    ) -> Option<Transition> {
         let silent_ms = self.silent_ms(now, config);
         let to = if silent_ms >= config.failed_ms {
             PeerState::Failed
-        } else if silent_ms >= config.suspect_ms || self.deaf {
+        } else if silent_ms >= self.patience_ms(config, grace_ms) || self.deaf {
             PeerState::Suspect
         } else {
             PeerState::Alive
@@ -299,14 +322,14 @@ impl Peer {
         }
     }
 
-    fn next_change_ms(&self, config: &DetectorConfig) -> Option<u64> {
+    fn next_change_ms(&self, config: &DetectorConfig, grace_ms: u64) -> Option<u64> {
         let last_ms = match self.watch {
             Watch::Usual => self.last_ms,
             Watch::Rare => self.last_ms + RARE_MS,
             Watch::Never => self.reported_ms?.saturating_sub(config.suspect_ms),
         };
         match self.state {
-            PeerState::Alive => Some(last_ms.saturating_add(config.suspect_ms)),
+            PeerState::Alive => Some(last_ms.saturating_add(self.patience_ms(config, grace_ms))),
             PeerState::Suspect => Some(last_ms.saturating_add(config.failed_ms)),
             PeerState::Failed => None,
         }
@@ -522,5 +545,29 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// Four peers send a heartbeat at this interval, for 15 s. Returns when they were suspected.
+    fn suspicions(detector: &mut Detector, every_ms: u64) -> Vec<u64> {
+        let (start, peers, mut times) = (detector.now_ms, (1..=4).map(NodeId), Vec::new());
+        detector.set_peers(start, &peers.clone().collect());
+        for ms in (0..15_000_u64).step_by(100) {
+            times.extend(
+                detector.tick(start + ms).iter().filter(|it| it.to == PeerState::Suspect).map(|_| ms),
+            );
+            for peer in peers.clone().filter(|_| ms.is_multiple_of(every_ms)) {
+                detector.heard(start + ms, peer, HeartbeatInfo::default());
+            }
+        }
+        times
+    }
+
+    #[test]
+    fn peers_get_more_time_only_while_many_heartbeats_are_late() {
+        let mut detector = Detector::new(DetectorConfig::default(), 0);
+        assert_eq!(suspicions(&mut detector, 1_000).last(), Some(&2_400), "three rounds of false alarms");
+        assert_eq!(suspicions(&mut detector.clone(), u64::MAX), [2_000; 4], "a death still shows");
+        assert!(suspicions(&mut detector, 100).is_empty());
+        assert_eq!(suspicions(&mut detector, u64::MAX), [400; 4]);
     }
 }

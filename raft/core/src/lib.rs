@@ -17,6 +17,7 @@ pub mod machine;
 pub mod measure;
 pub mod membership;
 pub mod neighbours;
+mod overload;
 pub mod ring;
 pub mod rumours;
 pub mod runtime;
