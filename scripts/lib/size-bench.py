@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import cast
 
 from hosts import Hosts, require, running_hosts, seconds
 from parts import PartOptions, report, run_parts
@@ -34,7 +35,8 @@ class Size:
 USUAL = Size(nodes=3, engines=2, groups=8, projects=50, containers=30, moved=5, keys=1_000_000)
 TENFOLD = Size(nodes=30, engines=10, groups=32, projects=500, containers=300, moved=50, keys=10_000_000)
 DYING_HOST = 2
-DEPLOYS_AT_ONCE = 12
+# More would starve the nodes of processors, until they take each other for dead.
+DEPLOYS_AT_ONCE = 2 * (os.cpu_count() or 1)
 IDLE_S = 30
 WAIT_MAX_S = 600
 # The figures that may not grow, and what noise may add to them.
@@ -47,6 +49,31 @@ def wait_for(what: str, condition: Callable[[], object], pause_s: float = 0.1) -
     while not condition():
         require(time.monotonic() < end, f"waited too long for {what}")
         time.sleep(pause_s)
+
+
+class GrowingHosts(Hosts):
+    """Hosts without an engine join after the deploys, each of which costs the shared processors something for every host."""
+
+    def form(self) -> None:
+        engines = self.engines
+        self.engines = [it for it in engines if it != "none"]
+        super().form()
+        self.engines = engines
+
+    def start_guard(self, number: int) -> None:
+        if number in self.nodes:
+            super().start_guard(number)
+
+    def has_joined(self, number: int) -> bool:
+        require(self.nodes[number].poll() is None, f"p{number} has ended")
+        return answers(self, 0, number)
+
+    def grow(self) -> None:
+        token = re.findall(r"LSJ1\S*", self.command("token", "create", "--uses", "0").stdout)[0]
+        for number in self.numbers[len(self.nodes) :]:
+            self.start_node(number, "join", "--token", token, f"{self.addresses[0]}:7400")
+            wait_for(f"p{number}", partial(self.has_joined, number))
+            wait_for("the ring to settle", lambda: (self.show("ring", "show") or {}).get("settled"), 0.5)
 
 
 def host_of(size: Size, number: int) -> int:
@@ -67,8 +94,8 @@ def deploy(hosts: Hosts, size: Size, number: int, version: int = 0) -> None:
     hosts.command("up", "-f", str(file), "-p", f"site{number}", "--on", f"p{host_of(size, number)}")
 
 
-def answers(hosts: Hosts, number: int) -> bool:
-    connection = HTTPConnection(hosts.addresses[-1], timeout=1)
+def answers(hosts: Hosts, number: int, host: int = 1) -> bool:
+    connection = HTTPConnection(hosts.addresses[host - 1], timeout=1)
     try:
         connection.request("GET", "/", headers={"Host": f"site{number}.test"})
         return connection.getresponse().status == 200
@@ -78,8 +105,15 @@ def answers(hosts: Hosts, number: int) -> bool:
         connection.close()
 
 
-def fill(hosts: Hosts, size: Size) -> None:
+def fill(hosts: GrowingHosts, size: Size) -> None:
     began = time.monotonic()
+    with ThreadPoolExecutor(DEPLOYS_AT_ONCE) as pool:
+        for done, _ in enumerate(pool.map(partial(deploy, hosts, size), range(size.projects)), 1):
+            if done % USUAL.projects == 0:
+                report(f"{done} projects after {time.monotonic() - began:.0f} s")
+    wait_for("the certificates", lambda: '"missing"' not in hosts.command("ingress", "ls", "--format", "json").stdout, 2)
+    hosts.grow()
+    report(f"{size.nodes} nodes after {time.monotonic() - began:.0f} s")
     if size.keys:
         hosts.command("cache", "ns", "create", "bench", "--max-bytes", f"{256 * size.groups}MiB", "--default-ttl", "none")
         server = ["-p", "7401", "--user", "bench"]
@@ -88,11 +122,6 @@ def fill(hosts: Hosts, size: Size) -> None:
         stored = int(hosts.run(*hosts.within(1), "redis-cli", *server, "--pass", "any", "DBSIZE").stdout)
         require(stored >= 0.99 * size.keys, f"the fleet has only {stored} keys")
         report(f"{stored:,} keys after {time.monotonic() - began:.0f} s")
-    with ThreadPoolExecutor(DEPLOYS_AT_ONCE) as pool:
-        for done, _ in enumerate(pool.map(partial(deploy, hosts, size), range(size.projects)), 1):
-            if done % USUAL.projects == 0:
-                report(f"{done} projects after {time.monotonic() - began:.0f} s")
-    wait_for("the certificates", lambda: '"missing"' not in hosts.command("ingress", "ls", "--format", "json").stdout, 2)
 
 
 def processor_s(process: int) -> float:
@@ -171,8 +200,8 @@ def compare(options: PartOptions, *sizes: Size) -> None:
         report(str(size))
         engines = options.kinds(size.engines, "modern") + ["none"] * (size.nodes - size.engines)
         os.environ["LONGSHORE_RING_GROUPS"] = str(size.groups)
-        with running_hosts(options.longshore, size.nodes, engines=engines) as hosts:
-            fill(hosts, size)
+        with running_hosts(options.longshore, size.nodes, kind=GrowingHosts, engines=engines) as hosts:
+            fill(cast(GrowingHosts, hosts), size)
             figures.append(measure(hosts, size))
     usual, large = figures
     for name in usual:
