@@ -159,7 +159,7 @@ impl Host {
     }
 
     pub(crate) async fn set_backends(&mut self, backends: &[&Backend]) -> Status {
-        self.web().backends = backends.iter().map(|it| (*it).clone().into()).collect();
+        self.web().backends = backends.iter().copied().cloned().collect();
         self.apply().await
     }
 
