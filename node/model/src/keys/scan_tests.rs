@@ -58,9 +58,9 @@ fn reads_do_not_copy_values() {
     let value = Blob::from(vec![1; 1000]);
     let keys = numbered(1, &value);
     let found = keys.get(NOW, "ns", b"k0000").unwrap().unwrap();
-    assert_eq!((found.value.as_ptr(), found.version, found.ttl_ms), (value.as_ptr(), 1, None));
+    assert_eq!((&found.value, found.version, found.ttl_ms), (&value, 1, None));
     let page = keys.scan(NOW, &scan("", 1)).unwrap();
-    assert_eq!(page.entries[0].value.as_ref().unwrap().as_ptr(), value.as_ptr());
+    assert_eq!(page.entries[0].value.as_ref().unwrap().as_ptr(), found.value.as_ptr());
     assert_eq!(keys.get(NOW, "other", b"k0000"), Ok(None));
     assert_eq!(keys.get(NOW, "ns", b"k"), Ok(None));
     assert!(matches!(keys.get(NOW, "ns", &[0; 1025]), Err(KeyError::KeyLength { len: 1025 })));
