@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 /// Hosts count as overloaded while this many heartbeats were late within [`WINDOW_MS`].
 const LATE_MIN: usize = 12;
 const WINDOW_MS: u64 = 10_000;
-/// How much longer peers may then be silent. A heartbeat that is later still ends a real outage.
+/// How much longer peers may then be silent. A longer silence counts as a real outage.
 const GRACE_MS: u64 = 1_600;
 
 /// The times of the last late heartbeats.

@@ -48,7 +48,7 @@ struct Around {
 
 type Services = Vec<CowBox<proxy::ServiceRoutes>>;
 
-/// Such a project: what its leader has sent, and what the proxy gets.
+/// A project without a container here: what its leader has sent, and what the proxy gets.
 struct FarProject {
     sent: CowBox<ProjectRoutes>,
     services: Services,
@@ -255,7 +255,7 @@ impl Hosting {
             true => neighbours.iter().map(|node| node.0).filter(is_peer).collect(),
             false => BTreeSet::from_iter(&shares).into_iter().copied().collect(),
         };
-        // With only one way there is nothing to weigh, so an update there changes nothing here.
+        // A single host needs no weight. So its updates leave these routes unchanged.
         if serving.is_empty() && nodes.len() == 1 {
             shares.dedup();
         }

@@ -112,7 +112,7 @@ impl Tunnel {
         let (mut acknowledged, mut quiet_looks) = (None, 0);
         let (mut searches, mut pause) = (0, WATCH_INTERVAL);
         loop {
-            // All peers have their looks at the same moments, so the process wakes once for all.
+            // All peers are checked at the same moments, so the process wakes only once.
             let past = self.started.elapsed().as_micros() % WATCH_INTERVAL.as_micros();
             Runtime::sleep(WATCH_INTERVAL - Duration::from_micros(past as u64)).await;
             // Other packets also arrive if only the way there is broken.
