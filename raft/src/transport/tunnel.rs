@@ -8,12 +8,14 @@ mod config;
 mod detours;
 mod diversions;
 mod probes;
+mod rest;
 mod socket;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::net::UnixDatagram;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
@@ -104,6 +106,9 @@ struct Peer {
     /// The connection for new streams.
     link: Mutex<Option<Arc<Link>>>,
     connected: Notify,
+    /// Ends or delays a rest.
+    wanted: Notify,
+    is_resting: AtomicBool,
     left: CancellationToken,
     /// When it was last connected on the direct way, or else became a peer.
     reached: Mutex<Instant>,
@@ -115,7 +120,7 @@ impl Peer {
     }
 
     fn is_responsive(&self) -> bool {
-        self.usable_link().is_some_and(|link| !link.is_silent())
+        self.rests() || self.usable_link().is_some_and(|link| !link.is_silent())
     }
 }
 
@@ -146,7 +151,7 @@ impl Tunnel {
         Ok(tunnel)
     }
 
-    /// Keeps a connection to each of `peers`, and refuses the `removed` nodes.
+    /// Connects to each of `peers`, and refuses the `removed` nodes.
     ///
     /// The streams of a removed node are reset at once. Streams to a node that has only left
     /// `peers` are reset when it has been silent for 1.5 s: its proxy may outlive its node.
@@ -159,13 +164,15 @@ impl Tunnel {
         }
         for (node, &address) in peers.keys().filter_map(|&node| Some((NodeId(node), wanted(node)?))) {
             directory.peers.entry(node).or_insert_with(|| {
-                let (link, connected, left) = (Mutex::default(), Notify::new(), self.stop.child_token());
-                let reached = Mutex::new(Runtime::now());
-                let peer = Arc::new(Peer { node, address, link, connected, left, reached });
+                let (link, connected, wanted, is_resting) = Default::default();
+                let (left, reached) = (self.stop.child_token(), Mutex::new(Runtime::now()));
+                let peer =
+                    Arc::new(Peer { node, address, link, connected, wanted, is_resting, left, reached });
                 Runtime::run_worker("dial a proxy", self.clone().attend(peer.clone()));
                 peer
             });
         }
+        directory.standing(self.identity.node()).for_each(|peer| peer.wanted.notify_one());
         directory.sweep();
     }
 
@@ -180,7 +187,7 @@ impl Tunnel {
         }
     }
 
-    /// Whether `node` is a connected peer that has sent a packet in the last 1.5 s.
+    /// Whether `node` is a peer that has sent a packet in the last 1.5 s, or until its rest.
     pub fn is_responsive(&self, node: u64) -> bool {
         self.peer(node).is_some_and(|peer| peer.is_responsive())
     }
@@ -190,6 +197,7 @@ impl Tunnel {
     pub async fn open(&self, node: u64, opening: &[u8]) -> Option<Stream> {
         let peer = self.peer(node)?;
         loop {
+            peer.wanted.notify_one();
             let connected = peer.connected.notified();
             let Some(link) = peer.usable_link() else {
                 peer.left.run_until_cancelled(connected).await?;
@@ -245,8 +253,17 @@ impl Tunnel {
     }
 
     async fn attend(self: Arc<Self>, peer: Arc<Peer>) {
-        let watch = self.retired.run_until_cancelled(self.watch(&peer));
-        peer.left.run_until_cancelled(futures_util::future::join(self.keep_connected(&peer), watch)).await;
+        let attend = async {
+            loop {
+                let watch = self.retired.run_until_cancelled(self.watch(&peer));
+                tokio::select! {
+                    biased;
+                    _ = futures_util::future::join(self.keep_connected(&peer), watch) => {}
+                    () = self.until_unused(&peer) => peer.rest().await,
+                }
+            }
+        };
+        peer.left.run_until_cancelled(attend).await;
     }
 
     async fn keep_connected(&self, peer: &Peer) {

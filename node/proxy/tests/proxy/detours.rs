@@ -103,3 +103,42 @@ async fn proxy_that_is_no_peer_answers_a_probe_until_its_way_breaks() {
     link("add", &far, &third);
     assert!(!answers().await);
 }
+
+#[tokio::test]
+async fn unused_ways_to_many_peers_rest_and_get_a_detour_when_they_are_needed() {
+    if !is_isolated("") {
+        return;
+    }
+    shell("ip rule add pref 9 table local && ip rule del pref 0");
+    let (fleet, mut others) = (fleet(), Vec::new());
+    let mut near = Host::start(&fleet, 1).await;
+    for (node, name) in (2..).zip('a'..='h') {
+        let mut other = Host::start(&fleet, node).await;
+        other.set_backends(&[&echo(name).await]).await;
+        near.routes.peers.insert(node, other.setup.listen);
+        others.push(other);
+    }
+    let set = "set called { type ipv4_addr; flags dynamic; timeout 2s; }";
+    let rule = format!("ip saddr {} udp dport 17403 update @called {{ ip daddr }}", near.ip);
+    shell(&format!(
+        "nft 'table ip test {{ {set}; chain out {{ type filter hook output priority 0; {rule}; }}; }}'"
+    ));
+    let called = || {
+        let listed = shell("nft list set ip test called");
+        Vec::from_iter(others.iter().filter(|it| listed.contains(&format!("{} ", it.ip))).map(|it| it.node))
+    };
+    near.web().nodes = vec![7];
+    near.apply().await;
+    let mut open = established(near.connect().await).await;
+    until(async || called().len() == others.len()).await;
+    until(async || called() == [2, 3, 4, 7]).await;
+    link("add", &near, &others[7]);
+    for (node, name) in [(8, 'g'), (9, 'h')] {
+        near.web().nodes = vec![node];
+        assert!(near.apply().await.broken_ways.is_empty());
+        assert_eq!(near.served_by().await, name);
+    }
+    until(async || near.apply().await.broken_ways == [(9, true)].into()).await;
+    link("add", &near, &others[5]);
+    assert_echoes(&mut open).await;
+}

@@ -58,7 +58,8 @@ impl Tunnel {
     /// The peers that have not been reached directly for 3 s, each with whether a detour works.
     pub fn broken_ways(&self) -> BTreeMap<u64, bool> {
         let peers: Vec<Arc<Peer>> = self.directory.lock().peers.values().cloned().collect();
-        let broken = peers.iter().filter(|peer| peer.reached.lock().elapsed() > REPORTED_AFTER);
+        let broken =
+            peers.iter().filter(|peer| !peer.rests() && peer.reached.lock().elapsed() > REPORTED_AFTER);
         let has_detour = |peer: &Peer| self.socket.diversions.has(peer.address) && peer.is_responsive();
         broken.map(|peer| (peer.node.0, has_detour(peer))).collect()
     }
