@@ -193,10 +193,8 @@ impl Detector {
         if peer.watch == Watch::Never {
             return HeartbeatOutcome::default();
         }
-        if before == Some(heard.incarnation)
-            && let Some(late_ms) = peer.silent_ms(now, &config).checked_sub(config.suspect_ms)
-        {
-            self.overload.note_late(now, late_ms);
+        if before == Some(heard.incarnation) {
+            self.overload.note(now, peer.silent_ms(now, &config), config.suspect_ms);
         }
         let grace_ms = self.overload.grace_ms(now);
         peer.last_ms = now;
@@ -567,7 +565,17 @@ mod tests {
         let mut detector = Detector::new(DetectorConfig::default(), 0);
         assert_eq!(suspicions(&mut detector, 1_000).last(), Some(&2_400), "three rounds of false alarms");
         assert_eq!(suspicions(&mut detector.clone(), u64::MAX), [2_000; 4], "a death still shows");
-        assert!(suspicions(&mut detector, 100).is_empty());
+        for every_ms in [100, 100, 1_000, 100, 100, 100, 100] {
+            assert!(suspicions(&mut detector, every_ms).is_empty(), "a second wave, then a calm minute");
+        }
         assert_eq!(suspicions(&mut detector, u64::MAX), [400; 4]);
+    }
+
+    #[test]
+    fn load_that_rises_slowly_raises_no_false_alarm() {
+        let mut detector = Detector::new(DetectorConfig::default(), 0);
+        for every_ms in [100, 300, 1_000] {
+            assert!(suspicions(&mut detector, every_ms).is_empty(), "{every_ms}");
+        }
     }
 }
