@@ -105,6 +105,16 @@ def answers(hosts: Hosts, number: int, host: int = 1) -> bool:
         connection.close()
 
 
+def write_keys(hosts: Hosts, size: Size) -> int:
+    hosts.command("cache", "ns", "create", "bench", "--max-bytes", f"{256 * size.groups}MiB", "--default-ttl", "none")
+    server = ["-p", "7401", "--user", "bench"]
+    load = ["-q", "-c", "8", "-P", "1000", "-n", str(size.keys), "-r", "2000000000", "SET", "__rand_int__", "value"]
+    hosts.run(*hosts.within(1), "redis-benchmark", *server, "-a", "any", *load)
+    stored = int(hosts.run(*hosts.within(1), "redis-cli", *server, "--pass", "any", "DBSIZE").stdout)
+    require(stored >= 0.99 * size.keys, f"the fleet has only {stored} keys")
+    return stored
+
+
 def fill(hosts: GrowingHosts, size: Size) -> None:
     began = time.monotonic()
     with ThreadPoolExecutor(DEPLOYS_AT_ONCE) as pool:
@@ -115,13 +125,7 @@ def fill(hosts: GrowingHosts, size: Size) -> None:
     hosts.grow()
     report(f"{size.nodes} nodes after {time.monotonic() - began:.0f} s")
     if size.keys:
-        hosts.command("cache", "ns", "create", "bench", "--max-bytes", f"{256 * size.groups}MiB", "--default-ttl", "none")
-        server = ["-p", "7401", "--user", "bench"]
-        load = ["-q", "-c", "8", "-P", "1000", "-n", str(size.keys), "-r", "2000000000", "SET", "__rand_int__", "value"]
-        hosts.run(*hosts.within(1), "redis-benchmark", *server, "-a", "any", *load)
-        stored = int(hosts.run(*hosts.within(1), "redis-cli", *server, "--pass", "any", "DBSIZE").stdout)
-        require(stored >= 0.99 * size.keys, f"the fleet has only {stored} keys")
-        report(f"{stored:,} keys after {time.monotonic() - began:.0f} s")
+        report(f"{write_keys(hosts, size):,} keys after {time.monotonic() - began:.0f} s")
 
 
 def processor_s(process: int) -> float:

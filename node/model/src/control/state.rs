@@ -216,7 +216,9 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::Ingress(command) => {
-                self.ingress.apply(*command, now).map_err(|why| Refusal::new(RefusalKind::Conflict, why))?;
+                self.ingress
+                    .apply(*command, now, at.level)
+                    .map_err(|why| Refusal::new(RefusalKind::Conflict, why))?;
                 Ok(Reply::Done)
             }
             Command::Image(command) => {

@@ -1,7 +1,7 @@
 //! Routes, commands and the state, as release 0.19.0 encodes them.
 
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::*;
 use crate::access::Grant;
@@ -60,7 +60,9 @@ fn values_are_encoded_as_recorded() {
         ("hold", IngressCommand::Hold { term: 1, node: NodeId(914) }),
     ];
     let mut state = Ingress::default();
-    commands.iter().for_each(|(_, command)| state.apply(command.clone(), LogTime(915)).unwrap());
+    commands
+        .iter()
+        .for_each(|(_, command)| state.apply(command.clone(), LogTime(915), FormatLevel::V0_19).unwrap());
     steps.iter().for_each(|(_, step)| state.issuances.get_mut("a").unwrap().take(step.clone()));
     let route = |protocol, tls| Route {
         domain: name(),

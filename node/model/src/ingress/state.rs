@@ -4,21 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::issuance::{Certificate, Issuance, IssuanceStep};
 use super::names::{is_local, wildcard_of};
 use super::route::{Route, Tls};
 
-/// Most names of a fleet.
-pub const NAMES_MAX: usize = 1_000;
+const NAMES_MAX: usize = 5_000;
 /// With those that only keep their certificates.
 pub const ISSUANCES_MAX: usize = 2 * NAMES_MAX;
 const OWN_MAX: usize = 100;
 const PAUSED_MAX: usize = 64;
 /// Most bytes of a chain, of a key, and of the page of a paused project.
 pub const FILE_BYTES_MAX: usize = 32 << 10;
+
+/// Most names of a fleet. Every replica must refuse what one of an older release refuses.
+pub fn names_max(level: FormatLevel) -> usize {
+    if level < FormatLevel::V0_25 { 1_000 } else { NAMES_MAX }
+}
 
 /// An authority that speaks ACME.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -192,14 +196,19 @@ impl Ingress {
         self.settings.authority.take_if(|it| it.binding.is_some());
     }
 
-    pub(crate) fn apply(&mut self, command: IngressCommand, now: LogTime) -> Result<(), String> {
+    pub(crate) fn apply(
+        &mut self,
+        command: IngressCommand,
+        now: LogTime,
+        level: FormatLevel,
+    ) -> Result<(), String> {
         match command {
             IngressCommand::Set { old, new } => {
                 require(old == self.settings, OUTDATED)?;
                 self.set(new);
             }
             IngressCommand::Claim { project, revision, names, freed } => {
-                self.claim(Owner { project, revision, since: now }, names, &freed)?
+                self.claim(Owner { project, revision, since: now }, names, &freed, names_max(level))?
             }
             IngressCommand::Release(project) => {
                 self.owners.retain(|_, it| it.project != project);
@@ -278,18 +287,23 @@ impl Ingress {
         owner: Owner,
         names: BTreeSet<String>,
         freed: &BTreeMap<String, Owner>,
+        names_max: usize,
     ) -> Result<(), String> {
-        let mut owners = self.owners.clone();
-        owners.retain(|name, it| freed.get(name) != Some(it));
-        for name in names {
-            if let Some(other) =
-                owners.insert(name.clone(), owner.clone()).filter(|it| it.project != owner.project)
-            {
+        let staying = |name: &String| self.owners.get(name).filter(|it| freed.get(name) != Some(it));
+        for name in &names {
+            if let Some(other) = staying(name).filter(|it| it.project != owner.project) {
                 return Err(format!("{name} belongs to the project {}", other.project));
             }
         }
-        require(owners.len() <= NAMES_MAX, "the fleet would have more than 1,000 names, its limit")?;
-        self.owners = owners;
+        let new = names.iter().filter(|name| staying(name).is_none()).count();
+        let gone = Vec::from_iter(freed.iter().filter(|(name, it)| self.owners.get(*name) == Some(it)));
+        if self.owners.len() - gone.len() + new > names_max {
+            return Err(format!("the fleet would have more than {},000 names, its limit", names_max / 1_000));
+        }
+        for (name, _) in gone {
+            self.owners.remove(name);
+        }
+        self.owners.extend(names.into_iter().map(|name| (name, owner.clone())));
         Ok(())
     }
 

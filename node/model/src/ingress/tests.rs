@@ -1,5 +1,6 @@
 //! Pauses, renewals, claims, and names as people type them.
 
+use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 
 use super::recorded_tests::{certificate, settings};
@@ -16,8 +17,8 @@ fn take(state: &mut Ingress, step: IssuanceStep) -> u64 {
         stamp: state.issuances.get(NAME).map_or(0, |it| it.stamp),
         step,
     };
-    state.apply(command.clone(), LogTime(0)).unwrap();
-    assert!(state.apply(command, LogTime(0)).is_err(), "a deposed leader repeats it");
+    state.apply(command.clone(), LogTime(0), FormatLevel::LATEST).unwrap();
+    assert!(state.apply(command, LogTime(0), FormatLevel::LATEST).is_err(), "a deposed leader repeats it");
     state.due_ms(NAME, 0).unwrap()
 }
 
@@ -47,8 +48,10 @@ fn renewal_follows_the_lifetime_the_window_the_authority_and_own_certificates() 
         [DAY_MS / 4, 30 * DAY_MS, 75 * DAY_MS]
     );
     let new = Settings { authority: Some(Authority::default()), ..settings() };
-    state.apply(IngressCommand::Set { old: settings(), new }, LogTime(0)).unwrap();
-    state.apply(IngressCommand::AddOwn(certificate("*.example.com", DAY_MS)), LogTime(0)).unwrap();
+    state.apply(IngressCommand::Set { old: settings(), new }, LogTime(0), FormatLevel::LATEST).unwrap();
+    state
+        .apply(IngressCommand::AddOwn(certificate("*.example.com", DAY_MS)), LogTime(0), FormatLevel::LATEST)
+        .unwrap();
     let at = |ms| (state.due_ms(NAME, ms), state.certificate_for(NAME, ms).unwrap().not_after_ms);
     assert_eq!([at(0), at(DAY_MS)], [(None, DAY_MS), (Some(0), 90 * DAY_MS)]);
 }
@@ -66,6 +69,7 @@ fn name_changes_hands_only_if_its_claim_is_still_the_needless_one() {
                     freed,
                 },
                 LogTime(ms),
+                FormatLevel::LATEST,
             )
             .map(|()| state.owners.clone())
     };
@@ -75,15 +79,22 @@ fn name_changes_hands_only_if_its_claim_is_still_the_needless_one() {
 }
 
 #[test]
-fn name_past_the_limit_is_refused() {
-    let mut state = Ingress::default();
-    let mut claim = |project: &str, count| {
-        let names = (0..count).map(|number| format!("{project}-{number}.test")).collect();
-        let claim = IngressCommand::Claim { project: project.into(), revision: 0, names, freed: [].into() };
-        state.apply(claim, LogTime(0))
-    };
-    assert_eq!(claim("shop", NAMES_MAX), Ok(()));
-    assert!(claim("blog", 1).unwrap_err().contains("1,000 names"));
+fn name_past_the_limit_of_the_fleets_release_is_refused() {
+    for (level, most, said) in [(FormatLevel::V0_24, 1_000, "1,000"), (FormatLevel::V0_25, 5_000, "5,000")] {
+        let mut state = Ingress::default();
+        let mut claim = |project: &str, count, freed| {
+            let names = (0..count).map(|number| format!("{project}-{number}.test")).collect();
+            let freed = state.owners.clone().into_iter().take(freed).collect();
+            let claim = IngressCommand::Claim { project: project.into(), revision: 0, names, freed };
+            state.apply(claim, LogTime(0), level).map(|()| state.owners.len())
+        };
+        assert_eq!([claim("shop", most, 0), claim("shop", most, 1)], [Ok(most), Ok(most)]);
+        assert_eq!(
+            claim("blog", 2, 1),
+            Err(format!("the fleet would have more than {said} names, its limit"))
+        );
+        assert_eq!(claim("blog", 1, 1), Ok(most));
+    }
 }
 
 #[test]

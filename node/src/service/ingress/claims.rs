@@ -6,7 +6,7 @@ use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::Runtime;
 use longshore_model::access::{Permission, Target};
 use longshore_model::container::Protocol;
-use longshore_model::ingress::{IngressCommand, NAMES_MAX, Owner, Source, Tls, wildcard_of};
+use longshore_model::ingress::{IngressCommand, Owner, Source, Tls, names_max, wildcard_of};
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, ProjectInfo};
 
@@ -145,7 +145,8 @@ impl Service {
     ) -> Result<BTreeMap<String, Owner>, ApiError> {
         let mut claims = self.ingress(|it| it.owners.clone());
         let new = names.iter().filter(|name| !claims.contains_key(*name)).count();
-        let (is_full, now) = (claims.len() + new > NAMES_MAX, self.core.group.log_time());
+        let (is_full, now) =
+            (claims.len() + new > names_max(self.core.group.level()), self.core.group.log_time());
         claims.retain(|name, it| {
             let is_on_record = || {
                 all.iter().any(|info| {
