@@ -37,6 +37,7 @@ TENFOLD = Size(nodes=30, engines=10, groups=32, projects=500, containers=300, mo
 DYING_HOST = 2
 # More would starve the nodes of processors, until they take each other for dead.
 DEPLOYS_AT_ONCE = 2 * (os.cpu_count() or 1)
+TAGS = 250
 IDLE_S = 30
 WAIT_MAX_S = 600
 # The figures that may not grow, and what noise may add to them.
@@ -108,8 +109,15 @@ def answers(hosts: Hosts, number: int, host: int = 1) -> bool:
 def write_keys(hosts: Hosts, size: Size) -> int:
     hosts.command("cache", "ns", "create", "bench", "--max-bytes", f"{256 * size.groups}MiB", "--default-ttl", "none")
     server = ["-p", "7401", "--user", "bench"]
-    load = ["-q", "-c", "8", "-P", "1000", "-n", str(size.keys), "-r", "2000000000", "SET", "__rand_int__", "value"]
-    hosts.run(*hosts.within(1), "redis-benchmark", *server, "-a", "any", *load)
+
+    def write(tag: int) -> None:
+        """Keys with one tag are in one group, so they fill its log entries."""
+        load = ["-q", "-c", "2", "-P", "500", "-n", str(size.keys // TAGS), "-r", "2000000000"]
+        command = ["SET", f"{{{tag}}}__rand_int__", "value"]
+        hosts.run(*hosts.within(1 + tag % size.nodes), "redis-benchmark", *server, "-a", "any", *load, *command)
+
+    with ThreadPoolExecutor(2 * DEPLOYS_AT_ONCE) as pool:
+        list(pool.map(write, range(TAGS)))
     stored = int(hosts.run(*hosts.within(1), "redis-cli", *server, "--pass", "any", "DBSIZE").stdout)
     require(stored >= 0.99 * size.keys, f"the fleet has only {stored} keys")
     return stored
