@@ -8,8 +8,11 @@ use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Re
 use longshore_model::projects::Release;
 use longshore_model::projects::*;
 
-use super::partition_router::{GROUPS_LISTED_AT_ONCE, first_of_each};
+use super::partition_router::first_of_each;
 use super::{PartitionRouter, PartitionRouterError};
+
+/// Each deploy waits for the projects of all groups.
+const GROUPS_AT_ONCE: usize = 32;
 
 impl PartitionRouter {
     pub(crate) async fn change_project(
@@ -99,7 +102,7 @@ impl PartitionRouter {
         let mut partitions = first_of_each(count);
         partitions.retain(|partition| groups.contains(&count.group_of(*partition)));
         let groups = stream::iter(partitions).map(|partition| self.projects_at(partition));
-        let mut all: Vec<ProjectInfo> = groups.buffered(GROUPS_LISTED_AT_ONCE).try_concat().await?;
+        let mut all: Vec<ProjectInfo> = groups.buffered(GROUPS_AT_ONCE).try_concat().await?;
         all.sort_by(|a, b| a.project.name.cmp(&b.project.name));
         Ok(all)
     }

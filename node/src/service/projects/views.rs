@@ -15,7 +15,7 @@ use crate::service::Service;
 use crate::service::views::list_names;
 
 /// Projects whose hosts are asked at a time.
-const PROJECTS_AT_ONCE: usize = 8;
+const PROJECTS_AT_ONCE: usize = 32;
 const READY: [&str; 3] = ["running", "healthy", "completed"];
 
 fn state_of(info: &ProjectInfo) -> ProjectState {
