@@ -46,7 +46,7 @@ use crate::core::Core;
 use crate::docker::{BoxFuture, Container, ContainerEngine, ContainerState, EngineError};
 use crate::fleet::ring::PartitionRouter;
 
-/// Interval of the reconciliation without events. It finds what a lost event missed.
+/// Interval of the reconciliation without events and copies. It finds what a lost event missed.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
 /// Pause after an engine or a group did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -194,7 +194,10 @@ impl ContainerReconciler {
         for lost in expected.difference(&existing).filter(|origin| !may_be_adopted(origin)) {
             self.report(*lost, CopyNews::Lost { why: "its container no longer exists".to_owned() }).await;
         }
-        if self.apply_verdicts(managed).await { RECONCILE_INTERVAL } else { RETRY_PAUSE }
+        let has_copies = existing.iter().any(|it| it.kept.is_some());
+        let interval = if has_copies { super::EXPECTED_INTERVAL } else { RECONCILE_INTERVAL };
+        self.expected.set_listed(existing);
+        if self.apply_verdicts(managed).await { interval } else { RETRY_PAUSE }
     }
 
     /// Starts a task for the next step of a container.

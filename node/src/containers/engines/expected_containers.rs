@@ -21,6 +21,8 @@ use crate::wire::{self, Kind, Message};
 
 /// Most containers in one message, and most remembered.
 pub(crate) const EXPECTED_MAX: usize = 4_096;
+/// Interval at which each leader tells nodes which copies they should have.
+pub(crate) const EXPECTED_INTERVAL: Duration = Duration::from_secs(10);
 /// Short, since nobody waits for the reply.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -40,6 +42,8 @@ impl Message for Copies {
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedContainers {
     expected: Mutex<BTreeSet<Origin>>,
+    /// What the reconciler's last listing has found.
+    listed: Mutex<BTreeSet<Origin>>,
     /// Containers stopped because their lease could not be confirmed in time. The value tells
     /// whether the stop is complete.
     fenced: Mutex<BTreeMap<String, bool>>,
@@ -99,7 +103,15 @@ impl ExpectedContainers {
         (!is_taken).then(|| Reserved(Arc::clone(self), container.to_owned()))
     }
 
+    pub(super) fn set_listed(&self, existing: BTreeSet<Origin>) {
+        *self.listed.lock() = existing;
+    }
+
     fn expect(&self, copies: Vec<Origin>) {
+        // Otherwise the engine would list all containers once for each leader in the fleet.
+        if !copies.is_empty() && copies.iter().all(|it| self.listed.lock().contains(it)) {
+            return;
+        }
         let mut expected = self.expected.lock();
         let room = EXPECTED_MAX.saturating_sub(expected.len());
         expected.extend(copies.into_iter().take(room));
@@ -215,3 +227,24 @@ impl ExpectedContainers {
 
 #[cfg(test)]
 mod recorded_tests;
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::recorded_tests::origin;
+    use super::*;
+
+    #[test]
+    fn reminder_of_containers_that_exist_starts_no_reconciliation() {
+        let (hints, known, missing) =
+            (ExpectedContainers::new(), origin(), Origin { kept: None, ..origin() });
+        hints.set_listed([known].into());
+        let looks = [vec![known], vec![known, missing], vec![]].map(|copies| {
+            hints.expect(copies);
+            hints.changed().now_or_never().is_some()
+        });
+        assert_eq!(looks, [false, true, true]);
+        assert!(hints.take().contains(&missing));
+    }
+}

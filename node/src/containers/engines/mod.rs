@@ -24,7 +24,7 @@ pub(crate) use calls::{
     StreamEnd,
 };
 pub(crate) use container_reconciler::{ContainerReconciler, VERDICT_TIMEOUT};
-pub(crate) use expected_containers::{ExpectedContainers, Reserved};
+pub(crate) use expected_containers::{EXPECTED_INTERVAL, ExpectedContainers, Reserved};
 pub(crate) use fleet::{EngineStream, Engines, StreamInput};
 pub(crate) use lifecycle::{Lifecycle, hooks_label};
 pub(crate) use rpc_server::EngineRpcServer;

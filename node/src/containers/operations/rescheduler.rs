@@ -36,7 +36,7 @@ use super::outages::{NodeOutage, OutageWatch};
 use super::pools::Pool;
 use super::proposals::{PendingProposals, propose};
 use super::shutdown_notices::ShutdownNotices;
-use crate::containers::engines::ExpectedContainers;
+use crate::containers::engines::{EXPECTED_INTERVAL, ExpectedContainers};
 use crate::core::Core;
 use crate::core::policy::ActivePolicy;
 use crate::fleet::ring::{PartitionReplica, PartitionRouter, Replicas};
@@ -47,8 +47,6 @@ const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node must be suspect before its copies are replaced. They may be running, and a
 /// second copy costs more than a second pull.
 pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(2);
-/// Interval at which nodes are told which copies they should have.
-const EXPECTED_INTERVAL: Duration = Duration::from_secs(10);
 /// Most moves in one command, and most replacements in one pass. The next pass continues.
 const MOVES_MAX: usize = 256;
 const REPAIRS_MAX: usize = 32;

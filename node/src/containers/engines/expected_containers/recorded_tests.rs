@@ -7,13 +7,16 @@ use longshore_model::partition::PartitionId;
 use super::*;
 use crate::recorded::Records;
 
-#[test]
-fn expected_containers_match_the_recorded_encoding() {
+pub(super) fn origin() -> Origin {
     let id = |index| OperationId { index, position: 301, partition: PartitionId(7) };
     let kept = Some(CopyId { run: id(302), copy: 303 });
-    let origin = Origin { sub: SubOperationId { operation: id(304), index: 305 }, token: 306, kept };
+    Origin { sub: SubOperationId { operation: id(304), index: 305 }, token: 306, kept }
+}
+
+#[test]
+fn expected_containers_match_the_recorded_encoding() {
     let mut records = Records::beside(file!());
-    let copies = vec![("copies", Copies(vec![origin]))];
+    let copies = vec![("copies", Copies(vec![origin()]))];
     records.check(copies, |message| wire::encode(message).into(), wire::decode);
     records.finish();
 }
