@@ -109,15 +109,11 @@ def answers(hosts: Hosts, number: int, host: int = 1) -> bool:
 def write_keys(hosts: Hosts, size: Size) -> int:
     hosts.command("cache", "ns", "create", "bench", "--max-bytes", f"{256 * size.groups}MiB", "--default-ttl", "none")
     server = ["-p", "7401", "--user", "bench"]
-
-    def write(tag: int) -> None:
-        """Keys with one tag are in one group, so they fill its log entries."""
+    # Keys with one tag are in one group, so they fill its log entries. With more writers, some writes time out.
+    for tag in range(TAGS):
         load = ["-q", "-c", "2", "-P", "500", "-n", str(size.keys // TAGS), "-r", "2000000000"]
         command = ["SET", f"{{{tag}}}__rand_int__", "value"]
         hosts.run(*hosts.within(1 + tag % size.nodes), "redis-benchmark", *server, "-a", "any", *load, *command)
-
-    with ThreadPoolExecutor(2 * DEPLOYS_AT_ONCE) as pool:
-        list(pool.map(write, range(TAGS)))
     stored = int(hosts.run(*hosts.within(1), "redis-cli", *server, "--pass", "any", "DBSIZE").stdout)
     require(stored >= 0.99 * size.keys, f"the fleet has only {stored} keys")
     return stored
