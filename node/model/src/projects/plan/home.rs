@@ -23,6 +23,14 @@ impl<'a> Planner<'a> {
         self.best(&self.with_memory(among), &BTreeMap::new())
     }
 
+    /// The better of two that are drawn by lot. A standby adds no load, so the best of all would
+    /// be the same for every project, and would get them all in a failover.
+    fn new_standby(&self, among: Vec<NodeId>) -> Option<NodeId> {
+        let mut drawn = self.with_memory(among);
+        drawn.sort_by_cached_key(|node| lot(&[self.project.name.as_str().as_bytes(), &node.0.to_le_bytes()]));
+        drawn.chunks(2).find_map(|pair| self.best(pair, &BTreeMap::new()))
+    }
+
     fn with_memory(&self, among: Vec<NodeId>) -> Vec<NodeId> {
         let all = &self.project.services;
         let bytes = all
@@ -183,7 +191,7 @@ impl<'a> Planner<'a> {
             }
             None => {
                 let standby = of_guide
-                    .or_else(|| self.best_home(possible.clone()))
+                    .or_else(|| self.new_standby(possible.clone()))
                     .map(|node| Standby { node, is_ready: false });
                 self.plan.steps.extend(standby.map(Step::Standby));
                 standby.is_none()

@@ -295,3 +295,18 @@ fn project_goes_where_its_memory_is_free_and_its_standby_to_another_zone() {
     let project = fleet.info().project;
     assert_eq!((project.home, project.standby.map(|it| it.node)), (Some(NodeId(4)), Some(NodeId(5))));
 }
+
+#[test]
+fn standbys_are_spread_although_one_host_is_a_little_better() {
+    let mut counts = [0; 11];
+    for number in 0..50 {
+        let mut fleet = Fleet::new(10);
+        fleet.copy.name = format!("site{number}").parse().unwrap();
+        fleet.adjust = |hosts| hosts.candidates.iter_mut().for_each(|it| it.weight = 100 + it.node.0 as u32);
+        let mut web = service("web", "web:1", 1);
+        web.container.service.as_mut().unwrap().project = fleet.name.to_string();
+        fleet.deploy(vec![web]);
+        counts[fleet.info().project.standby.unwrap().node.0 as usize] += 1;
+    }
+    assert!(counts.iter().all(|count| *count <= 50 / 3), "{counts:?}");
+}
