@@ -143,11 +143,11 @@ impl OutageWatch {
                         None
                     }
                 };
+                let is_expected_back =
+                    || shutdown_notices.is_expected_back(node.id, core.lineage.last_restart(node.id));
                 let how = match node.standing {
                     MemberStatus::Left | MemberStatus::Removed => NodeOutage::Gone,
-                    _ if silent_for >= gone_after && !shutdown_notices.is_expected_back(node.id) => {
-                        NodeOutage::Gone
-                    }
+                    _ if silent_for >= gone_after && !is_expected_back() => NodeOutage::Gone,
                     _ if silent_for >= MOVE_AFTER => NodeOutage::Silent,
                     _ if node.is_draining() && without_for.is_none() => NodeOutage::Leaves,
                     _ if node.is_draining() => NodeOutage::EngineLost,

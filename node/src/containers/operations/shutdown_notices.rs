@@ -23,7 +23,7 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a stopping node waits for replies to its notice.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// One per node.
+/// When each peer's last notice came. One per node.
 pub(crate) struct ShutdownNotices(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl ShutdownNotices {
@@ -33,7 +33,7 @@ impl ShutdownNotices {
 
     pub(crate) fn receive(&self, from: NodeId) {
         tracing::debug!(%from, "received a shutdown notice");
-        self.0.lock().insert(from, Instant::now() + RETURN_TIMEOUT);
+        self.0.lock().insert(from, Instant::now());
     }
 
     /// Deletes the notice of a node that has returned, so that its next failure counts.
@@ -41,9 +41,12 @@ impl ShutdownNotices {
         self.0.lock().remove(&node);
     }
 
-    /// Whether a node will probably return soon.
-    pub(super) fn is_expected_back(&self, node: NodeId) -> bool {
-        self.0.lock().get(&node).is_some_and(|until| Instant::now() < *until)
+    /// Whether a node will probably return soon. A restart ends its notice, also one that was too
+    /// quick for a suspicion.
+    pub(super) fn is_expected_back(&self, node: NodeId, last_restart: Option<Instant>) -> bool {
+        let holds =
+            |came: &Instant| came.elapsed() < RETURN_TIMEOUT && last_restart.is_none_or(|at| at <= *came);
+        self.0.lock().get(&node).is_some_and(holds)
     }
 
     /// Sends the others a notice that this node shuts down, and waits a moment for their replies.
@@ -69,10 +72,20 @@ mod tests {
         let (first, second) = (NodeId(1), NodeId(2));
         shutdown_notices.receive(first);
         shutdown_notices.receive(second);
-        assert!(shutdown_notices.is_expected_back(first) && !shutdown_notices.is_expected_back(NodeId(3)));
+        let is_expected = |node| shutdown_notices.is_expected_back(node, None);
+        assert!(is_expected(first) && !is_expected(NodeId(3)));
         shutdown_notices.forget(second);
-        assert!(!shutdown_notices.is_expected_back(second), "it has returned, so its next failure counts");
+        assert!(!is_expected(second), "it has returned, so its next failure counts");
         advance(RETURN_TIMEOUT).await;
-        assert!(!shutdown_notices.is_expected_back(first));
+        assert!(!is_expected(first));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn notice_ends_with_the_next_start_of_its_node() {
+        let (shutdown_notices, node, started) = (ShutdownNotices::new(), NodeId(1), Instant::now());
+        shutdown_notices.receive(node);
+        advance(Duration::from_millis(100)).await;
+        assert!(shutdown_notices.is_expected_back(node, Some(started)));
+        assert!(!shutdown_notices.is_expected_back(node, Some(Instant::now())));
     }
 }

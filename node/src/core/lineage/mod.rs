@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use longshore_core::lineage::{Start, StartRecord};
-use longshore_core::{DataVersion, NodeId, Runtime};
+use longshore_core::{DataVersion, Instant, NodeId, Runtime};
 use longshore_raft::consensus::monitor::Monitor;
 use longshore_raft::transport::{Transport, TransportRef};
 use longshore_storage::{LogStore, StorageResult};
@@ -96,6 +96,11 @@ impl Lineage {
     /// Random id of this start of the process.
     pub(crate) fn incarnation(&self) -> u64 {
         self.start().id
+    }
+
+    /// When a new process of a peer last connected to this one.
+    pub(crate) fn last_restart(&self, peer: NodeId) -> Option<Instant> {
+        self.register.last_restart(peer)
     }
 
     fn start(&self) -> Start {

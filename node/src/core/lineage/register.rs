@@ -38,6 +38,8 @@ struct Peer {
     record: Record,
     /// When a start of the peer was accepted that has not connected yet.
     agreed: Option<Instant>,
+    /// When a new start of the peer last connected.
+    restarted: Option<Instant>,
     /// Whether the peer itself has told this process its address.
     is_confirmed: bool,
 }
@@ -168,6 +170,10 @@ impl Register {
         self.peers.lock().get(&node).is_some_and(|peer| peer.record.known.is_current(start))
     }
 
+    pub(super) fn last_restart(&self, node: NodeId) -> Option<Instant> {
+        self.peers.lock().get(&node)?.restarted
+    }
+
     /// Whether a process of `node` with this data version may connect.
     pub(super) fn connect(&self, node: NodeId, shown: DataVersion) -> bool {
         let mut peers = self.peers.lock();
@@ -175,7 +181,7 @@ impl Register {
         let before = peer.record.known;
         let lets_in = peer.record.known.connect(shown);
         if lets_in && !before.is_current(shown.start) {
-            peer.agreed = None;
+            (peer.agreed, peer.restarted) = (None, Some(Instant::now()));
             let record = peer.record;
             drop(peers);
             self.save(node, &record);
