@@ -196,10 +196,10 @@ def failover_s(hosts: Hosts, size: Size) -> float:
 def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     figures = at_rest(hosts) | views(hosts)
     updates = [seconds(partial(deploy, hosts, size, size.moved, version)) for version in (1, 2, 3)]
-    figures |= {UPDATE: statistics.median(updates), "failover, s": failover_s(hosts, size)}
-    hosts.power_on(DYING_HOST)
-    hosts.until_all_are_alive()
-    return figures | {"a node's restart, s": restart_s(hosts)}
+    figures |= {UPDATE: statistics.median(updates), "a node's restart, s": restart_s(hosts)}
+    # Until the restarted node has its leaders and routes again.
+    time.sleep(IDLE_S / 2)
+    return figures | {"failover, s": failover_s(hosts, size)}
 
 
 def compare(options: PartOptions, *sizes: Size) -> None:
