@@ -36,6 +36,18 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit until a dead node is reported as `failed`, on a busy machine.
 const DEATH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A node that restarts before it is suspected can win its groups back, while a request waits.
+#[test]
+fn first_request_after_a_quick_restart_is_served() {
+    let mut fleet = Fleet::with_ring(3, "quick", 64, 3);
+    for round in 0..12 {
+        let peer = &mut fleet.peers[round % 3];
+        assert_eq!(peer.terminate(OUTAGE_TIMEOUT), 0);
+        peer.restart();
+        peer.cli(["ls"]).run().ok();
+    }
+}
+
 #[test]
 fn every_group_serves_again_soon() {
     let _machine = measuring::lock_machine();

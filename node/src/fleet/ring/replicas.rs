@@ -47,7 +47,7 @@ const OPENED_AT_ONCE: usize = 16;
 const RENEWED_AT_ONCE: usize = 2;
 /// How long running requests of a replica may take before it is shut down: as long as a proposal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request waits for this node's replica if there is no other: as long as a proposal.
+/// How long a request waits for this node's replica to open: as long as a proposal.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval of the checks whether a replica is still in use before it is shut down.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
@@ -187,8 +187,8 @@ impl Replicas {
         self.failed.read().iter().find(|((failed, _), _)| *failed == group).map(|(_, f)| f.why.clone())
     }
 
-    /// How to reach a group. If only this node has a replica of it, waits until that is open: a
-    /// node accepts requests before all its replicas are open, and here no other node can answer.
+    /// How to reach a group. If this node is a member, waits until its replica is open. That may
+    /// become the leader at once, and a remote handle only asks other nodes.
     pub(crate) async fn handle(&self, group: GroupId) -> GroupHandle {
         if let Some(here) = self.get(group) {
             return GroupHandle::Here(here);
@@ -198,25 +198,26 @@ impl Replicas {
                 let mut changed = std::pin::pin!(self.changed.notified());
                 // Before the check, or a change in between would be missed.
                 changed.as_mut().enable();
-                if !self.is_opening_alone(group) {
+                if !self.is_opening(group) {
                     return;
                 }
                 changed.await;
             }
         };
-        // After a timeout, the caller gets the remote handle, which reports that there is no
-        // leader.
+        // After a timeout, the caller gets the remote handle.
         let _opened = Runtime::timeout(OPEN_TIMEOUT, opened).await;
         self.handle_now(group)
     }
 
-    /// Whether the record assigns the group to this node alone, and its replica is not open yet.
-    fn is_opening_alone(&self, group: GroupId) -> bool {
-        let alone = self.core.group.with_state(|state| {
+    /// Whether this node is a member of the group or will be its only one, and its replica is not
+    /// open yet.
+    fn is_opening(&self, group: GroupId) -> bool {
+        let is_me = |node: &NodeId| *node == self.core.me;
+        let may_lead = self.core.group.with_state(|state| {
             let placement = state.ring.as_ref().and_then(|ring| ring.placement(group));
-            placement.is_some_and(|p| p.members_after().values().all(|node| *node == self.core.me))
+            placement.is_some_and(|p| p.members.values().any(is_me) || p.members_after().values().all(is_me))
         });
-        alone && self.get(group).is_none() && self.failure(group).is_none()
+        may_lead && self.get(group).is_none() && self.failure(group).is_none()
     }
 
     fn handle_now(&self, group: GroupId) -> GroupHandle {
