@@ -7,14 +7,17 @@
 //! machine itself stalled (see `canary`), it is printed and repeated, a limited number of times.
 
 use std::fmt::Write as _;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use longshore_client::api::types::{GroupView, NodeState, ReplicaRole};
 use longshore_tests::canary::Canary;
 use longshore_tests::keys::{self, KeyRecord, Writers};
+use longshore_tests::peer::Start;
 use longshore_tests::probe::{now_us, percentile};
 use longshore_tests::procfs::{datagrams_sent, resident_bytes};
-use longshore_tests::{Fleet, eventually_value, machine, measuring};
+use longshore_tests::wait::pause;
+use longshore_tests::{Fleet, Stopwatch, eventually_value, machine, measuring};
 
 /// Sets the number of groups. `scripts/bench kill` also measures 256.
 const GROUPS_VARIABLE: &str = "LONGSHORE_KILL_GROUPS";
@@ -39,11 +42,17 @@ const DEATH_TIMEOUT: Duration = Duration::from_secs(30);
 /// A node that restarts before it is suspected can win its groups back, while a request waits.
 #[test]
 fn first_request_after_a_quick_restart_is_served() {
-    let mut fleet = Fleet::with_ring(3, "quick", 64, 3);
-    for round in 0..12 {
+    let mut fleet = Fleet::with_ring(3, "quick", 8, 3);
+    for round in 0..24 {
         let peer = &mut fleet.peers[round % 3];
         assert_eq!(peer.terminate(OUTAGE_TIMEOUT), 0);
-        peer.restart();
+        peer.respawn(&Start::Run);
+        // The replicas open within milliseconds, which the pauses of `eventually` would miss.
+        let watch = Stopwatch::start();
+        while UnixStream::connect(peer.socket()).is_err() {
+            assert!(watch.elapsed() < OUTAGE_TIMEOUT, "the node does not listen");
+            pause(Duration::from_millis(1));
+        }
         peer.cli(["ls"]).run().ok();
     }
 }
