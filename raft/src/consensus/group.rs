@@ -105,9 +105,11 @@ impl<M: StateMachine> Group<M> {
     /// Reads the state as applied on this replica. This is cheap, and the state may be stale. Keep
     /// `read` short: no entry is applied meanwhile.
     pub fn with_state<T>(&self, read: impl FnOnce(&M) -> T) -> T {
-        let applied = self.core.state.applied.read();
-        let machine = applied.machine.as_any().downcast_ref::<M>();
-        read(machine.expect("the machine is of the type that the group was opened with"))
+        read(Self::typed(self.core.state.applied.read().machine.as_any()))
+    }
+
+    fn typed(machine: &dyn std::any::Any) -> &M {
+        machine.downcast_ref().expect("the machine is of the type that the group was opened with")
     }
 
     /// Index of the last applied entry. 0: none.
@@ -132,10 +134,14 @@ impl<M: StateMachine> Group<M> {
         self.core.state.digest()
     }
 
-    /// The whole applied state. A group can be restarted from it, see
+    /// The whole applied state, and what `read` finds in it. A group can be restarted from it, see
     /// [`RestartOptions`](super::restart::RestartOptions).
-    pub fn image(&self) -> GroupImage {
-        self.core.state.group_image()
+    pub async fn image<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&M) -> T + Send + 'static,
+    ) -> Result<(GroupImage, T), GroupError> {
+        let taken = self.core.state.group_image(|machine| read(Self::typed(machine.as_any()))).await;
+        taken.map_err(|error| GroupError::Stopped { group: self.core.group, detail: error.to_string() })
     }
 
     pub fn status(&self) -> GroupStatus {

@@ -7,6 +7,8 @@
 //!   so the log is purged only up to a durable snapshot.
 //! - If a snapshot cannot be written because the disk is full, the replica continues and tries
 //!   again later. Until then only the log grows.
+//! - Snapshots are encoded and decoded on another thread. Entries of this group wait meanwhile, but
+//!   not its readers, nor the rest of the node.
 //! - An entry that this version cannot decode in full stops the replica before that entry. A later
 //!   version continues there.
 //!
@@ -43,7 +45,7 @@ use super::types::{
     CommandId, Entry, LogId, Op, OpReply, Payload, Snapshot, SnapshotMeta, StoredMembership, Types,
 };
 use super::wire;
-use image::Image;
+use image::{FrozenState, Image};
 pub(crate) use restart::{edit_image, machine_in};
 
 /// Pause after a snapshot that could not be written.
@@ -148,7 +150,8 @@ enum Step {
 }
 
 pub(crate) struct Applied {
-    pub(crate) machine: Box<dyn Machine>,
+    /// Shared only under [`State::frozen`], or under the lock of this struct.
+    pub(crate) machine: Arc<dyn Machine>,
     pub(crate) clients: ClientSessions,
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
@@ -178,12 +181,8 @@ impl Applied {
         self.estimate.take_stamp(self.time, index);
     }
 
-    /// Everything that a snapshot holds, encoded.
-    fn image(&self) -> (SnapshotMeta, Bytes) {
-        let machine = self.machine.snapshot(self.level).into();
-        let image = Image { time: self.time, clients: self.clients.clone(), machine };
-        let meta = SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() };
-        (meta, image.encode(self.level))
+    fn machine_mut(&mut self) -> &mut dyn Machine {
+        Arc::get_mut(&mut self.machine).expect("a frozen state does not change")
     }
 
     /// Applies the whole entry or nothing of it.
@@ -279,7 +278,8 @@ impl Applied {
     /// sure that every member can decode it.
     fn apply_command(&mut self, at: ApplyContext, command: Decoded) -> Blob {
         self.level = self.level.max(command.level);
-        self.machine.apply(ApplyContext { level: self.level, ..at }, command.command).into()
+        let at = ApplyContext { level: self.level, ..at };
+        self.machine_mut().apply(at, command.command).into()
     }
 }
 
@@ -288,6 +288,9 @@ impl Applied {
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) applied: Arc<RwLock<Applied>>,
+    /// Locked while another thread uses the machine. To wait for `applied` instead would stop the
+    /// node's one thread.
+    frozen: Arc<Mutex<()>>,
     changes: Arc<ChangeNotifier>,
     snapshots: Arc<dyn Snapshots>,
     stream: StreamId,
@@ -310,7 +313,7 @@ impl State {
         formats: &Formats,
     ) -> Self {
         let applied = Applied {
-            machine,
+            machine: machine.into(),
             clients: ClientSessions::default(),
             last: None,
             membership: StoredMembership::default(),
@@ -323,6 +326,7 @@ impl State {
         };
         Self {
             applied: Arc::new(RwLock::new(applied)),
+            frozen: Arc::default(),
             changes,
             snapshots,
             stream,
@@ -360,10 +364,25 @@ impl State {
     /// Replicas at the same index must have the same hash.
     pub(crate) fn digest(&self) -> (Option<u64>, [u8; 32]) {
         let applied = self.applied.read();
-        let (meta, data) = applied.image();
+        let (meta, data) = FrozenState::of(&applied).encode();
         let mut hasher = blake3::Hasher::new();
         hasher.update(&wire::encode_snapshot_meta(&meta)).update(&data);
         (applied.last.map(|last| last.index), *hasher.finalize().as_bytes())
+    }
+
+    /// Runs `work` on another thread. No entry is applied until it ends, even if this call is
+    /// dropped.
+    async fn while_frozen<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(FrozenState) -> T + Send + 'static,
+    ) -> Result<T, io::Error> {
+        let (frozen, applied) = (Arc::clone(&self.frozen).lock_owned().await, Arc::clone(&self.applied));
+        Runtime::blocking(move || {
+            let _frozen = frozen;
+            let state = FrozenState::of(&applied.read());
+            work(state)
+        })
+        .await
     }
 
     /// Makes a snapshot durable, unless the durable one covers as much.
@@ -407,6 +426,7 @@ impl RaftStateMachine<Types> for State {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            let _thawed = self.frozen.lock().await;
             let replies = self.applied.write().apply(&entry).map_err(io::Error::other)?;
             if let Some(responder) = responder {
                 responder.send(replies);
@@ -425,27 +445,30 @@ impl RaftStateMachine<Types> for State {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let (meta, data) = self.applied.read().image();
-        Builder { state: self.clone(), meta, data }
+        Builder { state: self.clone(), encoded: self.while_frozen(FrozenState::encode).await }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> Result<(), io::Error> {
-        let known = self.applied.read().known;
-        let (level, image) = Image::decode(known, &data).map_err(|why| {
+        let (known, encoded) = (self.applied.read().known, data.clone());
+        let decoded = self.while_frozen(move |state| {
+            let (level, image) = Image::decode(known, &encoded)?;
+            Ok::<_, Unreadable>((level, image.time, image.clients, state.machine.restore(&image.machine)))
+        });
+        let (level, time, clients, machine) = decoded.await?.map_err(|why| {
             self.applied.write().unreadable = Some(why.clone());
             invalid(why)
         })?;
-        let machine = self.applied.read().machine.restore(&image.machine).map_err(invalid)?;
+        let machine = machine.map_err(invalid)?;
         // At a restart openraft installs the snapshot that `get_current_snapshot` loaded. It is not
         // saved again.
         self.save(meta, &data).await?;
         let mut applied = self.applied.write();
-        applied.machine = machine;
+        applied.machine = machine.into();
         applied.level = level;
-        applied.clients = image.clients;
+        applied.clients = clients;
         applied.last = meta.last_log_id;
         applied.membership = meta.last_membership.clone();
-        applied.advance_time(image.time, meta.last_log_id.map_or(0, |last| last.index));
+        applied.advance_time(time, meta.last_log_id.map_or(0, |last| last.index));
         drop(applied);
         self.changes.bump();
         Ok(())
@@ -465,8 +488,7 @@ impl RaftStateMachine<Types> for State {
 /// A snapshot in memory that is to be made durable.
 pub(crate) struct Builder {
     state: State,
-    meta: SnapshotMeta,
-    data: Bytes,
+    encoded: Result<(SnapshotMeta, Bytes), io::Error>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -475,7 +497,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     /// Returns the previous snapshot if this one cannot be written. An error would stop the
     /// replica, although it lost nothing.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let snapshot = Snapshot { meta: self.meta.clone(), snapshot: self.data.clone() };
+        let (meta, data) = self.encoded.as_ref().map_err(invalid)?;
+        let snapshot = Snapshot { meta: meta.clone(), snapshot: data.clone() };
         longshore_mutant::mutant!("purge-past-the-snapshot" => {
             let (state, late) = (self.state.clone(), snapshot.clone());
             drop(Runtime::spawn(async move {
@@ -484,7 +507,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             }));
             return Ok(snapshot)
         });
-        let Err(error) = self.state.save(&self.meta, &self.data).await else { return Ok(snapshot) };
+        let Err(error) = self.state.save(meta, data).await else { return Ok(snapshot) };
         let pause_s = SNAPSHOT_PAUSE.as_secs();
         tracing::error!(
             group = self.state.stream.group,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use longshore_core::FormatLevel;
 use longshore_core::ids::ClientId;
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
@@ -358,5 +359,61 @@ proptest! {
                 assert_eq!(older.digest(), newer.digest());
             }
         });
+    }
+}
+
+/// Its snapshot ends when the test lets it.
+struct Slow {
+    sum: u64,
+    began: Arc<tokio::sync::Notify>,
+    may_end: parking_lot::Mutex<std::sync::mpsc::Receiver<()>>,
+}
+
+impl StateMachine for Slow {
+    type Command = u64;
+    type Reply = ();
+    fn apply(&mut self, _: ApplyContext, command: u64) {
+        self.sum += command;
+    }
+    fn snapshot(&self, _: FormatLevel) -> Vec<u8> {
+        self.began.notify_one();
+        self.may_end.lock().recv_timeout(Duration::from_secs(60)).expect("the test's thread runs");
+        codec::encode(&self.sum)
+    }
+    fn restore(_: &[u8]) -> Result<Self, String> {
+        Err("it is read as a `Sum`".to_owned())
+    }
+}
+
+#[tokio::test]
+async fn only_entries_wait_for_a_snapshot_even_if_it_is_given_up() {
+    for is_given_up in [false, true] {
+        let (began, (end, may_end)) = (Arc::new(tokio::sync::Notify::new()), std::sync::mpsc::channel());
+        let machine =
+            TypedMachine::without_queries(Slow { sum: 0, began: began.clone(), may_end: may_end.into() });
+        let (snapshots, formats) = (Arc::new(MemorySnapshots::default()), Formats::new(FormatLevel::LATEST));
+        let mut state = State::new(Box::new(machine), Arc::default(), snapshots, STREAM, &formats);
+        let add = |index| {
+            vec![entry(index, 100, vec![Op::Command { id: None, body: codec::encode(&5u64).into() }])]
+        };
+        apply(&mut state, add(1)).await;
+
+        let (mut saver, mut writer) = (state.clone(), state.clone());
+        let mut taking = Box::pin(saver.get_snapshot_builder());
+        assert!(taking.as_mut().now_or_never().is_none());
+        began.notified().await;
+        let taking = (!is_given_up).then_some(taking);
+        let mut applying = Box::pin(apply(&mut writer, add(2)));
+        assert!(applying.as_mut().now_or_never().is_none());
+        assert!(!state.applied.is_locked(), "readers and heartbeats do not wait");
+
+        end.send(()).unwrap();
+        applying.await;
+        assert_eq!(state.next_index(), 3);
+        if let Some(taking) = taking {
+            let snapshot = taking.await.build_snapshot().await.unwrap();
+            assert_eq!(snapshot.meta.last_log_id, Some(log_id(1)));
+            assert_eq!(super::state::machine_in(&snapshot.snapshot), Ok(Sum(5)));
+        }
     }
 }

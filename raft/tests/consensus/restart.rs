@@ -97,7 +97,7 @@ fn group_restarts_from_a_saved_edited_or_empty_state() {
     virtual_time(async {
         let mut fleet = Fleet::of(1, 13, Timings::control()).await;
         fleet.group(1).propose("saved".into()).await.unwrap();
-        let image = fleet.group(1).image();
+        let (image, ()) = fleet.group(1).image(|_| ()).await.unwrap();
         assert!(image.last.is_some_and(|last| last.index < AFTER_INDEX));
         fleet.kill(1).await;
         let (edited, lines) = GroupImage::edit(&image.data, FormatLevel::V0_2, |ledger: &mut Ledger| {

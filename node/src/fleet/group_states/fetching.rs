@@ -107,7 +107,7 @@ impl GroupImageFetcher {
         if node == self.core.me {
             let replica = self.replicas.get(group);
             let replica = replica.ok_or_else(|| Failed::Passing("its replica is not open".to_owned()))?;
-            return match image_of(group, replica, stale).await {
+            return match image_of(replica, stale).await {
                 Ok((facts, image)) => Ok(SavedGroup { facts, image }),
                 Err(error @ GroupError::NoQuorum { .. }) => Err(Failed::NoQuorum(error.to_string())),
                 Err(error) => Err(Failed::Lasting(error.to_string())),

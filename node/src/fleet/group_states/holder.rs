@@ -46,20 +46,15 @@ pub(crate) struct GroupStates {
 /// Creates the image of a replica. Unless `stale` is set, the group first confirms that the replica
 /// is up to date.
 pub(super) async fn image_of(
-    group: GroupId,
     replica: PartitionReplica,
     stale: bool,
 ) -> Result<(GroupImageInfo, Bytes), GroupError> {
     if !stale {
         replica.read_barrier().await?;
     }
-    let taken = Runtime::blocking(move || {
-        let keys = replica.with_state(|machine| machine.status().keys);
-        let image = replica.image();
-        let index = image.last.map_or(0, |last| last.index);
-        (GroupImageInfo { index, keys: keys.keys, key_bytes: keys.bytes }, image.data)
-    });
-    taken.await.map_err(|error| GroupError::Stopped { group, detail: error.to_string() })
+    let (image, keys) = replica.image(|machine| machine.status().keys).await?;
+    let index = image.last.map_or(0, |last| last.index);
+    Ok((GroupImageInfo { index, keys: keys.keys, key_bytes: keys.bytes }, image.data))
 }
 
 impl GroupStates {
@@ -101,7 +96,7 @@ impl GroupStates {
             }
             (state.taking, state.kept) = (Some(by), None);
         }
-        let taken = image_of(group, replica, stale).await;
+        let taken = image_of(replica, stale).await;
         let mut state = self.state.lock();
         state.taking = None;
         match taken {

@@ -44,8 +44,10 @@ impl Service {
         if !query.stale {
             self.linearize().await.map_err(or_stale)?;
         }
-        let image = self.core.group.image();
-        let (manifest, groups) = self.core.group.with_state(|state| manifest(state, query))?;
+        let taken = self.core.group.image(move |state| manifest(state, query)).await;
+        let (image, described) =
+            taken.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+        let (manifest, groups) = described?;
         let points = if query.stale { Vec::new() } else { self.points_in_words().await };
         let manifest = Manifest { points, ..manifest };
         let index = image.last.map_or(0, |last| last.index);

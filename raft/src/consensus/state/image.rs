@@ -1,19 +1,48 @@
 //! A group's whole state as encoded in a snapshot, at each format level.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use longshore_core::Blob;
 use longshore_core::format::{Format, FormatLevel};
 use longshore_core::machine::LogTime;
 
-use super::Unreadable;
+use super::{Applied, Machine, Unreadable};
 use crate::consensus::clients::ClientSessions;
 use crate::consensus::codec;
+use crate::consensus::types::SnapshotMeta;
 
 /// First byte of a snapshot at level 1, the format of release 0.1.0.
 pub(super) const SNAPSHOT_VERSION: u8 = 1;
 /// First byte from level 2 on. A [`Format`] comes next, for versions that cannot decode the rest.
 const LEVELLED_VERSION: u8 = 2;
+
+/// Everything that a snapshot holds. It shares the machine, which cannot change meanwhile.
+pub(super) struct FrozenState {
+    pub(super) machine: Arc<dyn Machine>,
+    meta: SnapshotMeta,
+    level: FormatLevel,
+    time: LogTime,
+    clients: ClientSessions,
+}
+
+impl FrozenState {
+    pub(super) fn of(applied: &Applied) -> Self {
+        Self {
+            machine: Arc::clone(&applied.machine),
+            meta: SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership.clone() },
+            level: applied.level,
+            time: applied.time,
+            clients: applied.clients.clone(),
+        }
+    }
+
+    pub(super) fn encode(self) -> (SnapshotMeta, Bytes) {
+        let machine = self.machine.snapshot(self.level).into();
+        (self.meta, Image { time: self.time, clients: self.clients, machine }.encode(self.level))
+    }
+}
 
 #[derive(Encode, Decode)]
 pub(super) struct Image {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use longshore_core::FormatLevel;
 use longshore_core::machine::{Member, StateMachine};
 
-use super::image::Image;
-use super::{State, invalid};
+use super::image::{FrozenState, Image};
+use super::{Machine, State, invalid};
 use crate::consensus::restart::GroupImage;
 use crate::consensus::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership};
 
@@ -33,17 +33,24 @@ pub(crate) fn edit_image<M: StateMachine, T>(
 }
 
 impl State {
-    /// The whole applied state.
-    pub(crate) fn group_image(&self) -> GroupImage {
-        let (meta, data) = self.applied.read().image();
-        GroupImage { last: meta.last_log_id.map(Into::into), data }
+    /// The whole applied state, and what `read` finds in exactly that state.
+    pub(crate) async fn group_image<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn Machine) -> T + Send + 'static,
+    ) -> Result<(GroupImage, T), io::Error> {
+        self.while_frozen(|state| {
+            let found = read(&*state.machine);
+            let (meta, data) = state.encode();
+            (GroupImage { last: meta.last_log_id.map(Into::into), data }, found)
+        })
+        .await
     }
 
     /// Replaces the state by a saved one.
     pub(crate) fn read_image(&self, data: &[u8]) -> Result<(), io::Error> {
         let mut applied = self.applied.write();
         let (level, image) = Image::decode(applied.known, data).map_err(invalid)?;
-        applied.machine = applied.machine.restore(&image.machine).map_err(invalid)?;
+        applied.machine = applied.machine.restore(&image.machine).map_err(invalid)?.into();
         (applied.level, applied.clients) = (level, image.clients);
         applied.advance_time(image.time, 0);
         Ok(())
@@ -81,11 +88,11 @@ impl State {
         let voters = vec![BTreeSet::from([voter.replica])];
         let members = Membership::new(voters, BTreeMap::from([(voter.replica, voter.node)]));
         let members = members.map_err(|error| invalid(error.to_string()))?;
-        applied.machine.restarted(last.index);
+        applied.machine_mut().restarted(last.index);
         // Release 0.1.0 has no encoding for a restarted group.
         applied.level = applied.level.max(FormatLevel::V0_2);
         applied.last = Some(last);
         applied.membership = StoredMembership::new(Some(last), members);
-        Ok(applied.image())
+        Ok(FrozenState::of(&applied).encode())
     }
 }
