@@ -91,17 +91,33 @@ impl<V> Entries<V> {
     }
 
     /// All entries in key order. O(n log n), and keeps no index.
-    pub(super) fn sorted(&self) -> Vec<(&KeyName, &V)> {
-        let mut all: Vec<_> = self.unordered().collect();
-        all.sort_unstable_by(|a, b| a.0[..].cmp(&b.0[..]));
-        all
+    pub(super) fn sorted(&self) -> impl Iterator<Item = (&KeyName, &V)> {
+        let names = self.unordered().map(|(name, _)| &name[..]);
+        let shared = names.reduce(common_prefix).map_or(0, <[u8]>::len);
+        // Most comparisons end at the rank, without a look at the names elsewhere in memory.
+        let mut all: Vec<_> = self.unordered().map(|it| (rank(&it.0[shared..]), it)).collect();
+        all.sort_unstable_by(|(a, (name_a, _)), (b, (name_b, _))| {
+            a.cmp(b).then_with(|| name_a[..].cmp(&name_b[..]))
+        });
+        all.into_iter().map(|(_, entry)| entry)
     }
 
     /// The entries from a key on, in order. The first call takes O(n log n), later ones O(log n).
     pub(super) fn range_from(&self, from: Bound<&[u8]>) -> Range<'_, V> {
-        let sorted = self.sorted.get_or_init(|| self.unordered().map(|(name, _)| name.clone()).collect());
+        let sorted = self.sorted.get_or_init(|| self.sorted().map(|(name, _)| name.clone()).collect());
         Range { names: sorted.range::<[u8], _>((from, Bound::Unbounded)), entries: self }
     }
+}
+
+fn common_prefix<'a>(a: &'a [u8], b: &'a [u8]) -> &'a [u8] {
+    &a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()]
+}
+
+/// The first bytes as a number. A lower number means an earlier name.
+fn rank(name: &[u8]) -> u128 {
+    let mut first = [0; 16];
+    first.iter_mut().zip(name).for_each(|(to, byte)| *to = *byte);
+    u128::from_be_bytes(first)
 }
 
 /// See [`Entries::range_from`].
@@ -163,7 +179,16 @@ mod tests {
                     }
                 }
             }
-            prop_assert!(entries.sorted().into_iter().map(|(_, value)| value).eq(model.values()));
+            prop_assert!(entries.sorted().map(|(_, value)| value).eq(model.values()));
+        }
+
+        #[test]
+        fn sorts_names_that_share_their_beginnings(
+            names in prop::collection::btree_set("ab?(c{15})?[\0c]{0,4}", 0..30),
+        ) {
+            let mut entries = Entries::default();
+            names.iter().rev().for_each(|name| _ = entries.insert(name.as_bytes(), name));
+            prop_assert!(entries.sorted().map(|(_, name)| *name).eq(&names));
         }
     }
 
