@@ -69,6 +69,10 @@ impl Hosted {
         self.container.labels.get(name).map_or("", String::as_str)
     }
 
+    fn needs_look(&self, project: Option<&str>) -> bool {
+        project.is_some_and(|it| it == self.label(PROJECT_LABEL)) && self.read.elapsed() >= LOOK_AGE_MAX
+    }
+
     /// Whether it can take connections.
     pub(super) fn is_healthy(&self) -> bool {
         self.details.running_ms.is_some()
@@ -181,6 +185,11 @@ impl Hosting {
 
     /// As of the engine's last event.
     pub(super) async fn hosted(&self) -> Result<Arc<Vec<Hosted>>, EngineError> {
+        self.hosted_after_look(None).await
+    }
+
+    /// Also asks the engine about the containers of `project`, unless it has just done so.
+    async fn hosted_after_look(&self, project: Option<&str>) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let _reading = self.local.reading.lock().await;
         let (known, complete) = self.local.known.lock().clone();
         let complete = complete.filter(|at| at.elapsed() < LISTING_AGE_MAX);
@@ -188,9 +197,11 @@ impl Hosting {
         self.local.known.lock().1 = None;
         let changed = self.local.changed.lock().replace(BTreeSet::new()).filter(|_| complete.is_some());
         let (hosted, complete) = match changed {
-            Some(ids) if ids.is_empty() => (Arc::clone(&known), complete),
-            Some(ids) => (self.read(&known, Some(ids)).await?, complete),
-            None => (self.read(&known, None).await?, Some(Instant::now())),
+            Some(ids) if ids.is_empty() && !known.iter().any(|it| it.needs_look(project)) => {
+                (Arc::clone(&known), complete)
+            }
+            Some(ids) => (self.read(&known, Some(ids), project).await?, complete),
+            None => (self.read(&known, None, project).await?, Some(Instant::now())),
         };
         *self.local.known.lock() = (Arc::clone(&hosted), complete);
         let is_same = Arc::ptr_eq(&known, &hosted) || known.is_empty() && hosted.is_empty();
@@ -203,14 +214,23 @@ impl Hosting {
         &self,
         known: &[Hosted],
         changed: Option<BTreeSet<String>>,
+        project: Option<&str>,
     ) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
         let (core, mut all, mut found) = (&self.parts.core, Vec::new(), Vec::new());
         let fleet = core.fleet.to_string();
         let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
         match changed {
-            Some(ids) => {
-                all.extend(known.iter().filter(|it| !ids.contains(&it.container.id)).cloned());
+            Some(mut ids) => {
+                for it in known {
+                    match it.needs_look(project) {
+                        _ if ids.contains(&it.container.id) => {}
+                        true if it.awaited_name().is_some() => _ = ids.insert(it.container.id.clone()),
+                        // It has its name, so the details suffice.
+                        true => found.push(it.container.clone()),
+                        false => all.push(it.clone()),
+                    }
+                }
                 for id in &ids {
                     found.extend(
                         Runtime::timeout(LISTING_TIMEOUT, engine.inspect_container(id))
@@ -257,10 +277,7 @@ impl Hosting {
     /// Asks the engine: an exit may be on its way here, and a failed health check is no event.
     async fn look_at(&self, project: &str) -> Result<Vec<Hosted>, EngineError> {
         let is_own = |it: &&Hosted| it.label(PROJECT_LABEL) == project;
-        for it in self.last_hosted().iter().filter(is_own).filter(|it| it.read.elapsed() >= LOOK_AGE_MAX) {
-            self.local.changed.lock().iter_mut().for_each(|ids| ids.extend([it.container.id.clone()]));
-        }
-        Ok(self.hosted().await?.iter().filter(is_own).cloned().collect())
+        Ok(self.hosted_after_look(Some(project)).await?.iter().filter(is_own).cloned().collect())
     }
 
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
