@@ -35,6 +35,8 @@ listen tunnel
   server next {server}
 """
 POLL_S = 0.01
+# A request whose first packet is lost waits a second, in which a later one may be answered.
+REQUESTS_AT_ONCE = 128
 
 
 def write_site(hosts: Hosts, ports: str, version: int, more: str = "") -> Path:
@@ -60,13 +62,13 @@ def version_at(address: tuple[str, int]) -> int | None:
 def until_it_answers(hosts: Hosts, command: list[str], address: tuple[str, int], version: int) -> tuple[float, int]:
     """The seconds until the first answer of that version, and the requests that have failed until the command's end."""
     began, answers = time.monotonic(), list[tuple[int | None, float]]()
-    with ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
         deploy = pool.submit(hosts.run, *command)
         while not (deploy.done() and answers and answers[-1][0] == version) and time.monotonic() < began + 60:
-            answers.append((version_at(address), time.monotonic() - began))
+            pool.submit(lambda: answers.append((version_at(address), time.monotonic() - began)))
             time.sleep(POLL_S)
         deploy.result()
-    require(answers[-1][0] == version, f"version {version} does not answer")
+    require(version_at(address) == version, f"version {version} does not answer")
     return min(at for seen, at in answers if seen == version), sum(seen is None for seen, _ in answers)
 
 
