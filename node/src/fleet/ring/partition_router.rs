@@ -298,7 +298,7 @@ impl PartitionRouter {
             let route = self.route(partition)?;
             let request = Envelope { epoch: route.epoch, partition, command: command.clone() };
             let request = partition::Command::Request(request);
-            let reply = match self.replicas.handle_until(route.group, deadline).await {
+            let reply = match self.replicas.handle(route.group).await {
                 GroupHandle::Here(replica) => replica.propose_until(request, deadline).await,
                 GroupHandle::Afar(group) => group.propose_until(request, deadline).await,
             };

@@ -190,11 +190,6 @@ impl Replicas {
     /// How to reach a group. If this node is a member, waits until its replica is open. That may
     /// become the leader at once, and a remote handle only asks other nodes.
     pub(crate) async fn handle(&self, group: GroupId) -> GroupHandle {
-        self.handle_until(group, None).await
-    }
-
-    /// Like [`Self::handle`]. It leaves half of the time until `deadline` for asking other nodes.
-    pub(crate) async fn handle_until(&self, group: GroupId, deadline: Option<Instant>) -> GroupHandle {
         if let Some(here) = self.get(group) {
             return GroupHandle::Here(here);
         }
@@ -210,8 +205,7 @@ impl Replicas {
             }
         };
         // After a timeout, the caller gets the remote handle.
-        let patience = deadline.map_or(OPEN_TIMEOUT, |at| OPEN_TIMEOUT.min((at - Instant::now()) / 2));
-        let _opened = Runtime::timeout(patience, opened).await;
+        let _opened = Runtime::timeout(OPEN_TIMEOUT, opened).await;
         self.handle_now(group)
     }
 
