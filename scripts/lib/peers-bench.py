@@ -55,7 +55,7 @@ def version_at(address: tuple[str, int]) -> int | None:
     try:
         with request(address, "/") as connection:
             return int(connection.makefile("rb").read().split()[-1])
-    except (OSError, IndexError):
+    except (OSError, IndexError, ValueError):
         return None
 
 
