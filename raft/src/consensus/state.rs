@@ -7,8 +7,8 @@
 //!   so the log is purged only up to a durable snapshot.
 //! - If a snapshot cannot be written because the disk is full, the replica continues and tries
 //!   again later. Until then only the log grows.
-//! - Snapshots are encoded and decoded on another thread. Entries of this group wait meanwhile, but
-//!   not its readers, nor the rest of the node.
+//! - Snapshots are encoded and decoded on another thread. The group's entries wait meanwhile,
+//!   and so do reads that need them. The rest of the node goes on.
 //! - An entry that this version cannot decode in full stops the replica before that entry. A later
 //!   version continues there.
 //!
