@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::Either;
 use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyId, CopyState, Kept, SessionId};
@@ -14,6 +15,7 @@ use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
+use super::pacing::{Pacing, led_work, until_new_work};
 use super::publisher::Publisher;
 use super::{Outages, Projects};
 use crate::containers::operations::{NodeOutage, Offer, Pool};
@@ -27,6 +29,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses of a project that waits for its containers, and of one whose steps were refused.
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// A host that has the images of a project is prepared in about this time.
+const PREPARING_PAUSE: Duration = Duration::from_millis(15);
 /// A project that waits for a time of day looks at the clock this often, since that may be set.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// A majority that answers later may have been away when the plan was made.
@@ -49,11 +53,20 @@ type Bases = Vec<(GroupId, Basis)>;
 /// until that time.
 type Attention = Arc<Mutex<BTreeMap<SessionId, Option<(Basis, Option<Instant>)>>>>;
 
+/// Where a project stands after its task.
+enum Progress {
+    /// Perhaps only until some time.
+    Idle(Option<Instant>),
+    Waits,
+    CanGoOn,
+}
+
 /// What the controller remembers between its passes.
 #[derive(Default)]
 struct Memory {
     publishers: BTreeMap<GroupId, Publisher>,
     attention: Attention,
+    pacing: Pacing,
     around: Arc<Around>,
     /// Counts the changes of `around`.
     changes: u64,
@@ -68,18 +81,25 @@ fn holds<T: PartialEq>((known, until): &(T, Option<Instant>), now: &T) -> bool {
 impl Projects {
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut memory, mut interval) = (Memory::default(), UNUSED_INTERVAL);
+        let (mut memory, replicas) = (Memory::default(), &self.parts.replicas);
+        Runtime::sleep(UNUSED_INTERVAL).await;
         loop {
-            Runtime::sleep(interval).await;
+            let work = led_work(replicas);
             self.clock.lock().read();
             let is_used =
                 |replica: &PartitionReplica| replica.with_state(|state| state.projects().was_used());
-            interval = match self.parts.replicas.all().iter().any(|(_, replica)| is_used(replica)) {
+            let interval = match replicas.all().iter().any(|(_, replica)| is_used(replica)) {
                 // Followers watch the hosts too, since the leader may die with one.
                 true if self.pass(&mut memory) => BUSY_INTERVAL,
                 true => IDLE_INTERVAL,
                 false => UNUSED_INTERVAL,
             };
+            // The steps of a busy project change its group before their task has ended.
+            let new_work = match interval {
+                BUSY_INTERVAL => Either::Left(std::future::pending()),
+                _ => Either::Right(until_new_work(replicas, &work)),
+            };
+            memory.pacing.until_due(interval, new_work).await;
         }
     }
 
@@ -117,7 +137,7 @@ impl Projects {
     fn attend<'a>(
         self: &Arc<Self>,
         groups: impl Iterator<Item = (&'a PartitionReplica, Basis)>,
-        Memory { attention, around, .. }: &Memory,
+        Memory { attention, around, pacing, .. }: &Memory,
     ) -> Option<Option<Instant>> {
         let (mut hosts, mut names, mut is_busy) = (None, BTreeSet::new(), false);
         for (replica, basis) in groups {
@@ -137,11 +157,16 @@ impl Projects {
                     Arc::clone(hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&around.outages))));
                 let (this, replica, attention, around) =
                     (Arc::clone(self), replica.clone(), Arc::clone(attention), Arc::clone(around));
+                let hurry = Arc::clone(&pacing.hurry);
                 Runtime::run_task("advance a project", async move {
-                    match Box::pin(this.advance(&replica, &name, (&hosts, &around.outages))).await {
-                        Some(until) => attention.lock().insert(name, Some((basis, until))),
-                        None => attention.lock().remove(&name),
+                    let progress = Box::pin(this.advance(&replica, &name, (&hosts, &around.outages))).await;
+                    match progress {
+                        Progress::Idle(until) => attention.lock().insert(name, Some((basis, until))),
+                        Progress::Waits | Progress::CanGoOn => attention.lock().remove(&name),
                     };
+                    if matches!(progress, Progress::CanGoOn) {
+                        hurry.notify_one();
+                    }
                 });
             }
         }
@@ -150,20 +175,21 @@ impl Projects {
         (!is_busy).then(|| attention.values().flatten().filter_map(|(_, until)| *until).min())
     }
 
-    /// Takes the next steps of a project. `Some`: it is idle, perhaps only until some time.
+    /// Takes the next steps of a project.
     async fn advance(
         &self,
         replica: &PartitionReplica,
         name: &SessionId,
         (hosts, outages): (&Hosts, &Outages),
-    ) -> Option<Option<Instant>> {
+    ) -> Progress {
         let read = || {
             let now = replica.log_time();
             replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
         };
-        let Some(info) = read() else { return Some(None) };
+        let Some(info) = read() else { return Progress::Idle(None) };
         let began = Instant::now();
         let mut plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
+        let prepares = !plan.prepare.is_empty();
         for (node, names) in std::mem::take(&mut plan.prepare) {
             let services = names.iter().filter_map(|name| info.project.service(name));
             let containers = services.map(|service| service.container.clone()).collect();
@@ -178,7 +204,7 @@ impl Projects {
         let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
         if is_outdated || !self.are_tended(&info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
-            return None;
+            return Progress::Waits;
         }
         let change = match (plan.steps.is_empty(), self.new_secrets(&info.project)) {
             (false, _) => {
@@ -186,24 +212,33 @@ impl Projects {
             }
             (true, Some(deployment)) => ProjectChange::Deploy(Box::new(deployment)),
             (true, None) if plan.is_idle => {
-                return Some(plan.wake_in_ms.map(|ms| began + Duration::from_millis(ms).min(SLEEP_MAX)));
+                return Progress::Idle(
+                    plan.wake_in_ms.map(|ms| began + Duration::from_millis(ms).min(SLEEP_MAX)),
+                );
+            }
+            (true, None) if prepares => {
+                Runtime::sleep(PREPARING_PAUSE).await;
+                return Progress::CanGoOn;
             }
             (true, None) => {
                 Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
-                return None;
+                return Progress::Waits;
             }
         };
         let replied = self.router.change_project(name, change, self.parts.core.me.into()).await;
         self.announce(&info, &plan.steps, read().as_ref());
         match replied {
-            Ok(Ok(_)) => log(&info.project, &plan.steps),
+            Ok(Ok(_)) => {
+                log(&info.project, &plan.steps);
+                return Progress::CanGoOn;
+            }
             Ok(Err(ProjectError::Outdated)) | Err(_) => {}
             Ok(Err(error)) => {
                 tracing::warn!(project = %name, %error, "cannot take the next step of a project; retrying");
                 Runtime::sleep(REFUSED_PAUSE).await;
             }
         }
-        None
+        Progress::Waits
     }
 
     /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a

@@ -3,6 +3,7 @@
 //! | Module | Runs on | Job |
 //! |---|---|---|
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
+//! | [`pacing`] | the same | when the controller looks next |
 //! | [`data`] | the same | lets hosts report writes before a step |
 //! | [`signs_of_life`] | nodes with a replica | whether the host of a silent node lives |
 //! | [`publisher`] | the same | sends all nodes their routes |
@@ -21,6 +22,7 @@ mod common_failures;
 mod controller;
 mod data;
 mod log_copies;
+mod pacing;
 mod peers;
 mod publisher;
 #[cfg(test)]

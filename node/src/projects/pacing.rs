@@ -1,0 +1,106 @@
+//! When the controller's next pass comes: after its interval, or early, so that a deploy does not
+//! wait for a timer before each step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use longshore_core::{GroupId, Instant, Runtime};
+use longshore_model::partition::{PartitionState, WorkVersion};
+use tokio::sync::Notify;
+
+use crate::fleet::ring::Replicas;
+
+/// After a change, a pass plans all projects of that group. So only a few passes in a row come
+/// early, and after them one in each `EARLY_INTERVAL`.
+const EARLY_IN_A_ROW: u32 = 8;
+const EARLY_INTERVAL: Duration = Duration::from_millis(250);
+/// Writes of keys end the wait for work too, but only this often.
+const KEYS_PAUSE: Duration = Duration::from_millis(25);
+
+#[derive(Default)]
+pub(super) struct Pacing {
+    /// Notified when a project can go on.
+    pub(super) hurry: Arc<Notify>,
+    /// From then on, a whole row of passes may come early again.
+    rested_at: Option<Instant>,
+}
+
+impl Pacing {
+    pub(super) async fn until_due(&mut self, interval: Duration, new_work: impl Future<Output = ()>) {
+        let early = async {
+            let owed = self.rested_at.map_or(Duration::ZERO, |at| at - Instant::now());
+            if let Some(pause) = owed.checked_sub(EARLY_INTERVAL * (EARLY_IN_A_ROW - 1)) {
+                Runtime::sleep(pause).await;
+            }
+            tokio::select! {
+                biased;
+                () = self.hurry.notified() => {}
+                () = new_work => {}
+            }
+        };
+        if Runtime::timeout(interval, early).await.is_ok() {
+            self.rested_at = self.rested_at.max(Some(Instant::now())).map(|at| at + EARLY_INTERVAL);
+        }
+    }
+}
+
+/// The states of the groups with projects that this node leads.
+pub(super) fn led_work(replicas: &Replicas) -> Vec<(GroupId, WorkVersion)> {
+    let version = |state: &PartitionState| state.projects().was_used().then(|| state.work_version());
+    replicas.led().iter().filter_map(|(group, it)| Some((*group, it.with_state(version)?))).collect()
+}
+
+/// Waits until [`led_work`] differs from `known`. It may miss a new leadership.
+pub(super) async fn until_new_work(replicas: &Replicas, known: &[(GroupId, WorkVersion)]) {
+    loop {
+        let led = replicas.led();
+        // Before the check, or a change in between would be missed.
+        let mut changes = FuturesUnordered::from_iter(led.iter().map(|(_, it)| it.changed(it.version())));
+        if led_work(replicas) != known {
+            return;
+        }
+        if changes.next().await.is_none() {
+            return std::future::pending().await;
+        }
+        if led_work(replicas) == known {
+            Runtime::sleep(KEYS_PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    async fn wait_ms(pacing: &mut Pacing, interval_ms: u64, new_work: impl Future<Output = ()>) -> u128 {
+        let began = Instant::now();
+        pacing.until_due(Duration::from_millis(interval_ms), new_work).await;
+        began.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_or_new_work_ends_the_wait_for_a_pass() {
+        let pacing = &mut Pacing::default();
+        pacing.hurry.notify_one();
+        assert_eq!(wait_ms(pacing, 1_000, pending()).await, 0);
+        assert_eq!(wait_ms(pacing, 1_000, pending()).await, 1_000);
+        assert_eq!(wait_ms(pacing, 1_000, Runtime::sleep(Duration::from_millis(7))).await, 7);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_work_adds_few_passes_and_delays_none() {
+        let pacing = &mut Pacing::default();
+        for _ in 0..2 {
+            let mut waits = Vec::new();
+            for _ in 0..12 {
+                waits.push(wait_ms(pacing, 200, ready(())).await);
+            }
+            assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 0, 200, 50, 200, 50]);
+            wait_ms(pacing, 60_000, pending()).await;
+        }
+    }
+}
