@@ -19,7 +19,7 @@ pub(super) const LOG_COPIES_MAX: usize = 8;
 pub(crate) enum Call {
     /// `Option<Seen>`; none if the engine does not answer.
     Look { project: String, revision: u64 },
-    /// `()`, at once. Later looks tell how far the host is.
+    /// `()`, when the host is prepared or after a moment. Later looks tell how far it is.
     Prepare { revision: u64, containers: Vec<ContainerSpec> },
     /// `String`: the last output of the container with this id.
     Output(String),

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::Either;
+use futures_util::future::{Either, join};
+use futures_util::{StreamExt, stream};
 use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
 use longshore_model::operations::{CopyId, CopyState, Kept, SessionId};
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::pacing::{Pacing, led_work, until_new_work};
 use super::publisher::Publisher;
-use super::{Outages, Projects};
+use super::{LOOKS_AT_ONCE, Outages, Projects};
 use crate::containers::operations::{NodeOutage, Offer, Pool};
 use crate::core::credentials::keep_sealed;
 use crate::fleet::ring::PartitionReplica;
@@ -29,8 +30,6 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 /// Pauses of a project that waits for its containers, and of one whose steps were refused.
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-/// A host that has the images of a project is prepared in about this time.
-const PREPARING_PAUSE: Duration = Duration::from_millis(15);
 /// A project that waits for a time of day looks at the clock this often, since that may be set.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// A majority that answers later may have been away when the plan was made.
@@ -182,19 +181,27 @@ impl Projects {
         name: &SessionId,
         (hosts, outages): (&Hosts, &Outages),
     ) -> Progress {
-        let read = || {
-            let now = replica.log_time();
-            replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
-        };
-        let Some(info) = read() else { return Progress::Idle(None) };
+        let Some(info) = read(replica, name) else { return Progress::Idle(None) };
         let began = Instant::now();
-        let mut plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
-        let prepares = !plan.prepare.is_empty();
-        for (node, names) in std::mem::take(&mut plan.prepare) {
+        let plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
+        let prepare = |(node, names): (NodeId, BTreeSet<String>)| {
             let services = names.iter().filter_map(|name| info.project.service(name));
             let containers = services.map(|service| service.container.clone()).collect();
-            self.prepare(node, info.project.revision, containers).await;
-        }
+            self.prepare(node, info.project.revision, containers)
+        };
+        let requests = Vec::from_iter(plan.prepare.clone().into_iter().map(prepare));
+        let prepared = stream::iter(requests).buffer_unordered(LOOKS_AT_ONCE).count();
+        join(prepared, self.carry_out(replica, (&info, plan, began), (hosts, outages))).await.1
+    }
+
+    /// Does all that a plan asks for, except its preparations. `began`: when it was made.
+    async fn carry_out(
+        &self,
+        replica: &PartitionReplica,
+        (info, mut plan, began): (&ProjectInfo, Plan, Instant),
+        (hosts, outages): (&Hosts, &Outages),
+    ) -> Progress {
+        let name = &info.project.name;
         if let Some(node) = plan.hand_over {
             self.hand_over(node, name).await;
         }
@@ -202,7 +209,7 @@ impl Projects {
             self.restart(renewal).await;
         }
         let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
-        if is_outdated || !self.are_tended(&info, hosts, &plan.steps).await {
+        if is_outdated || !self.are_tended(info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
             return Progress::Waits;
         }
@@ -216,17 +223,14 @@ impl Projects {
                     plan.wake_in_ms.map(|ms| began + Duration::from_millis(ms).min(SLEEP_MAX)),
                 );
             }
-            (true, None) if prepares => {
-                Runtime::sleep(PREPARING_PAUSE).await;
-                return Progress::CanGoOn;
-            }
+            (true, None) if !plan.prepare.is_empty() => return Progress::CanGoOn,
             (true, None) => {
                 Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
                 return Progress::Waits;
             }
         };
         let replied = self.router.change_project(name, change, self.parts.core.me.into()).await;
-        self.announce(&info, &plan.steps, read().as_ref());
+        self.announce(info, &plan.steps, read(replica, name).as_ref());
         match replied {
             Ok(Ok(_)) => {
                 log(&info.project, &plan.steps);
@@ -319,6 +323,11 @@ impl Projects {
             offers.send(transport, copy.node, vec![Offer { sub: copy.part, wait_ms: 0, pool: Pool::Short }]);
         }
     }
+}
+
+fn read(replica: &PartitionReplica, name: &SessionId) -> Option<ProjectInfo> {
+    let now = replica.log_time();
+    replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
 }
 
 fn log(project: &Project, steps: &[Step]) {

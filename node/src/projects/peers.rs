@@ -153,7 +153,7 @@ impl Projects {
                 wire::encode_reply(&containers.map(|containers| Seen { containers, prepared }))
             }
             Call::Prepare { revision, containers } => {
-                containers.into_iter().for_each(|container| hosting.prepare(revision, container));
+                hosting.prepare(revision, containers).await;
                 wire::encode_reply(&())
             }
             Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),

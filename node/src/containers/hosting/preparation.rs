@@ -7,6 +7,7 @@ use std::time::Duration;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::container::ContainerSpec;
 use longshore_model::projects::Preparation;
+use tokio::sync::mpsc;
 
 use super::Hosting;
 use crate::containers::layers::Sharing;
@@ -14,6 +15,8 @@ use crate::docker::{EngineError, ImageStep, OnProgress, PullProgress};
 
 /// Pauses between attempts after an error that may pass.
 const RETRY_PAUSES_S: [u64; 3] = [1, 3, 8];
+/// How long a leader waits for a preparation, before it looks from time to time.
+const QUICK_MAX: Duration = Duration::from_millis(100);
 /// How long a result is kept for a leader that has not asked.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
 
@@ -51,8 +54,15 @@ impl Hosting {
             .collect()
     }
 
-    /// Begins, unless it has for this revision of the project. Returns at once.
-    pub(crate) fn prepare(self: &Arc<Self>, revision: u64, spec: ContainerSpec) {
+    /// Waits only a moment, which is enough if the host has the images. The work then goes on.
+    pub(crate) async fn prepare(self: &Arc<Self>, revision: u64, specs: Vec<ContainerSpec>) {
+        let (working, mut all_done) = mpsc::channel(1);
+        specs.into_iter().for_each(move |spec| self.begin_preparing(revision, spec, working.clone()));
+        let _ = Runtime::timeout(QUICK_MAX, all_done.recv()).await;
+    }
+
+    /// Begins, unless it has for this revision of the project. Drops `working` at the end.
+    fn begin_preparing(self: &Arc<Self>, revision: u64, spec: ContainerSpec, working: mpsc::Sender<()>) {
         let Some(setup) = &spec.service else { return };
         let (key, mut all) = ((setup.project.clone(), revision, setup.version), self.preparations.lock());
         all.retain(|(project, of, _), (_, at)| {
@@ -71,7 +81,7 @@ impl Hosting {
             }
         };
         Runtime::run_task("prepare a service", async move {
-            let _turn = this.preparing.acquire().await;
+            let (_working, _turn) = (working, this.preparing.acquire().await);
             let (noted, described, core) = (note.clone(), Arc::clone(&spec), Arc::clone(&this.parts.core));
             let on_progress: OnProgress = Arc::new(move |progress| {
                 noted(Preparation::Working(describe(&described, progress, |node| core.name_of(node))));
