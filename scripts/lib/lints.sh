@@ -36,12 +36,12 @@ if ! install_linters; then
 fi
 mapfile -t shell < <(candidates | xargs grep -IlE '^#!.*\b(ba)?sh$|^# shellcheck shell=' | grep -vE '\.(rs|md|py)$')
 mapfile -t python < <(candidates | grep '\.py$')
-mapfile -t typed < <(printf '%s\n' "${python[@]}" | grep -v '^tests/')
+mapfile -t typed < <(printf '%s\n' "${python[@]}" | grep -vP '^tests/(?!harness/|soak/|bench/)')
 shellcheck --external-sources --source-path SCRIPTDIR "${shell[@]}"
 lint_python --config=scripts/ruff.toml "${python[@]}"
 lint_python tests/compose-cases
 # fleet.py has few annotations.
 "$LONGSHORE_TEST_LINTERS/mypy" --strict --cache-dir /dev/null --follow-imports silent --untyped-calls-exclude fleet "${typed[@]}"
 "$LONGSHORE_TEST_LINTERS/mypy" --strict --cache-dir /dev/null tests/compose-cases
-python3 -B scripts/lib/promises_test.py
+python3 -B tests/harness/promises_test.py
 good "${#shell[@]} shell and ${#python[@]} Python files"

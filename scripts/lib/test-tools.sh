@@ -43,7 +43,7 @@ install_test_tools() {
         without+=(app-images)
         skip "tests with real applications; they need root, curl and Debian's apt sources"
     fi
-    # For scripts/lib/unit.py.
+    # For tests/harness/unit.py.
     [[ " ${without[*]} " == *" docker "* ]] || install_missing python3=python3 || die "install the missing packages: $missing"
     if install_missing sshd=openssh-server git=git; then
         good "sshd, git"

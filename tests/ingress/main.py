@@ -10,7 +10,7 @@ import resource
 import sys
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("scripts/lib", "tests/browser")]
+sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tests/harness", "tests/browser")]
 
 
 def main(longshore, name, count=3, *chosen):

@@ -10,7 +10,7 @@ import importlib
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts/lib"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/harness"))
 
 
 def main(longshore, name, engines, *chosen):

@@ -1,4 +1,4 @@
-//! Runs nodes and guards under the limits of their packaged units: see `scripts/lib/unit.py`.
+//! Runs nodes and guards under the limits of their packaged units: see `tests/harness/unit.py`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::peer::PeerSpec;
 fn wrapper(unit: &str, places: &[(&str, &Path)]) -> Vec<OsString> {
     // The system's own starts faster than that of a version manager.
     let python = Some("/usr/bin/python3").filter(|path| Path::new(path).exists()).unwrap_or("python3");
-    let files = [workspace().join("scripts/lib/unit.py"), workspace().join("packaging").join(unit)];
+    let files = [workspace().join("tests/harness/unit.py"), workspace().join("packaging").join(unit)];
     let places = places.iter().map(|(there, here)| format!("{there}={}", here.display()).into());
     let words = [python.into(), "-S".into()].into_iter().chain(files.map(OsString::from));
     words.chain(places).chain(["--".into()]).collect()

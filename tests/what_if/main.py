@@ -6,7 +6,7 @@ main.py LONGSHORE [CHECK...]
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts/lib"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/harness"))
 
 
 def main(longshore, *chosen):

@@ -15,7 +15,8 @@ from typing import Any
 
 from fleet import Fleet, until
 
-SCRIPTS = Path(__file__).resolve().parent.parent
+HARNESS = Path(__file__).resolve().parent
+SCRIPTS = HARNESS.parents[1] / "scripts"
 # The hosts of a fleet of the usual size.
 NUMBERS = (1, 2, 3)
 COMMAND_LIMIT_S = 600
@@ -64,7 +65,7 @@ class Hosts(Fleet):
 
     def start_unit(self, number: int, unit: str, *command: str | Path) -> subprocess.Popen[bytes]:
         places = [f"/var/lib/longshore={self.folder / str(number)}", f"/var/lib/docker={self.host_folder(number)}/data"]
-        limited = [sys.executable, "-S", f"{SCRIPTS}/lib/unit.py", f"{SCRIPTS.parent}/packaging/{unit}", *places, "--"]
+        limited = [sys.executable, "-S", f"{HARNESS}/unit.py", f"{SCRIPTS.parent}/packaging/{unit}", *places, "--"]
         with open(self.folder / f"{number}.log", "a") as log:
             entered = [*self.within(number), *limited, *command]
             # A session of its own, as a service has: Linux shares the processors between sessions first.

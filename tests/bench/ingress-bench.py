@@ -53,7 +53,7 @@ def start_others(hosts: Hosts, traefik: str) -> dict[str, list[int]]:
     backend = hosts.docker(1, "inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", container).strip()
     wait_for("the certificate", lambda: any(folder.glob("1/proxy/certificates/*")))
     values = {"backend": f"{backend}:80", "pem": next(folder.glob("1/proxy/certificates/*")), "folder": folder}
-    for file in (SCRIPTS / "lib/proxies").iterdir():
+    for file in (SCRIPTS.parent / "tests/bench/proxies").iterdir():
         (folder / file.name).write_text(Template(file.read_text()).safe_substitute(values))
     commands = {
         "nginx": f"nginx -c {folder}/nginx.conf",

@@ -9,7 +9,7 @@ import sys
 import threading
 from collections.abc import Iterator
 
-from hosts import SCRIPTS, Hosts, require
+from hosts import HARNESS, Hosts, require
 
 DELAY_S, QUEUE = 0.15, 1
 # A slow disk takes no write for the first time, and then works for the second.
@@ -45,7 +45,7 @@ def cut_off(hosts: Hosts, number: int) -> contextlib.AbstractContextManager[None
 @contextlib.contextmanager
 def delayed(hosts: Hosts, number: int) -> Iterator[None]:
     """Holds what a host sends to the others."""
-    command = [*hosts.within(number), sys.executable, f"{SCRIPTS}/lib/delay.py", str(QUEUE), str(DELAY_S)]
+    command = [*hosts.within(number), sys.executable, f"{HARNESS}/delay.py", str(QUEUE), str(DELAY_S)]
     others = ",".join(hosts.addresses[other - 1] for other in hosts.numbers if other != number)
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as queue:
         try:
