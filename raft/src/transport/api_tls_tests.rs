@@ -1,6 +1,9 @@
 //! Tests of the API's port with real sockets: clients of rustls, and those of curl and OpenSSL if
 //! they are installed.
 
+#[path = "../../../tests/src/skips.rs"]
+mod skips;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -214,7 +217,7 @@ async fn run(folder: &Path, program: &str, arguments: &str) -> Option<Output> {
         .output();
     match output.await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            eprintln!("skipped: {program} is not installed");
+            skips::skip("web", &format!("{program} is missing"));
             None
         }
         output => Some(output.unwrap()),

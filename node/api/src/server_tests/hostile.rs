@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// `scripts/bench hostile` sets the number of requests.
+/// `scripts/soak hostile` sets the number of requests.
 const REQUESTS_VARIABLE: &str = "LONGSHORE_HOSTILE_REQUESTS";
 /// Requests to one server. The fake fleet remembers all of its calls.
 const REQUESTS_PER_SERVER: u32 = 1_000;

@@ -46,11 +46,16 @@ pub(crate) fn own_ip() -> IpAddr {
 }
 
 /// Runs the calling test again in new network and mount namespaces, behind the command `wrapper`.
-/// Returns true there, and false here once it has passed.
+/// Returns true there, and false here once it has passed or is skipped.
 pub(crate) fn is_isolated(wrapper: &str) -> bool {
     const MARK: &str = "LONGSHORE_TEST_ISOLATED";
     if std::env::var_os(MARK).is_some() {
         return true;
+    }
+    let refusal = shell("unshare -rnm ip link set lo up 2>&1 || true");
+    if !refusal.is_empty() {
+        crate::skips::skip("namespaces", &refusal);
+        return false;
     }
     let script = format!("ip link set lo up && exec {wrapper} \"$@\"");
     let mut command = Command::new("unshare");

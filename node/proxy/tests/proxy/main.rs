@@ -7,3 +7,5 @@ mod lifecycle;
 mod names;
 mod relaying;
 mod routing;
+#[path = "../../../../tests/src/skips.rs"]
+mod skips;

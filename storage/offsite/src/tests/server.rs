@@ -1,4 +1,7 @@
-//! Tests against SeaweedFS, which `scripts/lib/object_store.py` runs.
+//! Tests against SeaweedFS, which `tests/harness/object_store.py` runs.
+
+#[path = "../../../../tests/src/skips.rs"]
+mod skips;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -15,7 +18,7 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/lib/object_store.py");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/harness/object_store.py");
         let mut script =
             Command::new("python3").arg(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let answers = BufReader::new(script.stdout.take().unwrap());
@@ -52,7 +55,7 @@ impl Drop for Server {
 #[tokio::test]
 async fn a_real_server_conforms_and_keeps_a_target() {
     if std::env::var_os("LONGSHORE_TEST_WEED").is_none() {
-        return eprintln!("skipped: LONGSHORE_TEST_WEED is not set; `scripts/test` installs SeaweedFS");
+        return skips::skip("object-store", "LONGSHORE_TEST_WEED does not name SeaweedFS");
     }
     let mut server = Server::start();
     server.ask("bucket plain");

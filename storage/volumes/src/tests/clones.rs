@@ -40,7 +40,7 @@ fn file_that_changes_before_it_is_cloned_fails_the_round() {
 #[test]
 fn tmpfs_has_no_clones() {
     let Ok(volume) = RealVolume::open(Path::new("/dev/shm")) else {
-        return eprintln!("skipped: no /dev/shm");
+        return skips::skip("tmpfs", "/dev/shm is missing");
     };
     assert_eq!(volume.check_clones().unwrap_err().kind(), std::io::ErrorKind::Unsupported);
 }
@@ -48,7 +48,7 @@ fn tmpfs_has_no_clones() {
 #[test]
 fn clones_on_xfs_and_btrfs_ignore_a_writer() {
     if !rustix::process::geteuid().is_root() {
-        return eprintln!("skipped: only root can mount a loop device");
+        return skips::skip("root", "only root can mount a loop device");
     }
     if !is_in_mount_namespace("clones_on_xfs_and_btrfs") {
         return;
@@ -59,7 +59,7 @@ fn clones_on_xfs_and_btrfs_ignore_a_writer() {
         let script = format!("truncate -s 320M disk; mkfs.{kind} -q disk; mkdir top; mount -o loop disk top");
         let mounted = Command::new("sh").args(["-ec", &script]).current_dir(&disk).output().unwrap();
         if !mounted.status.success() {
-            eprintln!("skipped {kind}: {}", mounted.stderr.escape_ascii());
+            skips::skip(kind, &String::from_utf8_lossy(&mounted.stderr));
             continue;
         }
         clone_under_a_writer(&disk.path().join("top"));

@@ -3,6 +3,8 @@
 mod blobs;
 mod clones;
 mod ranges;
+#[path = "../../../../tests/src/skips.rs"]
+mod skips;
 mod tars;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -442,7 +444,7 @@ fn is_in_mount_namespace(test: &str) -> bool {
     let ended = unshare.output().unwrap();
     let said = String::from_utf8_lossy(&ended.stderr);
     if said.starts_with("unshare:") {
-        eprintln!("skipped: {said}");
+        skips::skip("namespaces", &said);
     } else {
         assert!(ended.status.success(), "{said}");
         eprint!("{said}");
