@@ -4,16 +4,12 @@ import argparse
 import os
 import shutil
 import statistics
-import subprocess
-import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from unittest.mock import patch
 
-from applications import APPLICATIONS, copy_example, when_it_answers
-from checks import eventually, same, says
-from hosts import SCRIPTS, require, seconds
+from checks import eventually, same
+from hosts import require, seconds
 from image_hosts import EACH_ENGINE, ImageHosts, at_once, image_hosts, service
 from layers import MIB, Image, Layer, data_layer, shell_layer
 from parts import PartOptions, peak_mib, report, run_parts
@@ -163,90 +159,6 @@ def failover(options: Options) -> None:
     require(delay <= FAILOVER_NOISE_S, f"a failover takes {delay:.1f} s longer without the registry")
 
 
-def applications(options: Options) -> None:
-    """WordPress and the notes of docs/examples fail over to another kind of engine, after a prune and without the registry"""
-    with image_hosts(options.longshore, options.kinds(3, *EACH_ENGINE)) as hosts:
-        sites = {name: APPLICATIONS[name].site(hosts.addresses[1], APPLICATIONS[name].port) for name in ("wordpress", "notes")}
-        for name, site in sites.items():
-            hosts.run(SCRIPTS / "app-images", "push", hosts.registry, *APPLICATIONS[name].images)
-            copy_example(name, hosts.files / name)
-            hosts.type(f"up -f {hosts.files / name}/compose.yaml --on p1")
-            when_it_answers(site.set_up)
-            site.write()
-            when_it_answers(site.verify)
-            hosts.type(f"point create {name}")
-        same(set(hosts.served("/blobs/")), {1})
-        hosts.set_registry(is_up=False)
-        hosts.prune()
-        hosts.lose(1)
-        for name, site in sites.items():
-            hosts.fail_over(name)
-            when_it_answers(site.verify)
-            site.write()
-            report(f"{name} runs on p{hosts.home(name)} with its rows and files")
-
-
-def small(options: Options) -> None:
-    """the suites of tests/images for one and two hosts: prunes without the registry, and a host that is replaced"""
-    for suite in (("offline", "classic"), ("offline", "system,modern"), ("successor", "system")):
-        ended = subprocess.run([sys.executable, "-B", SCRIPTS.parent / "tests/images/main.py", options.longshore, *suite])
-        require(ended.returncode == 0, f"the suite {' on '.join(suite)} has failed")
-
-
-def upgrade(options: Options) -> None:
-    """a fleet with the formats of 0.19 is upgraded: no container restarts, and its images outlive the registry"""
-    with (
-        patch.dict(os.environ, TEST_LONGSHORE_VERSION="0.19.0"),
-        image_hosts(options.longshore, options.kinds(3, *EACH_ENGINE)) as hosts,
-    ):
-        app = service(build=hosts.build("shop", hosts.publish("base:1", "base").name))
-        for version in "12":
-            services = {"web": service(image=hosts.publish("shop:latest", version).name, volumes=["data:/data"]), "app": app}
-            hosts.up("shop", services, "--on p1")
-        same(hosts.records("shop"), [])
-        before = hosts.containers()
-        del os.environ["TEST_LONGSHORE_VERSION"]
-        hosts.upgrade(options.longshore)
-        eventually(lambda: len(hosts.records("shop")) == 3)
-        hosts.until_copied("shop")
-        hosts.up("shop", services)
-        same(hosts.containers(), before)
-        hosts.type("point create shop")
-        hosts.set_registry(is_up=False)
-        hosts.lose(1)
-        hosts.prune()
-        hosts.fail_over("shop")
-        same(list(hosts.versions("shop").values()), ["2"])
-        eventually(lambda: hosts.versions("shop", "app"))
-        hosts.type("rollback shop")
-        same(list(hosts.versions("shop").values()), ["1"])
-        report("no container has restarted; failover and rollback work with the images from before")
-
-
-def risk(options: Options) -> None:
-    """a host without room: the push warns, `health` reports it, and its hint helps"""
-    with image_hosts(options.longshore, options.kinds(2, "modern")) as hosts:
-
-        def restart_with(limit: str) -> None:
-            hosts.settings["LONGSHORE_LIMITS_IMAGES"] = limit
-            hosts.nodes[2].terminate()
-            hosts.nodes[2].wait()
-            hosts.start_node(2, "run")
-            hosts.until_all_are_alive()
-
-        def health() -> str:
-            return hosts.attempt_on(1, "health").stdout
-
-        restart_with("1MiB")
-        says(hosts.push(hosts.image("shop:dev", "1")), "warning", "p2", "limits.images")
-        eventually(lambda: "image-at-risk" in health())
-        says(health(), "only one copy", "limits.images")
-        restart_with("1GiB")
-        eventually(lambda: "image-at-risk" not in health())
-        same(hosts.copies("shop"), 2)
-        report("the second copy came once the host had room")
-
-
 def disk(options: Options) -> None:
     """50 deploys of 200 MB on disks of 12 GiB; every fifth is a build"""
     mib = options.scaled(DEPLOY_MIB)
@@ -315,4 +227,4 @@ def memory(options: Options) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline-s", type=float, help="the result of an earlier run of `baseline`")
-    run_parts(parser, Options(), (registry, baseline, spread, layer, failover, applications, small, upgrade, risk, disk, memory))
+    run_parts(parser, Options(), (registry, baseline, spread, layer, failover, disk, memory))

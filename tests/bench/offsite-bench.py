@@ -4,19 +4,16 @@ import argparse
 import json
 import os
 import shutil
-import ssl
 import statistics
-import subprocess
-import sys
 import time
 from functools import partial
 from unittest.mock import patch
 
-from applications import APPLICATIONS, copy_example, when_it_answers
 from checks import eventually, same, says
-from hosts import SCRIPTS, require, seconds
-from image_hosts import EACH_ENGINE, ImageHosts, image_hosts, service
+from hosts import require, seconds
+from image_hosts import ImageHosts, image_hosts, service
 from parts import PartOptions, peak_mib, report, run_parts
+from random_files import add_files, deploy_files
 from target_hosts import TargetHosts, target_hosts
 
 GIB_MIB = 1024
@@ -31,58 +28,9 @@ class Options(PartOptions):
     points: int
 
 
-def deploy_files(hosts: ImageHosts, mib: int, files: int = 1) -> None:
-    """The project `shop` on the first host, with random files."""
-    hosts.up("shop", {"web": service(image=hosts.publish("shop:1", "1").name, volumes=["data:/data"])}, "--on p1")
-    add_files(hosts, mib, files)
-
-
-def add_files(hosts: ImageHosts, mib: int, files: int) -> None:
-    for number in range(files):
-        hosts.run_in("shop", "web", "sh", "-c", f"busybox dd if=/dev/urandom of=/data/{number} bs=1M count={mib // files}")
-    os.sync()
-
-
 def keep_busy(hosts: ImageHosts) -> None:
     [container] = hosts.running(1, "shop", "web")
     hosts.docker(1, "exec", "--detach", container, "sh", "-c", f"{WRITER} 2>/dev/null")
-
-
-def applications(options: Options) -> None:
-    """all applications of docs/examples serve under their names after hosts and registry are lost"""
-    with target_hosts(options.longshore, options.kinds(3, *EACH_ENGINE)) as hosts:
-        sites = {name: it.site(hosts.addresses[1], it.port) for name, it in APPLICATIONS.items()}
-        key, fronts = hosts.add_target("vault"), {"wordpress": "wordpress", "edge": "proxy", "notes": "web"}
-        for name, application in APPLICATIONS.items():
-            hosts.run(SCRIPTS / "app-images", "push", hosts.registry, *application.images)
-            for number in hosts.numbers if application.network else ():
-                hosts.docker(number, "network", "create", str(application.network))
-            for project in application.projects:
-                copy_example(project, folder := hosts.files / project)
-                if front := fronts.get(project):
-                    named = {"services": {front: {"x-longshore": {"domain": f"{project}.test"}}}}
-                    (folder / "compose.override.yaml").write_text(json.dumps(named))
-                hosts.command("up", cwd=folder)
-            when_it_answers(sites[name].set_up)
-            hosts.type(f"project set {name} --points every=1h")
-            for _ in range(5):
-                sites[name].write()
-            when_it_answers(sites[name].verify)
-            hosts.point_and_copy(name)
-        eventually(lambda: not hosts.view("status")["offsite"]["without_copy"])
-        trust = ssl.create_default_context(cadata=hosts.type("ingress cert root"))
-        serials = {project: eventually(partial(hosts.serial, trust, f"{project}.test")) for project in fronts}
-        hosts.until_snapshot()
-        hosts.lose_everything()
-        began = time.monotonic()
-        ended = hosts.rebuild(f"{hosts.place('vault')} --key-file {key} --confirmed-off")
-        require(ended.returncode == 0, ended.stdout)
-        report(f"the rebuild took {time.monotonic() - began:.0f} s")
-        for name, site in sites.items():
-            when_it_answers(site.verify)
-            site.write()
-            report(f"{name} runs on p{hosts.home(name)} with its rows and files")
-        same({project: eventually(partial(hosts.serial, trust, f"{project}.test")) for project in fronts}, serials)
 
 
 def postgres(options: Options) -> None:
@@ -223,43 +171,7 @@ def file(options: Options) -> None:
         require(max(times) <= 3, "the target is 3 s")
 
 
-def suites(options: Options) -> None:
-    """the manual's commands for three databases under load; rebuilds on one host and on two; broken standbys"""
-    for suite in (
-        ("databases", "modern"),
-        ("rebuild", "classic"),
-        ("rebuild", "modern,system"),
-        ("standby", ",".join(EACH_ENGINE)),
-    ):
-        ended = subprocess.run([sys.executable, "-B", SCRIPTS.parent / "tests/offsite/main.py", options.longshore, *suite])
-        require(ended.returncode == 0, f"the suite {' on '.join(suite)} has failed")
-
-
-def upgrade(options: Options) -> None:
-    """a fleet with the formats of 0.20 is upgraded: no container restarts, and a rebuild brings its project back"""
-    with (
-        patch.dict(os.environ, TEST_LONGSHORE_VERSION="0.20.0"),
-        target_hosts(options.longshore, options.kinds(3, *EACH_ENGINE)) as hosts,
-    ):
-        deploy_files(hosts, 1)
-        hosts.type("project set shop --points every=1h")
-        eventually(lambda: hosts.view("project inspect shop")["newest"])
-        before, content = hosts.containers(), hosts.run_in("shop", "web", "busybox", "md5sum", "/data/0")
-        del os.environ["TEST_LONGSHORE_VERSION"]
-        hosts.upgrade(options.longshore)
-        eventually(lambda: "those of 0.20.0" not in hosts.attempt_on(1, "status").stdout)
-        key = hosts.add_target("vault")
-        eventually(lambda: hosts.copy_of("shop").get("proved_ago_ms"))
-        # The drill's container goes after its result is recorded.
-        eventually(lambda: sum(len(hosts.ask_engine(it, "/containers/json?all=1")) for it in hosts.numbers) == 1)
-        same(hosts.containers(), before)
-        hosts.lose_everything()
-        same(hosts.rebuild(f"{hosts.place('vault')} --key-file {key} --confirmed-off").returncode, 0)
-        same(hosts.run_in("shop", "web", "busybox", "md5sum", "/data/0"), content)
-        report("no container has restarted, and the project is back")
-
-
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--points", type=int, default=20, help="number of points in the part `postgres`")
-    run_parts(parser, Options(), (applications, suites, upgrade, busy, warm, speed, file, postgres))
+    run_parts(parser, Options(), (busy, warm, speed, file, postgres))

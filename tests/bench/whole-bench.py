@@ -1,4 +1,4 @@
-"""Measures whole namespaces, and runs the suites of tests/redis at full size."""
+"""Measures whole namespaces."""
 
 import argparse
 import os
@@ -76,32 +76,12 @@ def memory(options: PartOptions) -> None:
             require(abs(counted_bytes / real_bytes - 1) <= 0.25, "the target is 25 %")
 
 
-def suite(options: PartOptions, *arguments: str, **sizes: int) -> None:
-    main = Path(__file__).parents[2] / "tests/redis/main.py"
-    variables = os.environ | {name: str(options.scaled(size)) for name, size in sizes.items()}
-    ended = subprocess.run([sys.executable, "-B", main, options.longshore, *arguments], env=variables, check=False)
-    require(ended.returncode == 0, f"the suite {arguments[0]} has failed")
-
-
-def judge(options: PartOptions) -> None:
-    """a million random commands beside Valkey"""
-    suite(options, "judge", LONGSHORE_JUDGED_COMMANDS=1_000_000)
-
-
 def pauses(options: PartOptions) -> None:
     """what other namespaces notice of endless scripts, and of DEL of a million fields"""
-    suite(options, "namespaces", LONGSHORE_DELETED_FIELDS=1_000_000)
+    main = Path(__file__).parents[2] / "tests/redis/main.py"
+    variables = os.environ | {"LONGSHORE_DELETED_FIELDS": str(options.scaled(1_000_000))}
+    ended = subprocess.run([sys.executable, "-B", main, options.longshore, "namespaces"], env=variables, check=False)
+    require(ended.returncode == 0, "the suite namespaces has failed")
 
 
-def kills(options: PartOptions) -> None:
-    """frameworks on three hosts; a lock and a counter while the leader is killed ten times"""
-    suite(options, "three_hosts", LONGSHORE_LEADER_KILLS=10)
-
-
-def projects(options: PartOptions) -> None:
-    """deploys and points on two and on three hosts, the example `notes`, and a rebuild"""
-    for name, hosts in [("lifecycle", 2), ("lifecycle", 3), ("example", 3), ("rebuild", 1)]:
-        suite(options, name, ",".join(options.kinds(hosts, "modern")))
-
-
-run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [speed, memory, judge, pauses, kills, projects])
+run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [speed, memory, pauses])

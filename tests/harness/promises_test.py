@@ -1,4 +1,4 @@
-"""The judge of `scripts/bench chaos` finds each broken promise, and accepts what the promises allow."""
+"""The judge of `scripts/soak chaos` finds each broken promise, and accepts what the promises allow."""
 
 import unittest
 

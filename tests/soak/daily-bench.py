@@ -1,4 +1,7 @@
-"""Rollbacks, jobs, a migration and notifications on three hosts, which lose power. Argument: the binary."""
+"""Rollbacks, jobs, a migration and notifications on three hosts, which lose power.
+
+Usage: daily-bench.py LONGSHORE [deploys|failures|majority]...
+"""
 
 import json
 import os
@@ -23,6 +26,7 @@ DEPLOYS = 12
 JOB_PERIOD_S = 10
 JOB_RUNS = 6
 WAIT_S = 180
+PARTS = {"deploys", "failures", "majority"}
 
 # The time and the body of each request, by its path.
 requests: defaultdict[str, Queue[tuple[float, str]]] = defaultdict(Queue)
@@ -184,25 +188,31 @@ def lose_hosts(hosts: Hosts, url: str) -> None:
     print(f"  the lost majority was announced after {arrival('/team', 'no-leader') - died:.0f} s", flush=True)
 
 
-def check(hosts: Hosts) -> None:
+def check(hosts: Hosts, parts: set[str]) -> None:
     gateway = hosts.registry.partition(":")[0]
     server = ThreadingHTTPServer((gateway, 0), Witness)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     url = f"http://{gateway}:{server.server_port}"
-    lose_host_in_a_hook(hosts, url)
-    roll_back(hosts)
-    time_jobs(hosts, url)
-    add_receivers(hosts, gateway)
-    announce_failures(hosts)
-    lose_hosts(hosts, url)
+    if "deploys" in parts:
+        lose_host_in_a_hook(hosts, url)
+        roll_back(hosts)
+        time_jobs(hosts, url)
+    if parts & {"failures", "majority"}:
+        add_receivers(hosts, gateway)
+    if "failures" in parts:
+        announce_failures(hosts)
+    if "majority" in parts:
+        lose_hosts(hosts, url)
 
 
 if __name__ == "__main__":
+    chosen = set(sys.argv[2:]) or PARTS
     try:
+        require(chosen <= PARTS, f"unknown part in {sys.argv[2:]}; choose from {', '.join(sorted(PARTS))}")
         # The unit of a node hides /tmp.
         with tempfile.TemporaryDirectory(dir="/run") as shared:
             os.environ["SSL_CERT_FILE"] = str(Path(shared, "receiver.pem"))
             with running_hosts(sys.argv[1]) as started:
-                check(started)
+                check(started, chosen)
     except CheckError as error:
         sys.exit(str(error))

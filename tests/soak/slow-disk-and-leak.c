@@ -1,4 +1,4 @@
-// Faults for `scripts/bench validate`, loaded into a node with LD_PRELOAD. Each is active while its file exists in the folder
+// Faults for `scripts/soak validate`, loaded into a node with LD_PRELOAD. Each is active while its file exists in the folder
 // FAULTS: `leak` loses 1 MiB every 4 s, and `slow-disk` delays each sync by 10 ms.
 #define _GNU_SOURCE
 #include <limits.h>

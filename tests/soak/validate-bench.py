@@ -2,10 +2,13 @@
 
 validate-bench.py faults LONGSHORE ENGINES_FOLDER SOCKET_1 SOCKET_2 SOCKET_3
     their times, and whether each planted fault fails its own phase only
+validate-bench.py engine LONGSHORE ENGINES_FOLDER SOCKET_1 SOCKET_2 SOCKET_3
+    the quickest of those faults: a dead engine fails the health phase
 validate-bench.py beside LONGSHORE - SOCKET_1 SOCKET_2 SOCKET_3
     what another client feels of a validation, and whether that gives way when the client suffers
 validate-bench.py leaks LONGSHORE RESULTS_FILE SOCKET_1 SOCKET_2 SOCKET_3
-    false alarms in 100 runs of the leak phase; continues RESULTS_FILE. LONGSHORE_FLEETS fleets run at once (default: 4)
+    false alarms in LONGSHORE_LEAK_RUNS runs of the leak phase (default: 100); continues RESULTS_FILE.
+    LONGSHORE_FLEETS fleets run at once (default: 4)
 """
 
 import contextlib
@@ -25,7 +28,8 @@ from fleet import running_fleet, until
 
 MODE, LONGSHORE, PLACE, *ENGINES = sys.argv[1:]
 LIB = Path(__file__).parent
-LEAK_RUNS, BASELINE_RESULTS = 100, 7
+LEAK_RUNS = int(os.environ.get("LONGSHORE_LEAK_RUNS", "100"))
+BASELINE_RESULTS = 7
 # A new fleet has most of its warm-up before it, and an old one has taken snapshots. Both must pass.
 RUNS_OF_A_FLEET = 4
 
@@ -44,7 +48,7 @@ def planted(path):
 
 @contextlib.contextmanager
 def dead_engine(fleet):
-    hosts = [LIB.parent / "docker-hosts"]
+    hosts = [LIB.parents[1] / "scripts/docker-hosts"]
     subprocess.run([*hosts, "stop", "host-3", "--dir", PLACE], check=True)
     until("the engine to be missed", lambda: "engine-away" in fleet.ask("doctor", "-q"))
     yield
@@ -86,6 +90,15 @@ def faults():
             print("".join(f"    {name} {phase['state']}: {phase['summary']}\n" for name, phase in phases.items()), end="", flush=True)
             are_met.append(found == expected and (bool(expected) or report["duration_ms"] <= 360_000))
     return all(are_met)
+
+
+def engine() -> bool:
+    with running_fleet(LONGSHORE, ENGINES) as fleet:
+        before = validate(fleet, "--phase", "health")[1]["health"]
+        with dead_engine(fleet):
+            after = validate(fleet, "--phase", "health")[1]["health"]
+    print(f"no fault: {before['state']}: {before['summary']}\na dead engine: {after['state']}: {after['summary']}")
+    return before["state"] == "passed" and after["state"] == "failed"
 
 
 def p95_beside(fleet, work):
@@ -152,7 +165,7 @@ def leaks():
     alarms, unjudged = states.count("failed"), len(states) - states.count("failed") - states.count("passed")
     print(f"{alarms} false alarms and {unjudged} without a result in {len(states)} runs")
     print(f"slopes in MiB a cycle: median {statistics.median(slopes):.3f}, highest {max(slopes):.3f}")
-    return alarms + unjudged < 2
+    return alarms + unjudged <= LEAK_RUNS // 100
 
 
-sys.exit(0 if {"faults": faults, "beside": beside, "leaks": leaks}[MODE]() else 1)
+sys.exit(0 if {"faults": faults, "engine": engine, "beside": beside, "leaks": leaks}[MODE]() else 1)
