@@ -29,6 +29,12 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest,cargo-deny
+      - uses: mamba-org/setup-micromamba@v2
+      # ioredis needs a newer one than Debian's.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run ${{ matrix.part }}
 
   macos-client:

@@ -36,15 +36,6 @@ build_programs() {
     cargo build --release --workspace "${binaries[@]}"
 }
 
-# build_once_if_new debug|release: in a new folder, leaves out line tables and the data for incremental builds, which cost minutes
-# and gigabytes. A mark keeps that choice, since the other one would build everything again.
-build_once_if_new() {
-    local folder
-    folder="$(target_directory)/$1"
-    [[ -d "$folder" ]] || install -Dm644 /dev/null "$folder/.build-once"
-    [[ ! -e "$folder/.build-once" ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_RELEASE_DEBUG=false
-}
-
 # start_job LOG COMMAND...: runs a command in the background. $job is its process group.
 start_job() {
     job_log="$1"
@@ -59,16 +50,6 @@ finish_job() {
     tail --lines +1 --follow --pid "$pid" "$job_log"
     job=''
     wait "$pid"
-}
-
-# test_workspace [ARGUMENTS]: runs the workspace's tests with cargo-nextest, which runs several test binaries at once, or with
-# `cargo test`. ARGUMENTS may select tests in the syntax that both accept. End-to-end tests mostly wait, so two run for each core.
-test_workspace() {
-    if cargo nextest --version >/dev/null 2>&1; then
-        cargo nextest run --workspace --no-fail-fast --test-threads "$((2 * $(nproc)))" "$@"
-    else
-        cargo test --workspace --no-fail-fast "$@"
-    fi
 }
 
 # present PROGRAM|PATTERN: whether a program is installed. An argument with a slash is a file pattern.
