@@ -3,7 +3,6 @@
 //! Code reaches the outside world only through [`ports`]. `docs/design/overview.md` has the order
 //! in which the modules may import each other.
 
-pub mod docker;
 pub mod logging;
 pub mod node;
 pub mod ports;
@@ -27,5 +26,7 @@ mod wire;
 #[cfg(test)]
 #[path = "../../tests/src/recorded.rs"]
 mod recorded;
+
+pub use longshore_docker as docker;
 
 pub use self::core::node_store::{NodeStoreError, Owner, owner_of};

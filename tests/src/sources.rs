@@ -97,7 +97,7 @@ pub const RESTRICTIONS: &[CrateRestriction] = &[
         ],
     },
     CrateRestriction { crates: &["sled"], to: &["storage/src/tables"], packages: &["longshore-storage"] },
-    CrateRestriction { crates: &["bollard"], to: &["node/src/docker/"], packages: &["longshore-node"] },
+    CrateRestriction { crates: &["bollard"], to: &["node/docker/"], packages: &["longshore-docker"] },
 ];
 
 /// Folders of pure code: no I/O, clocks, randomness, tasks, or maps with random order.
@@ -147,6 +147,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("client", &["core", "model", "compose", "api"]),
     ("certificates", &["core"]),
     ("proxy", &["core", "raft", "certificates"]),
+    ("docker", &["core", "model", "api", "proxy"]),
     (
         "node",
         &[
@@ -161,6 +162,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "client",
             "certificates",
             "proxy",
+            "docker",
             "macros",
             "redis",
             "forecast",
@@ -252,6 +254,10 @@ pub fn file_violations(source: &Source) -> Vec<String> {
         for name in restriction.crates.iter().filter(|name| !allowed && has_word(&code, name)) {
             report(format!("names {name}; only {:?} may", restriction.to));
         }
+    }
+    let is_node_library = source.path.starts_with("node/src/") && source.path != "node/src/main.rs";
+    if is_node_library && has_word(&code, "longshore_client") {
+        report("imports the command line; move what both need to node/api/src/command/".to_owned());
     }
     let is_in = |places: &[&str]| places.iter().any(|place| source.path.starts_with(place));
     if is_in(PURE) && !is_in(IMPURE) {

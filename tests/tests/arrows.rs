@@ -1,7 +1,7 @@
 //! Checks the rules for the project's source code: dependencies between packages and modules, pure
 //! code, and rules for every file. See `longshore_tests::sources` and `longshore_tests::modules`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -219,6 +219,7 @@ fn each_file_rule_can_fail() {
         ("node/src/join.rs", "use rcgen::KeyPair;", "names rcgen"),
         ("storage/src/log/mod.rs", "let db = sled::open(path);", "names sled"),
         ("node/src/containers/operations/mod.rs", "use bollard::Docker;", "names bollard"),
+        ("node/src/system/serve.rs", "use longshore_client::cli;", "imports the command line"),
         ("raft/core/src/voters.rs", "use tokio::sync::mpsc;", "pure code names tokio"),
         ("node/model/src/cache.rs", "use std::time::Instant;", "pure code names Instant"),
         ("node/model/src/cache.rs", "use std::time::{Duration, SystemTime};", "pure code names SystemTime"),
@@ -258,7 +259,7 @@ fn allowed_code_has_no_violations() {
         ("raft/src/consensus/group.rs", "use openraft::Raft;"),
         ("raft/src/transport/quic.rs", "use quinn::Endpoint; use rustls as tls;"),
         ("node/api/src/tls.rs", "use tokio_rustls::rustls::ClientConfig;"),
-        ("node/src/docker/engine.rs", "use bollard::Docker;"),
+        ("node/docker/src/engine.rs", "use bollard::Docker;"),
         ("simulation/src/net.rs", "use quinn::Runtime;"),
         ("raft/core/src/runtime/task.rs", "use tokio::task::JoinHandle;"),
         (
@@ -291,18 +292,24 @@ fn comments_and_literals_are_blanked_and_code_is_kept() {
     assert_eq!(words, ["let", "a", "let", "b", "let", "d", "static", "str", "f"]);
 }
 
-/// The crates that a package is built from, each with its features, as cargo resolves them if only
-/// this package is built.
-fn dependencies_of(package: &str) -> BTreeMap<String, Vec<String>> {
+/// The lines `NAME VERSION [FEATURES]` of `cargo tree`.
+fn cargo_tree(selection: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--edges", "no-dev", "--prefix", "none", "--format", "{p} [{f}]"])
-        .args(["--package", package])
+        .args(["tree", "--offline", "--prefix", "none", "--format", "{p} [{f}]"])
+        .args(selection)
         .current_dir(workspace())
         .output()
         .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).expect("cargo writes UTF-8");
-    let crates = text.lines().filter_map(|line| {
+    text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// The crates that a package is built from, each with its features, as cargo resolves them if only
+/// this package is built.
+fn dependencies_of(package: &str) -> BTreeMap<String, Vec<String>> {
+    let lines = cargo_tree(&["--edges", "no-dev", "--package", package]);
+    let crates = lines.iter().filter_map(|line| {
         let (name, rest) = line.split_once(' ')?;
         let (_, features) = rest.rsplit_once('[')?;
         let features = features.split(']').next()?.split(',').filter(|feature| !feature.is_empty());
@@ -336,4 +343,14 @@ fn the_client_is_built_without_consensus_and_transport() {
         );
         assert!(!client.contains_key(*name), "the client is built with {name}");
     }
+}
+
+/// Cargo adds the features of dev-dependencies only when it builds tests. If they changed a crate
+/// of the programs, `scripts/test` would compile again what `scripts/demo` has built.
+#[test]
+fn tests_add_no_feature_to_the_programs() {
+    let programs = cargo_tree(&["--workspace", "--edges", "no-dev"]);
+    let with_tests = cargo_tree(&["--workspace"]);
+    let changed: Vec<_> = programs.difference(&with_tests).collect();
+    assert!(changed.is_empty(), "name these with their features for tests in tests/Cargo.toml: {changed:?}");
 }

@@ -6,6 +6,7 @@
 //! the result. Must never: decide anything about the fleet.
 
 pub mod client;
+pub mod command;
 pub mod config;
 mod connector;
 mod endpoints;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_client::cli::signals;
+use longshore_api::command::signals;
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
 use tokio::process::Command;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::TryStreamExt;
+use longshore_api::command::{CliError, Exit, RebuildSource, TargetSurvey};
 use longshore_api::config::NodeConfig;
 use longshore_api::snapshot::{SnapshotError, open};
-use longshore_client::cli::{CliError, Exit, RebuildSource, TargetSurvey};
 use longshore_core::{FleetId, Runtime};
 use longshore_model::control::ControlState;
 use longshore_model::offsite::Rebuild;

@@ -4,9 +4,9 @@ use std::io::{Read, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
+use longshore_api::command::{CliError, Exit, RestoreSource, RestoredFleet, open_file, unusable};
 use longshore_api::config::NodeConfig;
 use longshore_api::snapshot::{OnStep, open};
-use longshore_client::cli::{CliError, Exit, RestoreSource, RestoredFleet, open_file, unusable};
 use longshore_core::ring::GroupCount;
 use longshore_storage::Disk;
 use longshore_storage::disk::RealDisk;

@@ -8,10 +8,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use longshore_api::command::{Announcer, signals};
 use longshore_api::config::{FILE_NAME, GatewaySockets, NodeConfig, settings_file};
 use longshore_api::listener::{BindError, TcpApiListener, UnixApiListener};
 use longshore_api::server::Access;
-use longshore_client::cli::{Announcer, signals};
 use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::ring::schedule::ScheduleLimits;
 use longshore_raft::consensus::config::Timings;

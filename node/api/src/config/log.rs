@@ -25,6 +25,7 @@ const OWN_CRATES: &[&str] = &[
     "longshore_api",
     "longshore_client",
     "longshore_core",
+    "longshore_docker",
     "longshore_model",
     "longshore_node",
     "longshore_raft",
@@ -104,6 +105,8 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("longshore_node::service::traces", "longshore_node::service::operations::traces"),
     ("longshore_node::service::session_failover", "longshore_node::service::points::failover"),
     ("longshore_node::service::policy_checks", "longshore_node::service::policy::checks"),
+    ("longshore_node", "longshore_docker"),
+    ("longshore_docker::docker", "longshore_docker"),
 ];
 
 /// Repeats each directive for a moved target under its new name. `EnvFilter` uses the last directive
@@ -155,6 +158,9 @@ mod tests {
             ("info,longshore_raft=debug", "longshore_api::server", false),
             ("longshore_node::ring::replicas=debug", "longshore_node::fleet::ring::replicas", true),
             ("debug,longshore_node::hosting=off", "longshore_node::containers::hosting::agent", false),
+            ("longshore_node=debug", "longshore_docker::events", true),
+            ("longshore_node::docker::events=debug", "longshore_docker::events", true),
+            ("longshore_node::docker=off,longshore_node=debug", "longshore_docker::events", false),
         ] {
             let used: Targets = LogFilter::parse(filter).unwrap().env_filter().to_string().parse().unwrap();
             assert_eq!(used.would_enable(target, &Level::DEBUG), logs, "{filter} for {target}");

@@ -18,8 +18,8 @@ use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::sync::CancellationToken;
 
 use super::error::{CliError, Exit};
-use super::server::READY_LINE;
 use super::terminal::Terminal;
+use longshore_api::command::READY_LINE;
 use longshore_api::timer::within;
 
 /// Maximum number of lines that wait to be printed. Children block when there are more.

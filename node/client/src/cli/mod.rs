@@ -96,11 +96,12 @@ use clap::Parser;
 pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
+pub use longshore_api::command::{
+    Announcer, RebuildSource, RestoreSource, RestoredFleet, TargetSurvey, open_file, unusable,
+};
 pub use longshore_api::config::addresses::join_command;
-pub use offsite::{RebuildSource, TargetSurvey};
-pub use server::{Announcer, ServerCommands, UserKey, needs_a_node};
+pub use server::{ServerCommands, UserKey, needs_a_node};
 use session::Session;
-pub use snapshot::{RestoreSource, RestoredFleet, open_file, unusable};
 pub use terminal::Terminal;
 
 use longshore_api::client::Client;
@@ -138,7 +139,7 @@ pub async fn run_with(client: Client, cli: Cli, terminal: &mut Terminal) -> Exit
 fn conclude(ended: Result<(), CliError>, terminal: &mut Terminal) -> Exit {
     let Err(error) = ended else { return Exit::Done };
     let colour = terminal.stderr_colour;
-    terminal.report(&error.render(colour));
+    terminal.report(&error::render_error(&error, colour));
     error.exit
 }
 

@@ -11,8 +11,8 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::error::{CliError, Exit};
-use super::server::READY_LINE;
 use super::terminal::Terminal;
+use longshore_api::command::READY_LINE;
 use longshore_api::config::{SYSTEM_DATA_DIR, Settings};
 
 /// The unit of the Debian package.

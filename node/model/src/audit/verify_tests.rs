@@ -11,7 +11,7 @@ use super::super::{Event, EventKind, Severity};
 use super::*;
 use crate::audit::segment::encode_event;
 
-/// For each of the 256 cases of proptest. `scripts/bench audit` asks for more.
+/// For each of the 256 cases of proptest. `scripts/soak properties` asks for more.
 const EDITS_PER_CASE: u32 = 4;
 
 /// A log of four segments, the last one open.

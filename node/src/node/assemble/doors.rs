@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use longshore_api::server::Access;
-use longshore_client::api;
 use longshore_core::Runtime;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -148,7 +147,7 @@ impl<'a> Doors<'a> {
             let (gate, node) = (self.gate.clone(), self.service.clone());
             Runtime::run_loop(
                 "API",
-                api::server::serve(listener, gate, node, access, limits.clone(), self.stop.clone()),
+                longshore_api::server::serve(listener, gate, node, access, limits.clone(), self.stop.clone()),
             );
         }
         if let Some(port) = secure {

@@ -171,7 +171,9 @@ async fn remove(
             }
             Err(error) => {
                 let error = CliError { request_id: None, ..request_error(error) };
-                session.terminal.report(&error.render(session.terminal.stderr_colour));
+                session
+                    .terminal
+                    .report(&crate::cli::error::render_error(&error, session.terminal.stderr_colour));
                 failure = Some(error.exit);
             }
         }

@@ -8,7 +8,6 @@ mod targets;
 use longshore_api::types::*;
 
 pub(super) use self::rebuild::{RebuildArgs, rebuild};
-pub use self::rebuild::{RebuildSource, TargetSurvey};
 pub(super) use self::render::{details, retention, summary};
 pub(super) use self::targets::{TargetCommand, target};
 use super::args::ListArgs;

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use longshore_api::client::{Client, ClientError};
+use longshore_api::command::RebuildSource;
 use longshore_api::config::SystemHost;
 use longshore_api::types::*;
 use longshore_core::Instant;
@@ -57,34 +58,6 @@ pub(in crate::cli) struct RebuildArgs {
     confirmed_off: bool,
     #[command(flatten)]
     settings: SettingArgs,
-}
-
-/// A target to rebuild a fleet from.
-pub struct RebuildSource {
-    pub target: NewTarget,
-    /// As the user has typed it.
-    pub key: Zeroizing<String>,
-    pub writer: Option<String>,
-    pub until_ms: Option<u64>,
-    pub is_dry_run: bool,
-    pub is_confirmed_off: bool,
-}
-
-impl std::fmt::Debug for RebuildSource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RebuildSource").field("target", &self.target).finish_non_exhaustive()
-    }
-}
-
-/// What a target has of a fleet.
-#[derive(Debug, Clone)]
-pub struct TargetSurvey {
-    pub fleet: String,
-    pub snapshot_at_ms: u64,
-    /// The newest one of each session. Only a dry run lists them.
-    pub points: Vec<TargetPointView>,
-    /// The data folder has this fleet already, from an earlier attempt.
-    pub is_resumed: bool,
 }
 
 fn parse_time(text: &str) -> Result<u64, String> {

@@ -96,7 +96,9 @@ async fn fail_over_all(session: &mut Session<'_>, nodes: &[String], how: HowArgs
         match failover(session, one).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => {
-                session.terminal.report(&error.render(session.terminal.stderr_colour));
+                session
+                    .terminal
+                    .report(&crate::cli::error::render_error(&error, session.terminal.stderr_colour));
                 failed.push(view.name.as_str());
             }
             Ok(()) => {}

@@ -3,8 +3,7 @@
 mod passphrase;
 mod save;
 
-use std::fs::File;
-use std::io::{self, BufReader};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -13,11 +12,12 @@ use longshore_core::{Instant, Runtime};
 use serde::Serialize;
 
 use super::args::{FormatArgs, GlobalArgs};
-use super::error::{CliError, Exit};
+use super::error::CliError;
 use super::output;
 use super::server::{ServerCommands, SettingArgs};
 use super::session::Session;
 use super::terminal::Terminal;
+use longshore_api::command::{RestoreSource, RestoredFleet, open_file, unusable};
 use longshore_api::config::SystemHost;
 use longshore_api::config::units::parse_groups;
 use longshore_api::snapshot::{Manifest, Part, Passphrase, Snapshot, SnapshotError, SnapshotReader, open};
@@ -104,24 +104,6 @@ pub(crate) struct RestoreArgs {
     settings: SettingArgs,
 }
 
-/// A snapshot to restore, with its passphrase.
-#[derive(Debug, Clone)]
-pub struct RestoreSource {
-    pub file: PathBuf,
-    pub passphrase: Passphrase,
-    /// `None`: as many groups as the fleet had.
-    pub groups: Option<GroupCount>,
-}
-
-/// A fleet that was restored and does not run yet.
-#[derive(Debug, Clone)]
-pub struct RestoredFleet {
-    pub fleet: String,
-    pub saved_at_ms: u64,
-    /// The id of its node.
-    pub node: String,
-}
-
 pub(super) fn snapshot(
     global: &GlobalArgs,
     command: SnapshotCommand,
@@ -157,18 +139,6 @@ fn read(
     Ok(snapshot.into())
 }
 
-/// Opens a snapshot that is still encrypted.
-///
-/// # Errors
-/// If the file cannot be opened, or is a folder.
-pub fn open_file(path: &Path) -> Result<BufReader<File>, SnapshotError> {
-    let file = File::open(path).map_err(SnapshotError::Io)?;
-    match file.metadata().map_err(SnapshotError::Io)?.is_dir() {
-        true => Err(SnapshotError::Foreign),
-        false => Ok(BufReader::new(file)),
-    }
-}
-
 fn restore(
     global: &GlobalArgs,
     args: RestoreArgs,
@@ -192,16 +162,6 @@ fn restore(
         output::time(saved_at_ms),
         data_dir.display(),
     ))
-}
-
-/// The error for a snapshot that cannot be used.
-pub fn unusable(file: &Path, error: &SnapshotError) -> CliError {
-    let exit = match error {
-        SnapshotError::Failed(error) => return error.clone().into(),
-        _ => Exit::Failed,
-    };
-    let cli = CliError::new(exit, format!("{} cannot be used: {error}", file.display()));
-    CliError { hint: error.hint(), ..cli }
 }
 
 /// The contents of a snapshot.

@@ -1,0 +1,10 @@
+//! What the command line and the node share for the commands that run in the node's own process.
+
+mod announcer;
+mod error;
+mod restore;
+pub mod signals;
+
+pub use announcer::{Announcer, READY_LINE};
+pub use error::{CliError, Exit};
+pub use restore::{RebuildSource, RestoreSource, RestoredFleet, TargetSurvey, open_file, unusable};
