@@ -11,6 +11,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  soak:
+    uses: ./.github/workflows/soak.yml
+
   package:
     strategy:
       matrix:
@@ -25,14 +28,14 @@ jobs:
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: git config --global --add safe.directory "$PWD"
-      - run: mkdir dist && scripts/package --output dist
+      - run: mkdir dist && scripts/package --full --output dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
           path: dist
 
   publish:
-    needs: [test, package]
+    needs: [test, soak, package]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
