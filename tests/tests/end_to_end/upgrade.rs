@@ -1,7 +1,7 @@
 //! Upgrades a fleet of an earlier release node by node, while keys are written.
 //!
-//! `scripts/bench upgrade` starts with a build of release 0.1.0. A normal test run starts with the
-//! program under test, restricted to the formats of that release.
+//! `scripts/soak upgrade-keys` starts with a build of release 0.1.0. A normal test run starts with
+//! the program under test, restricted to the formats of that release.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -125,7 +125,7 @@ fn upgrading_a_fleet_node_by_node_loses_no_write() {
         gap.as_secs_f64(),
         groups + 1,
     );
-    assert!(gap <= measuring::limit(GAP_MAX), "no write was acknowledged for {gap:?}");
+    measuring::assert_within(gap, GAP_MAX);
 
     // A node cannot go back to the earlier release.
     let last = &mut fleet.peers[2];
