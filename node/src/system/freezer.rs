@@ -38,7 +38,10 @@ impl Freezer {
                 .find(|(controllers, _)| controllers.split(',').any(|one| one == wanted))
                 .map(|(_, path)| path)
         };
-        let (is_v1, path) = path_of("freezer").map_or((false, path_of("")), |path| (true, Some(path)));
+        // A host that is itself a container may use v2 while its kernel also has a v1 freezer.
+        let v1_path = path_of("freezer").filter(|path| path.contains(container));
+        let is_v1 = v1_path.is_some();
+        let path = v1_path.or_else(|| path_of(""));
         let has_id =
             |group: &&Path| group.file_name().is_some_and(|name| name.to_string_lossy().contains(container));
         let group =
@@ -168,6 +171,7 @@ mod tests {
         assert_eq!(v1, Some((format!("/sys/fs/cgroup/freezer/docker/{id}").into(), true)));
         let v2 = folder(format!("0::/system.slice/docker-{id}.scope/init.scope/{id}\n"));
         assert_eq!(v2, Some((format!("/sys/fs/cgroup/system.slice/docker-{id}.scope").into(), false)));
+        assert_eq!(folder(format!("6:freezer:/\n0::/system.slice/docker-{id}.scope\n")), v2);
         assert_eq!(folder("0::/system.slice/ssh.service\n".to_owned()), None);
         assert_eq!(Freezer::parse("", "0::/system.slice/ssh.service\n"), None);
     }
