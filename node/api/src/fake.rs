@@ -79,6 +79,8 @@ struct State {
     audit: audit::FakeAudit,
     images: images::FakeImages,
     deploys: Vec<DeployRequest>,
+    schedule: Option<PointSchedule>,
+    goal: Option<ScaleGoal>,
 }
 
 #[derive(Debug)]

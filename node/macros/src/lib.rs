@@ -9,13 +9,17 @@ use quote::{format_ident, quote};
 use syn::{Error, FnArg, ImplItem, ImplItemFn, ItemImpl, ReturnType, parse_macro_input, parse_quote};
 
 /// For an `impl` of a trait with `#[async_trait]`, whose methods take `&self` and owned arguments.
+/// Clippy demands every method, since the default bodies only return an error.
 #[proc_macro_attribute]
 pub fn service(_: TokenStream, item: TokenStream) -> TokenStream {
     let mut block = parse_macro_input!(item as ItemImpl);
     let bodies: Result<Vec<_>, _> = block.items.iter_mut().map(take_body).collect();
     let own_type = &block.self_ty;
     bodies
-        .map_or_else(Error::into_compile_error, |bodies| quote!(#block impl #own_type { #(#bodies)* }))
+        .map_or_else(
+            Error::into_compile_error,
+            |bodies| quote!(#[deny(clippy::missing_trait_methods)] #block impl #own_type { #(#bodies)* }),
+        )
         .into()
 }
 

@@ -1,6 +1,6 @@
 //! All settings. Each is declared once, here, with its name, default, limits, flag and description.
 //!
-//! To add a setting, add a field to a section below and use it where that section is used. The
+//! Released sections are frozen: "Extend the API" in `CONTRIBUTING.md` says how to add a setting. A
 //! field's doc comment is its description in `--help` and in `longshore config default`.
 
 use std::collections::BTreeMap;

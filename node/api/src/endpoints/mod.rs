@@ -1,8 +1,9 @@
 //! The endpoints of the API, in a folder for each subject: its types, its declarations, and the few
 //! handlers and client methods that are written by hand.
 //!
-//! To add an endpoint, declare it in its subject's [`endpoints!`](table::endpoints). The compiler
-//! then asks for it in the node and in the fake.
+//! To add an endpoint, declare it in its subject's [`endpoints!`](table::endpoints). Use one of its
+//! traits: a new trait would break all implementations of `FleetService`. Clippy then asks for the
+//! method in the node.
 
 mod ingress;
 mod notifications;

@@ -55,18 +55,34 @@ fn view() -> ScaleView {
     }
 }
 
+impl FakeFleet {
+    pub fn set_goal(&self, goal: ScaleGoal) {
+        self.state.lock().goal = Some(goal);
+    }
+
+    fn scaling(&self) -> ScaleView {
+        let mut view = view();
+        if let Some(policy) = &mut view.policy {
+            policy.goal = self.state.lock().goal.unwrap_or(policy.goal);
+        }
+        view
+    }
+}
+
 #[async_trait]
 impl ScaleService for FakeFleet {
     async fn list_scaling(&self) -> Result<Vec<ScaleView>, ApiError> {
-        self.enter("list_scaling", "").await.map(|()| vec![view()])
+        self.enter("list_scaling", "").await.map(|()| vec![self.scaling()])
     }
 
     async fn inspect_scaling(&self, run: String, _: ScaleQuery) -> Result<ScaleView, ApiError> {
-        self.enter("inspect_scaling", &run).await.map(|()| view())
+        self.enter("inspect_scaling", &run).await.map(|()| self.scaling())
     }
 
     async fn edit_scaling(&self, run: String, edit: ScaleEdit) -> Result<ScaleView, ApiError> {
-        self.enter("edit_scaling", &format!("{run} {:?} {:?}", edit.goal, edit.paused)).await.map(|()| view())
+        self.enter("edit_scaling", &format!("{run} {:?} {:?}", edit.goal, edit.paused))
+            .await
+            .map(|()| self.scaling())
     }
 
     async fn remove_scaling(&self, run: String) -> Result<ScaleView, ApiError> {

@@ -31,35 +31,42 @@ fn point() -> PointView {
     }
 }
 
-fn session() -> SessionView {
-    SessionView {
-        name: "shop".to_owned(),
-        version: 1,
-        home: Some("alpha".to_owned()),
-        runs: vec!["db".to_owned()],
-        points: 1,
-        newest: Some(point()),
-        jobs: vec![JobView { id: JOB.to_owned(), steps: vec!["copy".to_owned()], ..JobView::default() }],
-        ..SessionView::default()
+impl FakeFleet {
+    pub fn set_schedule(&self, schedule: PointSchedule) {
+        self.state.lock().schedule = Some(schedule);
+    }
+
+    fn session(&self) -> SessionView {
+        SessionView {
+            name: "shop".to_owned(),
+            version: 1,
+            schedule: self.state.lock().schedule,
+            home: Some("alpha".to_owned()),
+            runs: vec!["db".to_owned()],
+            points: 1,
+            newest: Some(point()),
+            jobs: vec![JobView { id: JOB.to_owned(), steps: vec!["copy".to_owned()], ..JobView::default() }],
+            ..SessionView::default()
+        }
     }
 }
 
 #[async_trait]
 impl SessionService for FakeFleet {
     async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError> {
-        self.enter("list_sessions", "").await.map(|()| vec![session()])
+        self.enter("list_sessions", "").await.map(|()| vec![self.session()])
     }
 
     async fn inspect_session(&self, name: String) -> Result<SessionView, ApiError> {
-        self.enter("inspect_session", &name).await.map(|()| session())
+        self.enter("inspect_session", &name).await.map(|()| self.session())
     }
 
     async fn edit_session(&self, name: String, edit: SessionEdit) -> Result<SessionView, ApiError> {
-        self.enter("edit_session", &format!("{name} {edit:?}")).await.map(|()| session())
+        self.enter("edit_session", &format!("{name} {edit:?}")).await.map(|()| self.session())
     }
 
     async fn remove_session(&self, name: String, force: bool) -> Result<SessionView, ApiError> {
-        self.enter("remove_session", &format!("{name} {force}")).await.map(|()| session())
+        self.enter("remove_session", &format!("{name} {force}")).await.map(|()| self.session())
     }
 
     async fn session_state(&self, name: String) -> Result<SessionState, ApiError> {
@@ -82,7 +89,7 @@ impl SessionService for FakeFleet {
     }
 
     async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
-        self.enter("cancel_job", &name).await.map(|()| session())
+        self.enter("cancel_job", &name).await.map(|()| self.session())
     }
 }
 

@@ -42,6 +42,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// node's process is stopped or swapped out.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Tells this client from those up to 0.25.0, which get older values in some replies.
+const CLIENT_VERSION: &str = "x-longshore-client";
+
 /// Why a call did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -274,7 +277,11 @@ impl Client {
     }
 
     pub(crate) fn request(&self, method: Method, path: &str) -> hyper::http::request::Builder {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, self.target.host());
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, self.target.host())
+            .header(CLIENT_VERSION, env!("CARGO_PKG_VERSION"));
         let request = match &self.trace {
             Some(trace) => request.header(TRACE_PARENT, trace.to_string()),
             None => request,

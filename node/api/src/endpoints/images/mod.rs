@@ -54,7 +54,9 @@ endpoints! {
     }
     methods {
         /// Checks and stores an upload. An incomplete one leaves nothing behind.
-        async fn take_layer(&self, diff_id: String, pieces: ApiStream<Bytes>) -> Result<LayerView, ApiError>;
+        async fn take_layer(&self, _diff_id: String, _pieces: ApiStream<Bytes>) -> Result<LayerView, ApiError> {
+            Err(table::not_implemented("take_layer"))
+        }
     }
 }
 

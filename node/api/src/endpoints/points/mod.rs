@@ -106,7 +106,9 @@ endpoints! {
     methods {
         async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError>;
         async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError>;
-        async fn read_point_file(&self, id: String, path: String) -> Result<ApiStream<Bytes>, ApiError>;
+        async fn read_point_file(&self, _id: String, _path: String) -> Result<ApiStream<Bytes>, ApiError> {
+            Err(table::not_implemented("read_point_file"))
+        }
         async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError>;
     }
 }
@@ -115,8 +117,8 @@ async fn remove_session(
     api: FleetAccess,
     PathSegment(name): PathSegment,
     QueryString(query): QueryString<SessionRemoval>,
-) -> Result<Json<SessionView>, ApiError> {
-    api.service.remove_session(name, query.force).await.map(Json)
+) -> Result<Response, ApiError> {
+    Ok(output::Json::send(api.service.remove_session(name, query.force).await?, &api))
 }
 
 async fn edit_point(

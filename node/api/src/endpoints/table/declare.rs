@@ -17,6 +17,9 @@
 ///
 /// Other endpoints go into a block `handlers`, each with a handler of axum and its description in
 /// the syntax of `utoipa::path`. A block `methods` adds what those call to the trait.
+///
+/// Declared methods have a default body, so that a new one breaks no implementation outside this
+/// workspace. A new method in `methods` needs one too.
 macro_rules! endpoints {
     ($(
         $(#[$about:meta])*
@@ -40,7 +43,11 @@ macro_rules! endpoints {
                 $(
                     $(#[doc = $doc])+
                     async fn $name(&self, $($arg: table::owned!($kind $($ty)?)),*)
-                        -> Result<table::served!($form $reply), ApiError>;
+                        -> Result<table::served!($form $reply), ApiError>
+                    {
+                        $(let _ = $arg;)*
+                        Err(table::not_implemented(stringify!($name)))
+                    }
                 )*
                 $($($called)*)?
             }
@@ -77,6 +84,7 @@ macro_rules! endpoints {
                 doc: &[$($doc),+],
                 handler: table::Handler::Generated(|api, mut _call| Box::pin(async move {
                     $(let $arg = input::$kind::read(&mut _call)?;)*
+                    let api = FleetAccess { known_values: api.known_values$(.given(&$arg))*, ..api };
                     Ok(output::$form::send(api.service.$name($($arg),*).await?, &api))
                 })),
                 describe: |it| {

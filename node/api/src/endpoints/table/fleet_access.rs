@@ -7,6 +7,7 @@ use axum::http::Extensions;
 use axum::http::request::Parts;
 use tokio_util::sync::CancellationToken;
 
+use super::old_clients::KnownValues;
 use crate::endpoints::services::{FleetService, StatusService};
 use crate::types::{ApiError, ErrorCode, HealthView};
 
@@ -46,6 +47,7 @@ pub(crate) fn admit(request: &mut Extensions, service: Arc<dyn FleetService>) {
 pub(crate) struct FleetAccess {
     pub(crate) service: Arc<dyn FleetService>,
     pub(crate) shutdown: Arc<CancellationToken>,
+    pub(crate) known_values: KnownValues,
 }
 
 impl FromRequestParts<ApiState> for FleetAccess {
@@ -55,6 +57,6 @@ impl FromRequestParts<ApiState> for FleetAccess {
         let Some(Admitted(service)) = parts.extensions.get().cloned() else {
             return Err(ApiError::new(ErrorCode::Internal, "the gate was not asked about this request"));
         };
-        Ok(Self { service, shutdown: state.shutdown.clone() })
+        Ok(Self { service, shutdown: state.shutdown.clone(), known_values: KnownValues::of(&parts.headers) })
     }
 }

@@ -6,6 +6,7 @@ pub(super) mod extract;
 pub(crate) mod fleet_access;
 pub(super) mod input;
 pub(crate) mod needs;
+mod old_clients;
 pub mod openapi;
 pub(crate) mod output;
 pub(crate) mod router;
@@ -19,7 +20,7 @@ use futures_util::future::BoxFuture;
 pub(super) use self::declare::{borrowed, client_method, endpoints, owned, received, served};
 use self::fleet_access::{ApiState, FleetAccess};
 use self::needs::Need;
-use crate::errors::Rejection;
+use crate::errors::{ApiError, ErrorCode, Rejection};
 
 /// One method of one path.
 pub(crate) struct Endpoint {
@@ -75,6 +76,12 @@ impl Endpoint {
         let method = if method == Method::HEAD { &Method::GET } else { method };
         super::all().find(|it| it.path == path && it.method == method)
     }
+}
+
+/// The reply of a service that is older than one of its methods. A node without the route replies
+/// with the same code.
+pub(super) fn not_implemented(method: &str) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, format!("this server does not implement `{method}`"))
 }
 
 #[cfg(test)]

@@ -34,7 +34,8 @@ pub(crate) type Created = Whole<201, false>;
 pub(crate) struct Whole<const STATUS: u16, const IS_LIST: bool>;
 
 impl<const STATUS: u16, const IS_LIST: bool> Whole<STATUS, IS_LIST> {
-    pub(crate) fn send(value: impl Serialize, _: &FleetAccess) -> Response {
+    pub(crate) fn send(mut value: impl Serialize + 'static, api: &FleetAccess) -> Response {
+        api.known_values.adapt(&mut value);
         let status = StatusCode::from_u16(STATUS).expect("the statuses above are valid");
         (status, axum::Json(value).into_response()).into_response()
     }

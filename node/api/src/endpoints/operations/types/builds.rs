@@ -55,6 +55,12 @@ pub struct BuildRequest {
     pub image_labels: Vec<String>,
 }
 
+impl Default for BuildRequest {
+    fn default() -> Self {
+        Self::new(String::new(), Vec::new())
+    }
+}
+
 impl BuildRequest {
     /// A build of the context with this digest, with default options.
     pub fn new(context: String, tags: Vec<String>) -> Self {

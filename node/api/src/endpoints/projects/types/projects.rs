@@ -156,7 +156,7 @@ pub struct ServiceRequest {
 }
 
 /// How hosts build the image of a service.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceBuild {
     /// It needs no tag.
