@@ -91,7 +91,7 @@ mod what_if;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 pub use command::Cli;
 use command::Command;
@@ -113,9 +113,15 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
     if let Some(code) = completions::handle_request() {
         return code;
     }
-    // clap prints help, version and usage errors itself, and exits with 0 or 2.
-    let cli = Cli::parse();
+    let args: Vec<_> = std::env::args_os().collect();
     let mut terminal = Terminal::system();
+    // Spares other commands a second tree of all commands.
+    if args.iter().any(|word| word == "deploy") {
+        deploy::hint_at_hidden_service(&args, &Cli::command(), &mut terminal);
+    }
+
+    // clap prints help, version and usage errors itself, and exits with 0 or 2.
+    let cli = Cli::parse_from(args);
     let exit = run(cli, &mut terminal, server);
     ExitCode::from(exit.code())
 }
