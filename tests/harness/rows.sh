@@ -30,6 +30,7 @@ program() {
 
 tool_node() { program LONGSHORE_BIN longshore-node longshore; }
 tool_simulator() { program LONGSHORE_SIM longshore-simulation longshore-sim; }
+tool_mutants() { ROWS_BUILD=testing program SIM_WITH_MUTANTS longshore-simulation longshore-sim; }
 tool_end_to_end() { tool_node && end_to_end_program --no-run; }
 tool_unit_tests() { tool_s3 && scripts/lib/cargo-for-tests test --lib --no-run; }
 tool_engines() {
