@@ -52,7 +52,7 @@ if ! install_linters; then
 fi
 mapfile -t shell < <(candidates | xargs grep -IlE '^#!.*\b(ba)?sh$|^# shellcheck shell=' | grep -vE '\.(rs|md|py)$')
 mapfile -t python < <(candidates | grep '\.py$')
-mapfile -t typed < <(printf '%s\n' "${python[@]}" | grep -vP '^tests/(?!harness/|soak/|bench/)')
+mapfile -t typed < <(printf '%s\n' "${python[@]}" | grep -vP '^tests/(?!harness/|soak/|bench/|released/)')
 shellcheck --external-sources --source-path SCRIPTDIR "${shell[@]}"
 lint_python --config=scripts/ruff.toml "${python[@]}"
 lint_python tests/compose-cases
