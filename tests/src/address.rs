@@ -1,31 +1,25 @@
 //! Loopback addresses for one test, so that tests can run side by side on the default ports.
 //!
-//! A test leases a network `127.a.b.0/24`. The lease is a locked file, so no two test processes get
-//! the same network, and the kernel releases it when the process ends, even if it is killed.
+//! A test leases a network `127.a.b.0/24`. The lease is an abstract unix socket, so no two test
+//! processes get the same network, whoever their users are. The kernel releases it when the process
+//! ends, even if it is killed.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// Second octets of leased networks. They leave out 127.0.x.x, which people, `launch --local` and
 /// `scripts/demo` use.
 const SECOND_OCTETS: std::ops::Range<u16> = 64..128;
 
-/// Folder of leases and locks. All test processes of a user share it, whatever their `TMPDIR`.
-pub fn state_dir() -> PathBuf {
-    let uid = rustix::process::getuid().as_raw();
-    let dir = PathBuf::from(format!("/tmp/longshore-tests-{uid}"));
-    std::fs::create_dir_all(&dir).unwrap_or_else(|error| panic!("cannot create {}: {error}", dir.display()));
-    dir
-}
-
 /// A leased network `127.a.b.0/24`.
 #[derive(Debug)]
 pub struct Subnet {
     a: u8,
     b: u8,
-    _lease: File,
+    _lease: UnixDatagram,
 }
 
 impl Subnet {
@@ -38,17 +32,11 @@ impl Subnet {
         for _ in 0..networks {
             let number = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % networks;
             let (a, b) = ((SECOND_OCTETS.start + number / 256) as u8, (number % 256) as u8);
-            let path = state_dir().join(format!("net-{a}-{b}.lock"));
-            let file = OpenOptions::new()
-                .create(true)
-                .truncate(false)
-                .write(true)
-                .open(&path)
-                .unwrap_or_else(|error| panic!("cannot open {}: {error}", path.display()));
-            match file.try_lock() {
-                Ok(()) => return Self { a, b, _lease: file },
-                Err(TryLockError::WouldBlock) => continue,
-                Err(TryLockError::Error(error)) => panic!("cannot lock {}: {error}", path.display()),
+            let name = format!("longshore-tests-127.{a}.{b}");
+            match SocketAddr::from_abstract_name(&name).and_then(|name| UnixDatagram::bind_addr(&name)) {
+                Ok(lease) => return Self { a, b, _lease: lease },
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+                Err(error) => panic!("cannot bind the socket {name}: {error}"),
             }
         }
         panic!("all {networks} loopback networks are leased; are there leftover test processes?");
