@@ -39,6 +39,7 @@ pub mod protected;
 pub mod registry;
 pub mod ring;
 pub mod screen;
+mod skips;
 pub mod small_disk;
 pub mod sources;
 pub mod strace;

@@ -1,17 +1,17 @@
 //! Tests that are also benchmarks.
 //!
 //! With `scripts/bench` they run alone on the machine and enforce the project's performance
-//! targets. In a normal test run they take the same path with much looser limits.
+//! targets. In a normal test run they take the same path and judge no time, because the machine
+//! is busy.
 
 use std::time::Duration;
 
+use crate::fleet::SETTLE_TIMEOUT;
 use crate::machine::{self, Machine};
 
 /// `scripts/bench` sets this variable to 1. With `shared`, other tests may run at the same time:
 /// then only ratios and differences of interleaved measurements mean anything.
 const VARIABLE: &str = "LONGSHORE_MEASURE";
-/// Factor by which a normal test run may miss a target, because the machine is busy.
-const SLACK: u32 = 10;
 
 /// Whether this is a benchmark run.
 pub fn is_benchmark() -> bool {
@@ -26,9 +26,15 @@ pub fn lock_machine() -> Machine {
     }
 }
 
-/// The limit that this run enforces for a target.
+/// Fails a benchmark run if `took` is over the target.
+#[track_caller]
+pub fn assert_within(took: Duration, target: Duration) {
+    assert!(!is_benchmark() || took <= target, "{took:?} is over the target of {target:?}");
+}
+
+/// The time limit of a wait that has a target.
 pub fn limit(target: Duration) -> Duration {
-    if is_benchmark() { target } else { target * SLACK }
+    if is_benchmark() { target } else { SETTLE_TIMEOUT }
 }
 
 /// Reads a number that `scripts/bench` may set in the environment.

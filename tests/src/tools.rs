@@ -2,11 +2,12 @@
 //!
 //! If a program is missing, the test fails and names its Debian package, so that a green run means
 //! that every test ran. To skip the tests that need a program, list it in `LONGSHORE_TEST_WITHOUT`
-//! (comma-separated).
+//! (comma-separated). Each skip adds a line to the file that `LONGSHORE_TEST_SKIPS` names.
 
 use std::path::{Path, PathBuf};
 
 use crate::docker_hosts::{self, Engine};
+use crate::skips;
 
 /// A program or permission that some tests need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +19,10 @@ pub enum Tool {
     ModernEngine,
     /// Docker Compose, which [`compose`] finds.
     Compose,
+    /// docker-py, for Debian's Python.
+    DockerPy,
+    /// `systemd-analyze`, which knows the system calls that the units allow.
+    Systemd,
     /// Root and Debian's apt sources, from which `scripts/app-images` makes images.
     AppImages,
     Strace,
@@ -49,6 +54,8 @@ impl Tool {
             Self::Docker => "docker",
             Self::ModernEngine => "modern-engine",
             Self::Compose => "compose",
+            Self::DockerPy => "docker-py",
+            Self::Systemd => "systemd",
             Self::AppImages => "app-images",
             Self::Strace => "strace",
             Self::Ssh => "ssh",
@@ -72,8 +79,13 @@ impl Tool {
         match self {
             Self::Docker => docker_hosts::available().err().map(|why| why.to_string()),
             Self::ModernEngine => Engine::Modern.available().err().map(|why| why.to_string()),
-            Self::Compose => compose().is_none().then(|| format!("{COMPOSE} does not name Docker Compose")),
+            Self::Compose => {
+                path_in(COMPOSE).is_none().then(|| format!("{COMPOSE} does not name Docker Compose"))
+            }
             Self::AppImages => docker_hosts::app_images_available().err().map(|why| format!("{why:#}")),
+            Self::DockerPy => (!Path::new("/usr/lib/python3/dist-packages/docker").exists())
+                .then(|| "docker-py is missing (Debian package python3-docker)".to_owned()),
+            Self::Systemd => lacks("systemd-analyze", "systemd"),
             Self::Strace => lacks("strace", "strace"),
             Self::Ssh => lacks("sshd", "openssh-server").or_else(|| lacks("git", "git")),
             Self::Web => lacks("pebble", "pebble").or_else(|| lacks("h2load", "nghttp2-client")),
@@ -82,7 +94,7 @@ impl Tool {
                 .is_none()
                 .then(|| format!("{BROWSER} does not name a Python with Playwright")),
             Self::Redis => lacks("redis-benchmark", "redis-tools").or_else(|| {
-                redis_clients().is_none().then(|| format!("{CLIENTS} does not name a folder with clients"))
+                path_in(CLIENTS).is_none().then(|| format!("{CLIENTS} does not name a folder with clients"))
             }),
             Self::Faketime => faketime_library()
                 .is_none()
@@ -110,42 +122,46 @@ impl Tool {
 #[track_caller]
 pub fn have(tool: Tool) -> bool {
     let Some(reason) = tool.missing() else { return true };
-    let without = std::env::var("LONGSHORE_TEST_WITHOUT").unwrap_or_default();
-    if without.split(',').any(|name| name.trim() == tool.name()) {
-        eprintln!("skipped because of LONGSHORE_TEST_WITHOUT: {reason}");
-        return false;
+    if std::env::var_os(skips::WITHOUT).is_none() {
+        skips::fail(tool.name(), &reason);
     }
-    panic!(
-        "{reason}; run `scripts/test` to install it, or set LONGSHORE_TEST_WITHOUT={} to skip such tests",
-        tool.name()
-    );
+    skips::skip(tool.name(), &reason);
+    false
 }
 
-/// `scripts/test` sets this variable.
+/// `scripts/test all` sets this variable.
 const BROWSER: &str = "LONGSHORE_TEST_BROWSER";
 
 /// The Python interpreter that has Playwright.
 pub fn browser_python() -> Option<PathBuf> {
-    std::env::var_os(BROWSER).map(PathBuf::from).filter(|path| path.exists())
+    path_in(BROWSER)
 }
 
-/// `scripts/test` sets this variable, too.
+/// `scripts/test all` sets this variable, too.
 const CLIENTS: &str = "LONGSHORE_TEST_CLIENTS";
 
-/// The folder with `bin/python`, which has redis-py, and `node_modules` with ioredis.
+/// The folder with `bin/python`, which has redis-py, and `node_modules` with ioredis. `None`: the
+/// test is skipped, as by [`have`].
+#[track_caller]
 pub fn redis_clients() -> Option<PathBuf> {
-    std::env::var_os(CLIENTS).map(PathBuf::from).filter(|path| path.join("bin/python").exists())
+    if have(Tool::Redis) { path_in(CLIENTS) } else { None }
 }
 
-/// `scripts/test` sets this variable, too.
+/// `scripts/test all` sets this variable, too.
 const COMPOSE: &str = "LONGSHORE_TEST_COMPOSE";
 
-/// The program `docker-compose`.
+/// The program `docker-compose`. `None`: the test is skipped, as by [`have`].
+#[track_caller]
 pub fn compose() -> Option<PathBuf> {
-    std::env::var_os(COMPOSE).map(PathBuf::from).filter(|path| path.exists())
+    if have(Tool::Compose) { path_in(COMPOSE) } else { None }
 }
 
-/// `scripts/test` sets these variables, too.
+/// The path that a variable names, if it exists.
+fn path_in(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).map(PathBuf::from).filter(|path| path.exists())
+}
+
+/// `scripts/test all` sets these variables, too.
 pub(crate) const WEED: &str = "LONGSHORE_TEST_WEED";
 pub(crate) const VALKEY: &str = "LONGSHORE_TEST_VALKEY";
 pub(crate) const FRAMEWORKS: &str = "LONGSHORE_TEST_FRAMEWORKS";

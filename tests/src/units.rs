@@ -5,9 +5,12 @@ use std::path::Path;
 
 use crate::binary::workspace;
 use crate::peer::PeerSpec;
+use crate::tools::{Tool, have};
 
 /// The words before the command. `places`: for a path in the unit, the one that the test has.
 fn wrapper(unit: &str, places: &[(&str, &Path)]) -> Vec<OsString> {
+    // Without it the test still runs, but with no filter of system calls. That counts as a skip.
+    have(Tool::Systemd);
     // The system's own starts faster than that of a version manager.
     let python = Some("/usr/bin/python3").filter(|path| Path::new(path).exists()).unwrap_or("python3");
     let files = [workspace().join("tests/harness/unit.py"), workspace().join("packaging").join(unit)];

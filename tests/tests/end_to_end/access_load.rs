@@ -344,8 +344,8 @@ fn puts_per_second(hosts: &[String], token: Option<&str>, seconds: u32) -> f64 {
 
 #[test]
 fn keys_over_tls_with_a_token_are_almost_as_fast_as_over_the_unix_socket() {
-    /// The target for the median of the ratios, and what a normal test run accepts.
-    const RATIO_MIN: [f64; 2] = [0.95, 0.1];
+    /// The target for the median of the ratios.
+    const RATIO_MIN: f64 = 0.95;
     let _machine = measuring::lock_machine();
     let (rounds, seconds) = if measuring::is_benchmark() { (9, 5) } else { (1, 1) };
     let fleet = Fleet::with_ring(3, "tls-keys", 32, 3);
@@ -371,8 +371,8 @@ fn keys_over_tls_with_a_token_are_almost_as_fast_as_over_the_unix_socket() {
          {ratios:.2?}",
         over_tls / over_socket
     );
-    let limit = RATIO_MIN[usize::from(!measuring::is_benchmark())];
-    assert!(over_tls / over_socket >= limit, "{ratios:?}");
+    assert!(over_tls > 0.0 && over_socket > 0.0, "no put was acknowledged");
+    assert!(!measuring::is_benchmark() || over_tls / over_socket >= RATIO_MIN, "{ratios:?}");
 }
 
 /// Reads and writes keys at a steady rate. Returns how many requests were served. A request that a
@@ -411,8 +411,8 @@ fn change_users(fleet: &Fleet, number: u32) {
 fn changes_of_users_log_nobody_else_out() {
     const CLIENTS: u32 = 20;
     const PER_SECOND: u32 = 1_000;
-    /// The target for an expired token, and what a normal test run accepts.
-    const REFUSAL_MAX: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(2)];
+    /// The target for an expired token.
+    const REFUSAL_MAX: Duration = Duration::from_millis(10);
     /// After 10 failures within a minute, an address has to wait.
     const REFUSALS: std::ops::Range<usize> = 3..9;
     let _machine = measuring::lock_machine();
@@ -448,6 +448,6 @@ fn changes_of_users_log_nobody_else_out() {
         "{rate:.0} requests per s with tokens, {changes} users added, changed and removed meanwhile: \
          nobody else was logged out; an expired token is refused within {typical:.1?}"
     );
-    assert!(typical <= REFUSAL_MAX[usize::from(!is_benchmark)], "{refusals:?}");
+    measuring::assert_within(typical, REFUSAL_MAX);
     assert!(!is_benchmark || rate >= 0.95 * f64::from(PER_SECOND), "{rate}");
 }

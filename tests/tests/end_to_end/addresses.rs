@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use longshore_tests::peer::{Peer, Start};
-use longshore_tests::{Fleet, Stopwatch, eventually_value, machine};
+use longshore_tests::{Fleet, Stopwatch, eventually_value, machine, measuring};
 
 /// Time limit until writes through every node succeed.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
@@ -21,13 +21,13 @@ fn move_peer(peer: &mut Peer) {
 fn wait_all_writable(fleet: &Fleet) {
     let watch = Stopwatch::start();
     for peer in &fleet.peers {
-        eventually_value("a write", FOUND_WITHIN, || {
+        eventually_value("a write", measuring::limit(FOUND_WITHIN), || {
             let written = peer.cli(["cache", "set", "moved", peer.name(), "here"]).run();
             if written.code == 0 { Ok(()) } else { Err(written.stderr) }
         });
     }
     println!("writes through every node after {:.2} s", watch.elapsed().as_secs_f64());
-    assert!(watch.elapsed() < FOUND_WITHIN, "it took {:?}", watch.elapsed());
+    measuring::assert_within(watch.elapsed(), FOUND_WITHIN);
 }
 
 #[test]

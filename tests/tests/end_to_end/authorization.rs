@@ -15,8 +15,6 @@ use super::access::{ALICE, fleet_with_users, pull};
 
 /// The limit for the 95th percentile: how much longer an operation of the user may take.
 const COST_MAX_MS: f64 = 0.2;
-/// The limit for the median in a normal test run, where other tests slow operations down.
-const BUSY_COST_MAX_MS: f64 = 500.0;
 /// Most operations of each, to find the number of log entries that one needs.
 const ROUNDS_MAX: usize = 200;
 const END_TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,8 +106,5 @@ fn checks_of_an_operation_cost_no_log_entry_and_little_time() {
         times[0].len()
     );
     assert_eq!(entries_of_user, entries_of_root);
-    match measuring::is_benchmark() {
-        true => assert!(cost[2] <= COST_MAX_MS, "{cost:?}"),
-        false => assert!(cost[1] <= BUSY_COST_MAX_MS, "{cost:?}"),
-    }
+    assert!(!measuring::is_benchmark() || cost[2] <= COST_MAX_MS, "{cost:?}");
 }

@@ -10,7 +10,7 @@ use longshore_tests::fleet::Sandbox;
 use longshore_tests::http::Http;
 use longshore_tests::peer::{PeerSpec, Start};
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{Fleet, eventually_value, machine};
+use longshore_tests::{Fleet, eventually_value, machine, measuring};
 
 /// Options for joins that must fail because no seed answers.
 const SHORT_JOIN: [&str; 2] = ["--join-timeout", "2s"];
@@ -252,7 +252,7 @@ fn without_a_quorum_changes_fail_soon_and_reads_still_work() {
     }
     let update = fleet.peers[0].cli(["node", "update", "p1", "--label-add", "a=1"]).run();
     update.fails(4, &["quorum"], &[]);
-    assert!(update.took < Duration::from_secs(20), "{update}");
+    measuring::assert_within(update.took, Duration::from_secs(20));
     let list = fleet.peers[0].http().nodes().expect("a node without a quorum still answers reads");
     assert!(list.stale, "the listing is not marked as stale");
     fleet.peers[0].cli(["node", "ls"]).run().ok();

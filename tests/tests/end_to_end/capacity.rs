@@ -8,7 +8,7 @@ use longshore_client::api::types::{
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::{PULL_TIMEOUT, Testbed};
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{Fleet, Peer, eventually, eventually_value, machine};
+use longshore_tests::{Fleet, Peer, eventually, eventually_value, machine, measuring};
 
 /// Nodes send their load when they start, when they see another node for the first time, and every
 /// ten seconds.
@@ -22,7 +22,7 @@ fn load(peer: &Peer, node: &str) -> Option<LoadView> {
 
 /// Waits until every node knows the load of all nodes.
 fn wait_loads_known(peers: &[Peer]) {
-    eventually("all nodes to know each other's load", KNOWN_WITHIN, || {
+    eventually("all nodes to know each other's load", measuring::limit(KNOWN_WITHIN), || {
         peers.iter().all(|peer| {
             let nodes = peer.http().nodes().expect("nodes").nodes;
             nodes.len() == peers.len() && nodes.iter().all(|node| node.load.is_some())
@@ -64,7 +64,7 @@ fn nodes_know_the_load_of_all_nodes() {
 
     // Nodes repeat their reports. The load of a node that has been silent for 30 s is unknown.
     let age = |fleet: &Fleet| load(&fleet.peers[0], "p3").map(|reported| reported.age_ms);
-    eventually("p3 to report its load again", 2 * KNOWN_WITHIN, || {
+    eventually("p3 to report its load again", measuring::limit(2 * KNOWN_WITHIN), || {
         age(&fleet).is_some_and(|age| age < 2_000)
     });
     fleet.peers[2].kill9();
@@ -177,9 +177,11 @@ fn a_restarted_node_learns_the_load_of_the_others_soon() {
         fleet.peers[2].kill9();
         fleet.peers[2].restart();
         let restarted = &fleet.peers[2];
-        eventually("the restarted node to know the load of the others", KNOWN_AFTER_RESTART_WITHIN, || {
-            load(restarted, "p1").is_some() && load(restarted, "p2").is_some()
-        });
+        eventually(
+            "the restarted node to know the load of the others",
+            measuring::limit(KNOWN_AFTER_RESTART_WITHIN),
+            || load(restarted, "p1").is_some() && load(restarted, "p2").is_some(),
+        );
     }
 }
 

@@ -16,8 +16,8 @@ fn deploy_differs_from_compose_only_as_documented() {
     let mut judge = Command::new("python3");
     judge.args(["-B", script]).arg(binary::longshore());
     // Without Compose, its recorded results are the judge.
-    if have(Tool::Compose) {
-        judge.arg("--compose").args(compose());
+    if let Some(compose) = compose() {
+        judge.arg("--compose").arg(compose);
     }
     let ended = judge.output().expect("Python starts (Debian package python3)");
     let (report, log) = (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));

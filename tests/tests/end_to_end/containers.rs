@@ -253,7 +253,7 @@ fn a_run_is_kept_up_when_hosts_die_and_return() {
     });
     let took = watch.elapsed();
     println!("the copy of the dead host ran elsewhere after {} ms", took.as_millis());
-    assert!(took < measuring::limit(REPLACED_WITHIN), "{took:?}");
+    measuring::assert_within(took, REPLACED_WITHIN);
     let name = testbed.fleet.peers[dead].name().to_owned();
     eventually_value("the fleet to report all copies as running", TIMEOUT, || {
         let now = runs(&testbed, others[0]);
@@ -351,7 +351,7 @@ fn an_operation_of_a_dead_host_moves_to_another() {
     if !have(Tool::Docker) {
         return;
     }
-    let _machine = machine::lock_exclusive();
+    let _machine = measuring::lock_machine();
     let mut testbed = Testbed::of(3, "moves", 1 << 20);
     let image = testbed.registry.image(testbed.hosts.large_image()).to_string();
     let dead = testbed.fleet.follower();
@@ -384,7 +384,7 @@ fn an_operation_of_a_dead_host_moves_to_another() {
     println!("the sub-operation of the dead host was started elsewhere after {} ms", took.as_millis());
     // The host is suspected after 0.4 s, its work moves after another 2 s, and the rest is for a
     // busy machine.
-    assert!(took < Duration::from_millis(3_500), "{took:?}");
+    measuring::assert_within(took, Duration::from_millis(3_500));
     assert!(
         moved.why.is_some_and(|why| why.contains("moved from")),
         "the sub-operation does not name the host that it came from"

@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use longshore_tests::keys::{self, KeyRecord, Writers};
-use longshore_tests::peer::{PeerSpec, Start};
+use longshore_tests::peer::{Peer, PeerSpec, Start};
 use longshore_tests::probe::now_us;
 use longshore_tests::wait::{Stopwatch, pause};
-use longshore_tests::{Fleet, measuring};
+use longshore_tests::{Fleet, eventually, measuring};
 
-/// Sets the number of rounds of each kind. `scripts/bench copies` runs 20.
+/// Sets the number of rounds of each kind. `scripts/soak copies` runs 20.
 const ROUNDS_VARIABLE: &str = "LONGSHORE_COPIES_ROUNDS";
 const GROUPS: u32 = 32;
 const PACE: Duration = Duration::from_millis(5);
@@ -51,16 +51,16 @@ const ATTEMPTS: u32 = 3;
 
 /// Starts the copy of node `name`'s folder several times and asserts that each start is refused.
 /// Returns the longest time that this took.
-fn assert_refused(spec: &PeerSpec, name: &str, round: u32) -> Duration {
-    (0..ATTEMPTS).map(|_| assert_one_refused(spec, name, round)).max().expect("there was an attempt")
+fn assert_refused(spec: &PeerSpec, name: &str) -> Duration {
+    (0..ATTEMPTS).map(|_| assert_one_refused(spec, name)).max().expect("there was an attempt")
 }
 
-fn assert_one_refused(spec: &PeerSpec, name: &str, round: u32) -> Duration {
+fn assert_one_refused(spec: &PeerSpec, name: &str) -> Duration {
     let watch = Stopwatch::start();
     let ended = spec.run_to_exit(&Start::Run);
     let took = watch.elapsed();
     ended.fails(1, &["this data folder", &format!("of node {name}"), "run `longshore join`"], &[]);
-    assert!(took <= REFUSED_WITHIN, "round {round}: it took {took:?}");
+    measuring::assert_within(took, REFUSED_WITHIN);
     took
 }
 
@@ -88,12 +88,12 @@ fn run_round(
             copy_folder(&folder, &copy);
             fleet.peers[victim].restart();
             pause(delay(round, 1_500));
-            assert_refused(&spec, &name, round)
+            assert_refused(&spec, &name)
         }
         Kind::Cloned => {
             copy_folder(&folder, &copy);
             pause(delay(round, 500));
-            assert_refused(&spec, &name, round)
+            assert_refused(&spec, &name)
         }
         Kind::Restored => {
             copy_folder(&folder, &copy);
@@ -105,7 +105,7 @@ fn run_round(
                 fleet.peers[other].kill9();
                 fleet.peers[other].restart();
             }
-            assert_refused(&spec, &name, round)
+            assert_refused(&spec, &name)
         }
     };
     if !fleet.peers[victim].is_running() {
@@ -155,7 +155,11 @@ fn of_two_copies_that_start_together_one_is_refused() {
     spec.name = fleet.peers[2].name().to_owned();
     spec.data_dir = copy;
     let twins = [fleet.peers[2].spec.spawn(&Start::Run), spec.spawn(&Start::Run)];
-    pause(REFUSED_WITHIN);
+    let limit = measuring::limit(REFUSED_WITHIN);
+    eventually("one copy to be refused", limit, || twins.iter().any(Peer::has_ended));
+    eventually("the other copy to accept a change", TIMEOUT, || {
+        twins.iter().any(|twin| twin.http().set_label("self", "twin", "first").is_ok())
+    });
     let ended: Vec<bool> = twins.iter().map(|twin| twin.has_ended()).collect();
     let logs: Vec<String> = twins.iter().map(|twin| twin.stderr()).collect();
     assert_eq!(ended.iter().filter(|ended| **ended).count(), 1, "{logs:#?}");

@@ -17,7 +17,7 @@ const NEEDLE: &[u8] = b"a value that one disk will not keep";
 
 #[test]
 fn a_damaged_replica_is_replaced_from_the_others() {
-    let _machine = machine::lock_exclusive();
+    let _machine = machine::lock_shared();
     let mut fleet = Fleet::with_ring(3, "damage", GROUPS, 3);
     let keys = keys::key_of_each_group(GROUPS);
     let (client, key) = (fleet.peers[0].http(), &keys[0]);

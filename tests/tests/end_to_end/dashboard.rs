@@ -103,7 +103,7 @@ fn ten_tabs_all_get_answers_and_do_not_delay_the_end_of_the_node() {
     drop(browser.stdin.take());
     assert!(browser.wait().expect("it ends").success());
     assert_eq!((line.trim(), code), ("10 tabs show hosts", 0));
-    assert!(took < Duration::from_secs(5), "{took:?}");
+    measuring::assert_within(took, Duration::from_secs(5));
 }
 
 /// The document of a fleet of 200 hosts with 10 containers each, made from that of three hosts.

@@ -99,7 +99,7 @@ impl Project<'_> {
 /// The name of a project, and what is tried with it.
 type Case = (&'static str, fn(&Project<'_>));
 
-/// The cases that the judge does not cover. `scripts/bench compose` also runs the further ones.
+/// The cases that the judge does not cover. `scripts/soak compose` also runs the further ones.
 const CASES: [Case; 2] = [("chain", builds_in_order), ("based", new_base_image)];
 const FURTHER_CASES: [Case; 6] = [
     ("some", named_services),
@@ -201,7 +201,7 @@ volumes: {{data: {{labels: [l={label}]}}}}"
             has_note
         );
     }
-    let Some(program) = compose().filter(|_| have(Tool::Compose)) else { return };
+    let Some(program) = compose() else { return };
     let run = |words: &str| {
         let mut command = Command::new(&program);
         command.arg("-f").arg(project.file()).args(words.split(' '));

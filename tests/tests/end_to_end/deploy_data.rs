@@ -191,7 +191,7 @@ fn on_engine(hosts: &Hosts, program: impl AsRef<std::ffi::OsStr>, file: &Path, w
 
 #[test]
 fn take_over_keeps_the_data_of_compose_or_lets_it_run_again() {
-    let Some(compose) = compose().filter(|_| have(Tool::Compose) && have(Tool::Docker)) else { return };
+    let Some(compose) = compose().filter(|_| have(Tool::Docker)) else { return };
     let (_machine, mut hosts) = (machine::lock_shared(), Hosts::start("take-over"));
     let more = "    container_name: the-app
     ports: ['8080:80']

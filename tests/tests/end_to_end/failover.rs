@@ -103,7 +103,6 @@ impl Drop for Probe {
 
 fn measure(failure: Failure) {
     let _machine = measuring::lock_machine();
-    let (median_max, worst_max) = (measuring::limit(MEDIAN_MAX), measuring::limit(WORST_MAX));
     let label = if failure == Failure::Kill { "kill" } else { "freeze" };
     let nodes = u8::try_from(measuring::number(NODES_VARIABLE, 3)).expect("a fleet on one subnet");
     let mut fleet = Fleet::of(nodes, label);
@@ -124,7 +123,8 @@ fn measure(failure: Failure) {
             gap.as_secs_f64(),
             stall.as_secs_f64()
         );
-        if gap > worst_max && stall >= STALL_MIN && repeated < REPEATED_MAX {
+        let is_disturbed = gap > WORST_MAX && stall >= STALL_MIN;
+        if measuring::is_benchmark() && is_disturbed && repeated < REPEATED_MAX {
             repeated += 1;
             let _ = writeln!(report, "          the machine stalled: repeating the round");
         } else {
@@ -140,12 +140,13 @@ fn measure(failure: Failure) {
     println!(
         "p50 {:.3} s (limit {:.1}), max {:.3} s (limit {:.1}), min {:.3} s",
         median.as_secs_f64(),
-        median_max.as_secs_f64(),
+        MEDIAN_MAX.as_secs_f64(),
         worst.as_secs_f64(),
-        worst_max.as_secs_f64(),
+        WORST_MAX.as_secs_f64(),
         gaps[0].as_secs_f64()
     );
-    assert!(median <= median_max && worst <= worst_max, "{label}: p50 {median:?}, max {worst:?}\n{report}");
+    measuring::assert_within(median, MEDIAN_MAX);
+    measuring::assert_within(worst, WORST_MAX);
 }
 
 fn run_round(fleet: &mut Fleet, failure: Failure, run: &str) -> (Duration, String) {

@@ -13,8 +13,8 @@ use longshore_client::api::types::AuditEventView;
 use longshore_tests::cli::{Cli, clean_environment};
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::Testbed;
-use longshore_tests::tools::{Tool, have, which};
-use longshore_tests::{eventually_value, machine};
+use longshore_tests::tools::{Tool, compose, have};
+use longshore_tests::{eventually_value, machine, measuring};
 
 /// Run in this order. `IMAGE` is a busybox, `DIR` a folder. Some of them fail. A shell runs those
 /// that begin with `$`.
@@ -117,7 +117,7 @@ fn comparable(text: &[u8]) -> String {
     let is_id = |word: &str| word.len() >= 12 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let word = |word: &str| if is_id(word) { "ID".to_owned() } else { word.to_owned() };
     let line =
-        |line: &str| line.split([' ', ':', '/', '.', '=', '"']).map(word).collect::<Vec<_>>().join(" ");
+        |line: &str| line.split([' ', ':', '/', '.', '=', '"', '-']).map(word).collect::<Vec<_>>().join(" ");
     let mut lines: Vec<String> = text.lines().map(line).collect();
     lines.sort();
     lines.join("\n")
@@ -275,7 +275,6 @@ fn secrets_of_requests_are_not_stored() {
 }
 
 const COMPOSE_FILE: &str = r#"
-version: "3"
 services:
   web:
     image: IMAGE
@@ -310,10 +309,8 @@ fn compose_file_works_through_the_gateway() {
     if !have(Tool::Docker) {
         return;
     }
-    if which("docker-compose").is_none() {
-        eprintln!("skipped: docker-compose is missing (Debian package docker-compose)");
-        return;
-    }
+    let Some(compose) = compose() else { return };
+    let compose = compose.to_str().expect("UTF-8");
     let _machine = machine::lock_shared();
     let testbed = Testbed::of(1, "compose", UNLIMITED);
     let image = testbed.registry.image(testbed.hosts.small_image()).to_string();
@@ -326,10 +323,7 @@ fn compose_file_works_through_the_gateway() {
         let args = |line: &str| -> Vec<String> {
             ["-p", "app"].into_iter().chain(line.split(' ')).map(str::to_owned).collect()
         };
-        COMPOSE_COMMANDS
-            .iter()
-            .map(|line| run("docker-compose", socket, &args(line), folder.path()))
-            .collect()
+        COMPOSE_COMMANDS.iter().map(|line| run(compose, socket, &args(line), folder.path())).collect()
     };
     let directly = run_all(testbed.hosts.socket(0));
     for (line, outcome) in COMPOSE_COMMANDS.iter().zip(&directly) {
@@ -357,11 +351,7 @@ web.remove(force=True)
 
 #[test]
 fn docker_py_works_through_the_gateway() {
-    if !have(Tool::Docker) {
-        return;
-    }
-    if which("docker-compose").is_none() {
-        eprintln!("skipped: docker-py is missing (Debian package docker-compose)");
+    if !have(Tool::Docker) || !have(Tool::DockerPy) {
         return;
     }
     let _machine = machine::lock_shared();
@@ -371,7 +361,6 @@ fn docker_py_works_through_the_gateway() {
     let folder = tempfile::tempdir().expect("a folder");
     let python = |socket: &Path| {
         let script = PYTHON.replace("SOCKET", socket.to_str().expect("UTF-8")).replace("IMAGE", &image);
-        // Debian's Python has the packages of docker-compose.
         run("/usr/bin/python3", socket, &["-c".to_owned(), script], folder.path())
     };
     run("docker", testbed.hosts.socket(0), &["pull".to_owned(), image.clone()], folder.path());
@@ -474,6 +463,6 @@ fn node_stops_within_seconds_while_streams_are_open() {
             stream
         })
         .collect();
-    assert_eq!(testbed.fleet.peers[0].terminate(Duration::from_secs(5)), 0);
+    assert_eq!(testbed.fleet.peers[0].terminate(measuring::limit(Duration::from_secs(5))), 0);
     drop(streams);
 }

@@ -16,8 +16,6 @@ use longshore_tests::{Fleet, Peer, measuring};
 const READ_MAX_MS: f64 = 0.3;
 /// The same for changes, beyond one entry of the log.
 const CHANGE_MAX_MS: f64 = 0.5;
-/// What a normal test run accepts, where other tests slow everything down.
-const BUSY_MAX_MS: f64 = 500.0;
 
 /// Without limits that the measurement would reach.
 const POLICY: &str = "format = 1
@@ -135,9 +133,8 @@ fn requests_through_the_gateway_take_little_longer() {
          entry of the log is {:.2}",
         entry[1]
     );
-    let [read_max, change_max] = match measuring::is_benchmark() {
-        true => [READ_MAX_MS, entry[1] + CHANGE_MAX_MS],
-        false => [BUSY_MAX_MS; 2],
-    };
-    assert!(read_cost <= read_max && change_cost <= change_max, "{read_cost} {change_cost}");
+    if measuring::is_benchmark() {
+        assert!(read_cost <= READ_MAX_MS, "{read_cost}");
+        assert!(change_cost <= entry[1] + CHANGE_MAX_MS, "{change_cost}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Hostile input for everything that reads what users write: image references, policies, and URIs
 //! and bodies of Docker's clients. Whatever the input, the parsers neither panic nor keep memory.
 //!
-//! The same seed makes the same input. `scripts/bench hostile` tries 10 million.
+//! The same seed makes the same input. `scripts/soak hostile` tries 10 million.
 
 use std::sync::LazyLock;
 

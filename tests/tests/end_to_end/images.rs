@@ -1,4 +1,4 @@
-//! Images go from host to host: the suites of `tests/images`. `scripts/bench images` runs those
+//! Images go from host to host: the suites of `tests/images`. `scripts/soak images` runs those
 //! for one and two hosts.
 
 use longshore_tests::suites::run_suite;

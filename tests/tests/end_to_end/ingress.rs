@@ -1,4 +1,4 @@
-//! HTTPS by host name: the quick suites of `tests/ingress`. `scripts/bench ingress` runs them all.
+//! HTTPS by host name: the quick suites of `tests/ingress`. `scripts/soak ingress` runs them all.
 
 use longshore_tests::suites::run_suite;
 use longshore_tests::tools::{Tool, have};

@@ -72,7 +72,7 @@ fn nodes_join_one_after_the_other_and_cost_little_at_rest() {
         large * 100.0,
         small * 100.0
     );
-    assert!(median <= measuring::limit(JOIN_MAX), "{joins:?}");
-    assert!(settled <= measuring::limit(SETTLED_MAX), "{settled:?}");
+    measuring::assert_within(median, JOIN_MAX);
+    measuring::assert_within(settled, SETTLED_MAX);
     assert!(!measuring::is_benchmark() || ratio <= IDLE_RATIO_MAX, "{ratios:?}");
 }

@@ -105,9 +105,8 @@ fn operations_of_a_host_that_dies_move_to_others() {
         by_node(&views)
     );
     // On a quiet machine (`scripts/bench operations`) the host is suspected after 0.4 s, and the
-    // rest takes 2 s. Here other tests are running, and reading sixty operations one by one takes
-    // time.
-    assert!(moved < Duration::from_secs(10), "{moved:?}");
+    // rest takes 2 s. Reading sixty operations one by one takes time too.
+    measuring::assert_within(moved, Duration::from_secs(10));
     assert_eq!(again as u64, ON_EACH, "only the operations of the dead host are started twice");
 }
 

@@ -52,5 +52,5 @@ fn the_log_of_large_values_stays_small() {
         took.as_secs_f64(),
         NEXT_START.as_secs(),
     );
-    assert!(took <= measuring::limit(NEXT_START), "the start took {took:?}");
+    measuring::assert_within(took, NEXT_START);
 }

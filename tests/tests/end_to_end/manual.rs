@@ -212,7 +212,7 @@ fn project_is_deployed_backed_up_and_failed_over_as_the_manual_says() {
 
 #[test]
 fn project_comes_from_compose_and_is_then_deployed_by_ci() {
-    let Some(compose) = compose().filter(|_| have(Tool::Compose) && have(Tool::Docker)) else { return };
+    let Some(compose) = compose().filter(|_| have(Tool::Docker)) else { return };
     let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(1));
     let compose =
         format!("DOCKER_HOST=unix://{} {}", reader.hosts.engines.socket(0).display(), compose.display());

@@ -149,7 +149,7 @@ fn scrapes_are_quick_and_through_another_node_too() {
     let count = series(fleet.peers[0].cli(["metrics"]).run().ok()).len();
     println!("{count} series in {bytes} bytes: {own:.2} ms, and {other:.2} ms through another node");
     for (took, max) in [own, other].into_iter().zip(MAX) {
-        assert!(took <= measuring::limit(max).as_secs_f64() * 1e3, "{took} ms");
+        measuring::assert_within(Duration::from_secs_f64(took / 1e3), max);
     }
     assert!(bytes < 200_000, "{bytes}");
 }
@@ -250,7 +250,7 @@ fn scrapes_with_many_runs_are_quick() {
     });
     let (took, bytes) = scrape(&testbed.fleet, "/metrics", if measuring::is_benchmark() { 500 } else { 5 });
     println!("{} series in {bytes} bytes: {took:.2} ms", series(&text).len());
-    assert!(took <= measuring::limit(MAX).as_secs_f64() * 1e3, "{took} ms");
+    measuring::assert_within(Duration::from_secs_f64(took / 1e3), MAX);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Backups outside the fleet: the suites of `tests/offsite`. `scripts/bench offsite` runs the others.
+//! Backups outside the fleet: the suites of `tests/offsite`. `scripts/soak offsite` runs the others.
 
 use longshore_tests::suites::run_suite;
 use longshore_tests::tools::{Tool, have};

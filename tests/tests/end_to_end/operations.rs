@@ -10,7 +10,7 @@ use longshore_tests::guarded_registry::GuardedRegistry;
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::{PULL_TIMEOUT, Testbed};
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{Stopwatch, eventually, machine};
+use longshore_tests::{Stopwatch, eventually, machine, measuring};
 
 /// A rate at which a pull of the large image takes about ten seconds.
 const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
@@ -66,7 +66,7 @@ fn a_cancelled_pull_stops_on_every_engine_and_can_be_retried() {
     });
     let took = watch.elapsed();
     println!("cancelled on three engines after {} ms", took.as_millis());
-    assert!(took < CANCELLED_WITHIN, "{took:?}");
+    measuring::assert_within(took, CANCELLED_WITHIN);
     testbed.fleet.peers[2].cli(["op", "cancel", &submitted.id]).run().ok();
     let view = testbed.wait_ended(2, &submitted.id);
     assert_eq!(view.state, OperationState::Cancelled, "{view:?}");

@@ -1,8 +1,9 @@
 //! Automatic failover on real engines: a session comes back elsewhere, and never runs twice.
 //!
 //! All copies append their name to one file every 5 ms. So an old name after a new one is an
-//! overlap. `scripts/bench overlap` sets `LONGSHORE_OVERLAP_ROUNDS`, `LONGSHORE_RESTART_ROUNDS`,
-//! `LONGSHORE_OVERLAP_LEASE` (in s) and `LONGSHORE_OVERLAP_MIB`.
+//! overlap. `scripts/soak overlap` and `scripts/bench data-failover` set
+//! `LONGSHORE_OVERLAP_ROUNDS`, `LONGSHORE_RESTART_ROUNDS`, `LONGSHORE_OVERLAP_LEASE` (in s) and
+//! `LONGSHORE_OVERLAP_MIB`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -128,7 +128,7 @@ fn acknowledged_writes_survive_the_death_of_a_host() {
     let gap = ended.ok().lines().last().and_then(|line| line.parse().ok()).expect("it prints a number");
     let gap = Duration::from_millis(gap);
     println!("largest gap between acknowledged writes of 8 clients: {:.2} s", gap.as_secs_f64());
-    assert!(gap <= measuring::limit(GAP_MAX), "{gap:?}");
+    measuring::assert_within(gap, GAP_MAX);
 }
 
 /// Sends bytes, and returns what comes back until the other end closes the connection.

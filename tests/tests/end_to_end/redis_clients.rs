@@ -129,7 +129,7 @@ fn clients_of_a_cluster_are_sent_to_leaders_and_go_on_when_one_dies() {
     let moved = format!(" {}:{}\r\n", host(&fleet.peers[1]), PORT + 1);
     assert!(before.contains(&moved) && before.contains("$-1") && !after.contains("MOVED"), "{seen}");
 
-    let Some(folder) = redis_clients().filter(|_| have(Tool::Redis)) else { return };
+    let Some(folder) = redis_clients() else { return };
     let (mut python, mut node) = (Command::new(folder.join("bin/python")), Command::new("node"));
     python.arg(script("reconnect.py"));
     node.env("NODE_PATH", folder.join("node_modules")).arg(script("reconnect.js"));
@@ -154,7 +154,7 @@ fn clients_of_a_cluster_are_sent_to_leaders_and_go_on_when_one_dies() {
 
 #[test]
 fn tests_of_redis_py_pass() {
-    let Some(folder) = redis_clients().filter(|_| have(Tool::Redis)) else { return };
+    let Some(folder) = redis_clients() else { return };
     let _machine = machine::lock_shared();
     let fleet = Fleet::of(1, "suite");
     fleet.wait_ring_settled();

@@ -1,5 +1,5 @@
 //! Random pipelines for the cache: each command gets one reply, and damaged bytes end only their
-//! connection. The same seed makes the same input. `scripts/bench hostile` tries many more.
+//! connection. The same seed makes the same input. `scripts/soak hostile` tries many more.
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

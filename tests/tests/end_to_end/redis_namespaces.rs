@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use longshore_client::api::types::{CacheActivity, NamespaceView};
 use longshore_tests::wait::Stopwatch;
-use longshore_tests::{Fleet, Peer, eventually, machine};
+use longshore_tests::{Fleet, Peer, eventually, machine, measuring};
 
 use crate::redis::{TIMEOUT, talk};
 
@@ -93,7 +93,8 @@ fn each_namespace_does_without_a_quorum_what_its_settings_say() {
     assert_eq!(codes("carts", "GET a;SET a 2;GET a;INCR a"), ["1", "-CLUSTERDOWN", "1", "-CLUSTERDOWN"]);
     assert_eq!(codes("locks", "GET a;LONGSHORE READ eventual;GET a"), ["-CLUSTERDOWN", "+OK", "1"]);
     assert_eq!(codes("fresh", "GET a"), ["-CLUSTERDOWN"]);
-    assert!(watch.elapsed() < Duration::from_secs(8), "the write timeout is 200 ms");
+    // The write timeout is 200 ms.
+    measuring::assert_within(watch.elapsed(), Duration::from_secs(8));
     let replies = codes("views", "SET a alone;DEL b;INCRBY n 5;SET new 1 NX;GET a;GET b");
     assert_eq!(replies, ["+OK", ":1", ":15", "-CLUSTERDOWN", "alone", "$-1"]);
     assert!(ask(alone, "views", "INFO longshore").contains(&"writes_waiting_for_quorum:3".to_owned()));

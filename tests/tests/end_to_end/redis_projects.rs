@@ -1,4 +1,4 @@
-//! Whole namespaces and the caches of projects: the suites of `tests/redis`. `scripts/bench whole`
+//! Whole namespaces and the caches of projects: the suites of `tests/redis`. `scripts/soak whole`
 //! runs them at full size, and the others.
 
 use longshore_tests::suites::run_suite;

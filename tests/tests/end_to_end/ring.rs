@@ -11,7 +11,7 @@ use std::time::Duration;
 use longshore_client::api::types::RingView;
 use longshore_tests::keys::{self, KeyRecord, Writers};
 use longshore_tests::wait::Stopwatch;
-use longshore_tests::{Fleet, eventually_value, machine};
+use longshore_tests::{Fleet, eventually_value, measuring};
 use rustix::process::Signal;
 
 const GROUPS: u32 = 32;
@@ -30,8 +30,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn the_ring_adapts_to_joining_and_leaving_nodes_under_load() {
-    // The test measures how long keys cannot be written.
-    let _machine = machine::lock_exclusive();
+    let _machine = measuring::lock_machine();
     let mut fleet = Fleet::with_ring(3, "ring", GROUPS, REPLICATION);
     let ring = fleet.wait_leaders_balanced();
     assert_eq!((ring.group_count, ring.replicas, ring.replication), (GROUPS, REPLICATION, REPLICATION));
@@ -90,7 +89,7 @@ fn the_ring_adapts_to_joining_and_leaving_nodes_under_load() {
 /// move to the other nodes, in exchange for idle ones.
 #[test]
 fn busy_groups_are_not_all_led_by_one_node() {
-    let _machine = machine::lock_exclusive();
+    let _machine = measuring::lock_machine();
     let fleet = Fleet::with_ring(3, "busy", GROUPS, REPLICATION);
     let ring = fleet.wait_leaders_balanced();
     let leaders = |ring: &RingView| -> Vec<Option<String>> {
@@ -175,7 +174,7 @@ fn under_load(
         assert!(record.violations.is_empty(), "{key}: {:#?}\n{report}", record.violations);
     }
     assert!(planned > 0 && f64::from(planned) * MOVES_OVER_PLAN_MAX >= moves as f64, "{report}");
-    assert!(worst <= GAP_MAX, "{report}");
+    measuring::assert_within(worst, GAP_MAX);
     records
 }
 

@@ -10,7 +10,7 @@ use longshore_tests::cli::Cli;
 use longshore_tests::fleet::Sandbox;
 use longshore_tests::keys::key_of_each_group;
 use longshore_tests::peer::Start;
-use longshore_tests::{Fleet, eventually_value, machine};
+use longshore_tests::{Fleet, eventually_value, machine, measuring};
 
 /// Time limit until a dead node is reported as `failed`, on a busy machine.
 const DEATH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -216,12 +216,12 @@ fn a_group_without_a_quorum_reports_that_and_loses_nothing() {
     let name = format!("g{}", of_others + 1);
     let set = peer.cli(["cache", "set", "n", key, "lost"]).run();
     set.fails(4, &[&name, "p2", "p3", "quorum"], &["nothing was done", "group ls"]);
-    assert!(set.took < ERROR_TIMEOUT, "{set}");
+    measuring::assert_within(set.took, ERROR_TIMEOUT);
     let get = peer.cli(["cache", "get", "n", key]).run();
     get.fails(4, &[&name, "p2", "p3"], &["group ls"]);
-    assert!(get.took < ERROR_TIMEOUT, "{get}");
+    measuring::assert_within(get.took, ERROR_TIMEOUT);
     let set = peer.cli(["cache", "set", "n", &keys[own], "perhaps"]).run();
-    assert!(set.took < ERROR_TIMEOUT, "{set}");
+    measuring::assert_within(set.took, ERROR_TIMEOUT);
     match set.code {
         4 => set.fails(4, &["p2", "p3", "quorum"], &["nothing was done", "group ls"]),
         _ => set.fails(1, &["outcome unknown", "p2", "p3"], &["read the key"]),

@@ -42,6 +42,7 @@ const DEATH_TIMEOUT: Duration = Duration::from_secs(30);
 /// A node that restarts before it is suspected can win its groups back, while a request waits.
 #[test]
 fn first_request_after_a_quick_restart_is_served() {
+    let _machine = machine::lock_shared();
     let mut fleet = Fleet::with_ring(3, "quick", 8, 3);
     for round in 0..24 {
         let peer = &mut fleet.peers[round % 3];
@@ -62,7 +63,6 @@ fn every_group_serves_again_soon() {
     let _machine = measuring::lock_machine();
     let groups = measuring::number(GROUPS_VARIABLE, GROUPS);
     let rounds = measuring::number(ROUNDS_VARIABLE, ROUNDS) as usize;
-    let (median_max, worst_max) = (measuring::limit(MEDIAN_MAX), measuring::limit(WORST_MAX));
     let mut fleet = Fleet::with_ring(3, "ringkill", groups, 3);
     fleet.wait_leaders_balanced();
     let keys = keys::key_of_each_group(groups);
@@ -81,7 +81,8 @@ fn every_group_serves_again_soon() {
             outage.as_secs_f64(),
             stall.as_secs_f64()
         );
-        if outage > worst_max && stall >= STALL_MIN && repeated < REPEATED_MAX {
+        let is_disturbed = outage > WORST_MAX && stall >= STALL_MIN;
+        if measuring::is_benchmark() && is_disturbed && repeated < REPEATED_MAX {
             repeated += 1;
             let _ = writeln!(report, "          the machine stalled: repeating the round");
         } else {
@@ -99,13 +100,14 @@ fn every_group_serves_again_soon() {
     println!(
         "p50 {:.3} s (limit {:.1}), max {:.3} s (limit {:.1}), min {:.3} s; memory of a node afterwards: {} MiB at most",
         median.as_secs_f64(),
-        median_max.as_secs_f64(),
+        MEDIAN_MAX.as_secs_f64(),
         worst.as_secs_f64(),
-        worst_max.as_secs_f64(),
+        WORST_MAX.as_secs_f64(),
         outages[0].as_secs_f64(),
         memory >> 20
     );
-    assert!(median <= median_max && worst <= worst_max, "p50 {median:?}, max {worst:?}\n{report}");
+    measuring::assert_within(median, MEDIAN_MAX);
+    measuring::assert_within(worst, WORST_MAX);
 }
 
 /// Kills the node that leads most groups, while writers put a light load on the others.

@@ -10,7 +10,7 @@ use longshore_tests::peer::{Peer, PeerSpec};
 use longshore_tests::registry::UNLIMITED;
 use longshore_tests::testbed::Testbed;
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{Fleet, Stopwatch, eventually_value, machine};
+use longshore_tests::{Fleet, Stopwatch, eventually_value, machine, measuring};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -172,8 +172,8 @@ fn collector_that_hangs_delays_neither_operations_nor_the_end_of_a_node() {
         requests => Ok(requests),
     });
     let second = timed("second");
-    assert!(second < first + Duration::from_secs(2), "{second:?} after {first:?}");
+    measuring::assert_within(second, first + Duration::from_secs(2));
     let watch = Stopwatch::start();
     assert_eq!(fleet.peers[0].terminate(TIMEOUT), 0);
-    assert!(watch.elapsed() < Duration::from_secs(5), "{:?}", watch.elapsed());
+    measuring::assert_within(watch.elapsed(), Duration::from_secs(5));
 }

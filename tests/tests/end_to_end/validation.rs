@@ -1,5 +1,5 @@
 //! `doctor` and `validate` on real nodes and engines. Whether the timed phases pass depends on the
-//! machine, so `scripts/bench validate` runs those.
+//! machine, so `scripts/soak validate` runs those.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -93,12 +93,14 @@ fn thousand_probes_end_once_and_leave_nothing() {
     if !have(Tool::Docker) {
         return;
     }
-    // The phase rightly fails if a node stalls under its load, so no other test may add to that.
-    let _machine = machine::lock_exclusive();
+    let shared = machine::lock_shared();
     let testbed = Testbed::of(3, "validate", UNLIMITED);
     let fleet = &testbed.fleet;
     fleet.wait_ring_settled();
     let page = fleet.sandbox.path("report.html").display().to_string();
+    // The phase rightly fails if a node stalls under its load, so no other test may add to that.
+    drop(shared);
+    let _machine = machine::lock_exclusive();
     let stress = phase(fleet, "stress", &format!("--report {page}"));
     assert_eq!(
         json!([stress["state"], stress["measures"][0]["value"]]),

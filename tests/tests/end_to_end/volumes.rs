@@ -191,7 +191,7 @@ fn an_engine_that_hangs_does_not_delay_commands_for_other_hosts() {
     for args in [&["op", "logs", "db"][..], &["op", "exec", "db", "--", "true"], &["op", "ps"]] {
         let ended = db.cli(args);
         ended.ok();
-        assert!(ended.took < measuring::limit(COMMAND_TIMEOUT), "{ended}");
+        measuring::assert_within(ended.took, COMMAND_TIMEOUT);
     }
     db.testbed.hosts.resume(frozen).expect("the engine is resumed");
 }

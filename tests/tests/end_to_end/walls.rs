@@ -1,7 +1,7 @@
 //! A container reaches the services with which it shares a network, and those that allow its
 //! project.
 //!
-//! `scripts/bench team` runs more seeds, on one host and on three.
+//! `scripts/soak team` runs more seeds, on one host and on three.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
