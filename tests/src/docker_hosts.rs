@@ -141,7 +141,6 @@ impl DockerHosts {
     }
 
     fn start_with(engine: Engine, count: usize, options: &[&str]) -> Result<Self> {
-        engine.available()?;
         let parent = tempfile::Builder::new().prefix("lsd-").tempdir().context("a folder for the engines")?;
         let dir = parent.path().join(FOLDER);
         let mut up = engine.script();

@@ -6,11 +6,14 @@ use std::time::Duration;
 use crate::cli::{Running, clean_environment};
 use crate::{binary, machine, tools};
 
+/// The folder in which `scripts/docker-hosts` keeps its images, so that they are made once.
+const IMAGES: &str = "LONGSHORE_TEST_IMAGES";
+
 /// Runs `tests/FOLDER/main.py` with the binary under test. All its checks must pass.
 pub fn run_suite(folder: &str, arguments: &[&str]) {
     let (_machine, mut python) = (machine::lock_shared(), Command::new("/usr/bin/python3"));
     clean_environment(&mut python);
-    for name in [tools::WEED, tools::VALKEY, tools::FRAMEWORKS] {
+    for name in [tools::WEED, tools::VALKEY, tools::FRAMEWORKS, IMAGES] {
         python.envs(std::env::var_os(name).map(|path| (name, path)));
     }
     python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));

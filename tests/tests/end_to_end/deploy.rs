@@ -15,14 +15,15 @@ use rustix::process::Signal;
 const WAIT: Duration = Duration::from_secs(60);
 const CRASH: &str = "if [ $$CRASH ]; then echo no luck; exit 7; fi";
 
-/// A service that answers with the output of `says`, after the lines `more`.
+/// A service that answers with the output of `says`, after the lines `more`. Its health check is
+/// rare, since each costs a start of runc. During a deploy the node runs the check early.
 pub(super) fn server(name: &str, says: &str, more: &str) -> String {
     format!(
         "  {name}:
     image: ${{IMAGE}}
     restart: always
     command: [sh, -c, \"trap 'exit 0' TERM; {CRASH}; mkdir -p /w; {says} > /w/index.html; httpd -f -h /w & wait\"]
-    healthcheck: {{test: [CMD, busybox, wget, -qO-, 'http://127.0.0.1/'], interval: 500ms, retries: 60}}
+    healthcheck: {{test: [CMD, busybox, wget, -qO-, 'http://127.0.0.1/'], interval: 5s, retries: 6}}
 {more}"
     )
 }

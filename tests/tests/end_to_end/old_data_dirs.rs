@@ -14,12 +14,14 @@ use longshore_client::api::types::{
 use longshore_tests::binary::workspace;
 use longshore_tests::fleet::Sandbox;
 use longshore_tests::peer::{Peer, PeerSpec, Start};
-use longshore_tests::{eventually, http::Http, machine};
+use longshore_tests::{eventually, eventually_value, http::Http, machine};
 use serde_json::json;
 
 /// The name of the node in the archives.
 const NAME: &str = "birch";
-const COPY_TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The check of an archive mostly waits for the timers of its nodes.
+const ARCHIVES_AT_ONCE: usize = 4;
 
 #[test]
 fn data_folders_of_earlier_releases_can_be_used() {
@@ -29,9 +31,14 @@ fn data_folders_of_earlier_releases_can_be_used() {
     let mut archives: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
     archives.sort();
     assert!(!archives.is_empty(), "{} is empty", saved.display());
-    for archive in archives {
-        eprintln!("{}", archive.display());
-        assert_usable(&archive);
+    for batch in archives.chunks(ARCHIVES_AT_ONCE) {
+        std::thread::scope(|scope| {
+            for archive in batch {
+                // A panic prints the name of its thread.
+                let thread = std::thread::Builder::new().name(archive.display().to_string());
+                thread.spawn_scoped(scope, || assert_usable(archive)).expect("a thread starts");
+            }
+        });
     }
 }
 
@@ -86,7 +93,7 @@ fn assert_usable(archive: &Path) {
 
     // The new node gets its copy only if the listing and all blobs can be read.
     if folder.join("pushed").exists() {
-        eventually("a second copy of the pushed image", COPY_TIMEOUT, || {
+        eventually("a second copy of the pushed image", TIMEOUT, || {
             pushed_image(&peer).is_some_and(|image| image["platforms"][0]["holders"][1].is_string())
         });
     }
@@ -190,7 +197,11 @@ fn assert_target(peer: &Peer, folder: &Path) {
 
 /// Releases before 0.8.0 have no settings of namespaces.
 fn assert_cache(http: &Http, folder: &Path) {
-    let namespaces: Vec<NamespaceView> = http.get("/v1/namespaces").expect("the node answers");
+    // A listing has no counts while a group is slow to answer.
+    let namespaces = eventually_value("the keys to be counted", TIMEOUT, || {
+        let listed: Vec<NamespaceView> = http.get("/v1/namespaces").expect("the node answers");
+        if listed.iter().all(|it| it.keys.is_some()) { Ok(listed) } else { Err(format!("{listed:?}")) }
+    });
     if !folder.join("namespaces").exists() {
         return assert_eq!(namespaces, []);
     }
