@@ -53,6 +53,9 @@ class TablesTest(unittest.TestCase):
         for it in self.found(r"end_to_end (\w+)::(\w*)"):
             source = (END_TO_END / f"{it[1]}.rs").read_text()
             self.assertTrue(re.search(rf"test.*\]\n(async )?fn {it[2]}", source), it[0])
+        for it in self.found(r"suite (\w+) (\w+) \S+ (.+)"):
+            source = text_of(f"tests/{it[1]}/{it[2]}.py")
+            self.assertEqual([part for part in it[3].split() if not re.search(rf"def check_\w*{part}", source)], [])
         sources = text_of("node/**/*.rs")
         for it in self.found(r"unit_tests (\w+)"):
             self.assertTrue(re.search(rf"(fn|mod) \w*{it[1]}", sources), it[0])
