@@ -1,30 +1,72 @@
 #!/usr/bin/env bash
-# The part of `scripts/test` that needs only processor time. Usage: simulations.sh LONGSHORE_SIM [twice]
+# The simulations of `scripts/test` and `scripts/soak`. SIM is longshore-sim.
+#
+#   simulations.sh SIM                    the fixed runs and planted bugs of simulation/suite
+#   simulations.sh SIM twice              also its long runs, and every run must repeat its trace
+#   simulations.sh SIM short              a few runs, for an unoptimised simulator
+#   simulations.sh SIM bugs SEED          a tenth of all planted bugs, chosen by the seed
+#   simulations.sh SIM seeds FIRST COUNT  COUNT seeds over all profiles, and as many of `applications`
+#
+# Only `short` and `seeds` work without the feature `mutants`. The first two need Python 3.11.
 set -euo pipefail
-# shellcheck source=scripts/lib/steps.sh
-source "$(dirname "$0")/steps.sh"
-export sim="$1"
+sim="$(realpath "${1:?the first argument is the path of longshore-sim}")"
+cd "$(dirname "$0")/../.."
+source scripts/lib/steps.sh
 
-# The tests beside it may leave it little time.
-verify() { "$sim" verify-determinism --timeout 1h "$@"; }
-# Each change of the program gives a plan another course. So a group may lose most of its replicas, and a checker cannot finish
-# its work (exit code 4).
-run_plan() { "$sim" run --plan "$1" --capsule none || (($? == 4)); }
-run_scenario() { "$sim" run --seed 1 --scenario "$1" --capsule none; }
-if [[ "${2:-}" == twice ]]; then run_scenario() { verify --seeds 1 --scenario "$1"; }; fi
-export -f verify run_plan run_scenario
+suite() {
+    step "Simulation: profiles, scenarios, plans that have found bugs, and planted bugs"
+    python3 -B simulation/suite/suite.py "$sim" "$@"
 
-# each COMMAND: runs COMMAND with each line of the input, one for each core, and keeps their outputs apart.
-each() {
-    # shellcheck disable=SC2016 # The variables of the inner shell.
-    xargs --max-procs "$(nproc)" -I '{}' bash -c 'output="$($0 "$1" 2>&1)"; status=$?; echo "$output"; exit "$status"' "$1" '{}'
+    step "Simulation: QUIC repeats its trace, and a changed byte changes it"
+    # The tests beside it may leave it little time.
+    "$sim" verify-determinism --timeout 1h --seeds 2 --profile network --nodes 3 --minutes 0.3 --transport quic --flip
 }
 
-step "Simulation: every profile twice, and every scenario"
-# `scripts/bench determinism` runs more seeds, and all of them with both transports. This one has many faults and few calls.
-verify --seeds 2 --profile all
-verify --seeds 2 --transport quic --flip
-"$sim" scenarios --format json | sed -n 's/^ *"name": "\(.*\)",$/\1/p' | each run_scenario
+short() {
+    step "Simulation: a host with three projects dies"
+    "$sim" run --scenario host-dies --seed 1 --capsule none
 
-step "Simulation: plans that have found bugs"
-printf '%s\n' simulation/regressions/*.json | each run_plan
+    step "Simulation: a network that fails, without and with a planted bug"
+    local run=("$sim" run --profile network --seed 2 --nodes 3 --minutes 0.3 --capsule none) status=0
+    "${run[@]}"
+    "${run[@]}" --mutant commit-on-a-minority >/dev/null || status=$?
+    ((status == 1)) || die "the checkers have missed the planted bug commit-on-a-minority (exit code $status)"
+    good "the checkers find a leader that commits without a majority"
+}
+
+bugs() {
+    local tenth="${1: -1}" names
+    [[ "$tenth" == [0-9] ]] || die "SEED must be a number, not '$1'"
+    mapfile -t names < <("$sim" mutants --list --format json | sed -n 's/^ *"name": "\(.*\)",$/\1/p' | sed -n "$((tenth + 1))~10p")
+    step "Simulation: ${#names[@]} planted bugs"
+    "$sim" mutants "${names[@]}"
+}
+
+seeds() {
+    local range="$1..$(($1 + $2))" folder profile status failed=false
+    folder="$(mktemp -d -t longshore-seeds-XXXX)"
+    for profile in all applications; do
+        step "Simulation: seeds $range, profile $profile"
+        status=0
+        "$sim" sweep --seeds "$range" --profile "$profile" --quic-percent 10 --results "$folder/results.jsonl" --capsules "$folder" ||
+            status=$?
+        case "$status" in
+            0) ;;
+            # A random plan may take a group's majority for good. The summary names those seeds.
+            4) say "    no violation, but the undecided seeds above prove nothing" ;;
+            130) exit 130 ;;
+            *) failed=true ;;
+        esac
+    done
+    if "$failed"; then die "seeds have failed; their capsules are in $folder"; fi
+    rm -r "$folder"
+}
+
+case "${2:-}" in
+    '') suite ;;
+    twice) suite --long --twice ;;
+    short) short ;;
+    bugs) bugs "${3:?SEED is missing}" ;;
+    seeds) seeds "${3:?FIRST is missing}" "${4:?COUNT is missing}" ;;
+    *) die "unknown part $2; choose from twice, short, bugs and seeds" ;;
+esac

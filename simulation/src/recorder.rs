@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use crate::checkers::CheckerSet;
 use crate::event;
+use crate::observation::exemptions::Excused;
 use crate::observation::{
     Call, CallId, DurableLog, Observation, Outcome, RunShape, Seen, Serial, Verified, Violation,
 };
@@ -184,6 +185,11 @@ impl Recorder {
     /// Whether a client has submitted a kept run.
     pub fn has_kept_runs(&self) -> bool {
         self.has_kept_runs.load(Ordering::Relaxed)
+    }
+
+    /// The exemptions that the checkers have used. Call it before [`finish`](Self::finish).
+    pub fn excused(&self) -> Vec<Excused> {
+        self.checkers.lock().as_ref().map(CheckerSet::excused).unwrap_or_default()
     }
 
     /// Ends the run. Returns what the checkers verified, or the violation.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::observation::exemptions::Excused;
 use crate::observation::{Property, Verified, Violation};
 use crate::plan::Plan;
 use crate::story::{Fate, Story};
@@ -56,6 +57,8 @@ pub struct RunResult {
     #[serde(skip)]
     pub story: Box<Story>,
     pub verified: Vec<Verified>,
+    #[serde(default)]
+    pub excused: Vec<Excused>,
     pub violation: Option<Violation>,
     /// An error of the simulator itself. The run says nothing about the product then.
     pub harness_error: Option<String>,
@@ -84,6 +87,7 @@ impl RunResult {
             projects: Vec::new(),
             story: Box::default(),
             verified: Vec::new(),
+            excused: Vec::new(),
             violation: None,
             harness_error: None,
         }
@@ -111,6 +115,25 @@ impl RunResult {
         self.calls.get(kind).and_then(|outcomes| outcomes.get(outcome)).copied().unwrap_or(0)
     }
 
+    /// The counter that a key of `hold.at_least` names. An unknown one is 0, and so fails.
+    fn counter(&self, key: &str) -> u64 {
+        let of = |counts: &BTreeMap<String, u64>, name: &str| counts.get(name).copied().unwrap_or(0);
+        match Vec::from_iter(key.split('/'))[..] {
+            ["faults", name] => of(&self.faults, name),
+            ["ends", name] => of(&self.ends, name),
+            ["operators", name] => of(&self.operators, name),
+            ["network", name] => of(&self.network, name),
+            ["disk", name] => of(&self.disk, name),
+            ["calls", kind, outcome] => self.count_calls(kind, outcome),
+            ["verified", name] => {
+                self.verified.iter().filter(|it| it.checker == name).map(|it| it.events).sum()
+            }
+            ["projects", "outages"] => self.projects.iter().map(|it| it.outages).sum(),
+            ["projects", "lost_writes"] => self.projects.iter().map(|it| it.lost_writes).sum(),
+            _ => 0,
+        }
+    }
+
     /// Checks the plan's conditions, unless there is a violation or an error already.
     pub fn check_conditions(&mut self) {
         if self.violation.is_none() && self.harness_error.is_none() {
@@ -135,7 +158,9 @@ impl RunResult {
         ];
         let too_few = at_least.into_iter().filter_map(|(name, limit, is)| Some((name, limit?, is)));
         let too_many = at_most.into_iter().filter_map(|(name, limit, is)| Some((name, limit?, is)));
+        let counters = hold.at_least.iter().map(|(key, limit)| (key.as_str(), *limit, self.counter(key)));
         let broken = too_few
+            .chain(counters)
             .filter(|(_, limit, is)| is < limit)
             .chain(too_many.filter(|(_, limit, is)| is > limit))
             .next();
@@ -266,8 +291,15 @@ mod tests {
             set(&mut result.plan.hold);
             result.broken_condition().map(|violation| violation.what)
         };
-        let cases: [Case; 13] = [
+        let cases: [Case; 17] = [
             (|_| {}, None),
+            (|h| h.at_least = [("faults/kill".into(), 4)].into(), None),
+            (|h| h.at_least = [("calls/read/value".into(), 8)].into(), None),
+            (
+                |h| h.at_least = [("faults/kill".into(), 5)].into(),
+                Some("faults/kill is 5, but the run had 4"),
+            ),
+            (|h| h.at_least = [("typo".into(), 1)].into(), Some("typo is 1, but the run had 0")),
             (|h| h.min_writes = Some(9), None),
             (|h| h.min_writes = Some(10), Some("min_writes is 10, but the run had 9")),
             (|h| h.min_reads = Some(9), Some("min_reads is 9, but the run had 8")),

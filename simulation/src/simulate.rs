@@ -63,6 +63,7 @@ pub fn simulate(plan: &Plan, trace_to: Option<File>) -> RunResult {
     *result.story = std::mem::take(&mut recorder.story.lock());
     result.faults_began_ms = result.story.began.unwrap_or(0) as u64;
     result.projects = result.story.fates(virtual_ms as i64);
+    result.excused = recorder.excused();
     let is_cut_short = failed.as_deref() == Some(CUT_SHORT);
     match if is_cut_short { Ok(Vec::new()) } else { recorder.finish() } {
         Ok(verified) => result.verified = verified,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::child::ChildOutcome;
 use crate::observation::Violation;
+use crate::observation::exemptions::Excused;
 use crate::result::Verdict;
 
 /// The stored result of a seed.
@@ -31,6 +32,8 @@ pub struct Record {
     /// Number of all client calls.
     pub calls: u64,
     pub undecided: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excused: Vec<Excused>,
     pub virtual_ms: u64,
     pub cpu_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,6 +58,7 @@ impl Record {
             faults: BTreeMap::new(),
             calls: 0,
             undecided: 0,
+            excused: Vec::new(),
             virtual_ms: 0,
             cpu_ms: 0,
             violation: None,
@@ -70,6 +74,7 @@ impl Record {
                 record.elections = result.elections;
                 record.faults = result.faults.clone();
                 record.calls = result.calls.values().flat_map(BTreeMap::values).sum();
+                record.excused = result.excused.clone();
                 record.undecided = result.undecided();
                 (record.virtual_ms, record.cpu_ms) = (result.virtual_ms, result.cpu_ms);
                 record.violation = result.violation.clone();

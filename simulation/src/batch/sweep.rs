@@ -155,6 +155,8 @@ pub struct Summary {
     pub with_crash: u64,
     pub with_partition: u64,
     pub faults: BTreeMap<String, u64>,
+    /// Uses of exemptions, by their reason.
+    pub excused: BTreeMap<String, u64>,
     pub calls: u64,
     pub events: u64,
     pub virtual_ms: u64,
@@ -182,6 +184,9 @@ impl Summary {
         self.events += record.events;
         self.virtual_ms += record.virtual_ms;
         self.cpu_ms += record.cpu_ms;
+        for excused in &record.excused {
+            *self.excused.entry(excused.reason.to_string()).or_default() += excused.uses;
+        }
         for (kind, count) in &record.faults {
             *self.faults.entry(kind.clone()).or_default() += count;
         }
@@ -204,6 +209,7 @@ mod tests {
 
     use super::*;
     use crate::batch::fake::{FakeProgram, block_on};
+    use crate::observation::exemptions::{Excused, Reason};
     use crate::observation::{Property, Violation};
     use crate::plan::profile::Profile;
 
@@ -222,6 +228,15 @@ mod tests {
             let fake = FakeProgram::new();
             fake.reports("default", |result| {
                 result.elections = 2;
+                result.excused.push(Excused {
+                    checker: "data".into(),
+                    reason: Reason::SwitchBack,
+                    host: 1,
+                    project: "shop".into(),
+                    from_ms: 0,
+                    until_ms: None,
+                    uses: 2,
+                });
                 result.faults.insert("kill".into(), 3);
             });
             fake.reports("3", violated);
@@ -265,6 +280,7 @@ mod tests {
         assert_eq!((summary.seeds, summary.ran, summary.passed), (6, 6, 3));
         assert_eq!((summary.safety, summary.harness, summary.verdict()), (2, 1, Verdict::Safety));
         assert_eq!((summary.elections, summary.faults["kill"], summary.cpu_ms), (6, 9, 2_500));
+        assert_eq!(summary.excused["switch-back"], 6);
         // One run has no report. No run had a partition.
         assert_eq!((summary.with_election, summary.with_crash, summary.with_partition), (3, 3, 0));
         assert_eq!(summary.failures.iter().map(|record| record.seed).collect::<Vec<_>>(), [3, 4, 5]);

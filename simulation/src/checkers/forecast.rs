@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use longshore_api::types::{Comeback, FindingKind, Forecast, WhatIfEvent};
 
+use super::exemptions::Exemptions;
 use super::unsafe_at;
 use crate::observation::applications::AppEvent;
+use crate::observation::exemptions::{Excused, Reason};
 use crate::observation::{Checker, Observation, Seen, Verified, Violation};
 use crate::story::{OPEN, Stay, Story, gaps};
 
@@ -19,6 +21,7 @@ pub struct Forecasts {
     /// With the time of its event.
     told: Option<(Forecast, i64)>,
     checked: u64,
+    exemptions: Exemptions,
 }
 
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, told: T, seen: T) -> Result<(), String> {
@@ -58,13 +61,29 @@ impl Forecasts {
         if let Some(host) = hosts.find(|it| !possible.contains(it)) {
             return Err(format!("it returns on {host}, and the forecast names {possible:?}"));
         }
-        let longest = all.iter().map(|(from, to)| to.abs_diff(*from)).max().filter(|_| !stays_down);
-        match longest.zip(told.down_ms) {
-            Some((ms, [least, most])) if ms < least / 2 || ms > 2 * most => {
-                Err(format!("it is down for {ms} ms, not for {least} to {most}"))
-            }
-            _ => Ok(()),
+        let longest = all.iter().max_by_key(|(from, to)| to.abs_diff(*from)).filter(|_| !stays_down);
+        let Some((&(from, to), told_ms)) = longest.zip(told.down_ms) else { return Ok(()) };
+        let returned = left().find(|it| it.from == to).expect("a start has ended the outage");
+        self.judge_time(returned, from.unsigned_abs(), told_ms)
+    }
+
+    /// The time of a forecast is an estimate. Half of it and twice as much are excused.
+    fn judge_time(&self, returned: &Stay, stopped: u64, [least, most]: [u64; 2]) -> Result<(), String> {
+        let ms = returned.from.unsigned_abs() - stopped;
+        if (least..=most).contains(&ms) {
+            return Ok(());
         }
+        let (reason, span) = if ms < least {
+            (Reason::EarlyReturn, stopped + least / 2..=stopped + least)
+        } else {
+            (Reason::LateReturn, stopped + most..=stopped + 2 * most)
+        };
+        let project = &returned.service.0;
+        self.exemptions.grant(reason, returned.host, project, span);
+        if self.exemptions.excuses(reason, returned.host, project, stopped + ms) {
+            return Ok(());
+        }
+        Err(format!("it is down for {ms} ms, not for {least} to {most}"))
     }
 
     fn judge_losses(&self, forecast: &Forecast) -> Result<(), String> {
@@ -112,6 +131,10 @@ impl Checker for Forecasts {
         };
         self.checked += 1;
         judged.map_err(|what| unsafe_at(NAME, observation.at_ns, what))
+    }
+
+    fn excused(&self) -> Vec<Excused> {
+        self.exemptions.used_by(NAME)
     }
 
     fn finish(&mut self) -> Result<Verified, Violation> {

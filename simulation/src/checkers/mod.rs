@@ -47,6 +47,7 @@ mod calls;
 pub mod containers;
 pub mod deaths;
 pub mod exactly_once;
+mod exemptions;
 pub mod forecast;
 pub mod images;
 pub mod limits;
@@ -76,6 +77,7 @@ pub mod versions;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::observation::exemptions::Excused;
 use crate::observation::points::PointEvent;
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::{Fault, HostId, Plan};
@@ -84,10 +86,6 @@ use crate::plan::{Fault, HostId, Plan};
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     if plan.load.applications.as_ref().is_some_and(|it| it.question.is_some()) {
         return vec![Box::new(forecast::Forecasts::default()), Box::new(tasks::Tasks::default())];
-    }
-    if plan.load.applications.is_some() {
-        // The others need clients of their own, and fleets that lose no group.
-        return applications::all(plan).into_iter().chain([Box::new(tasks::Tasks::default()) as _]).collect();
     }
     if plan.load.images.is_some() {
         return vec![
@@ -102,7 +100,14 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         Box::new(raft::States::new()),
         Box::new(terms::Terms::new(plan)),
         Box::new(tasks::Tasks::default()),
-        Box::new(exactly_once::ExactlyOnce::new()),
+    ];
+    if plan.load.applications.is_some() {
+        // The others need clients of their own.
+        all.extend(applications::all(plan));
+        return all;
+    }
+    all.extend([
+        Box::new(exactly_once::ExactlyOnce::new()) as Box<dyn Checker>,
         Box::new(audit::Audit::new(plan)),
         Box::new(access::Access::default()),
         Box::new(policy::Policies::default()),
@@ -116,7 +121,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
         Box::new(deaths::Deaths::new(plan)),
         Box::new(versions::Versions::new()),
         Box::new(linearizability::Linearizability::new()),
-    ];
+    ]);
     if plan.load.has_own_runs() {
         // These know only the operations of clients, and that volumes never move.
         let others = [containers::NAME, operations::NAME];
@@ -178,6 +183,11 @@ impl CheckerSet {
 
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
+    }
+
+    /// The exemptions that the checkers have used so far.
+    pub fn excused(&self) -> Vec<Excused> {
+        self.checkers.iter().flat_map(|checker| checker.excused()).collect()
     }
 
     /// Ends the run. Returns what each checker verified, or the first violation. Safety violations

@@ -12,12 +12,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::exemptions::Exemptions;
 use super::unsafe_at;
+use crate::observation::exemptions::{Excused, Reason};
 use crate::observation::points::{AppState, LEASED, MOVED, PointEvent};
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::HostId;
 
 pub(super) const NAME: &str = "points";
+/// A host that reaches the fleet again has ended its old containers within this time.
+const CATCH_UP_MS: u64 = 20_000;
 
 /// See the module's docs.
 #[derive(Debug, Default)]
@@ -28,7 +32,9 @@ pub struct Points {
     newest: BTreeMap<String, AppState>,
     at_rest: BTreeSet<(String, AppState)>,
     running: BTreeMap<u64, (HostId, String)>,
-    unfenced: BTreeSet<String>,
+    exemptions: Exemptions,
+    now_ms: u64,
+    is_healed: bool,
     declared_off: BTreeSet<(HostId, String)>,
     /// The node of each host, and the nodes that it does not hear.
     peers: BTreeMap<HostId, (u64, BTreeSet<u64>)>,
@@ -55,16 +61,49 @@ impl Points {
         self.peers.values().all(|(node, _)| node == own || silent.contains(node))
     }
 
-    fn started(&mut self, start: u64, host: HostId, name: &str) -> Result<(), String> {
-        // The limit of `--confirmed-off` in docs/guarantees.md: the host has not stayed off.
-        if self.declared_off.remove(&(host, name.to_owned())) && self.hears_no_other(host) {
-            self.unfenced.insert(name.to_owned());
+    fn runs(&self, host: HostId, name: &str) -> bool {
+        self.running.values().any(|(on, other)| *on == host && other == name)
+    }
+
+    /// The limit of `--confirmed-off` in docs/guarantees.md lasts until the host hears a peer.
+    fn follow_peers(&self, host: HostId) {
+        if !self.hears_no_other(host) {
+            return self
+                .exemptions
+                .close(Reason::DeclaredOff, self.now_ms + CATCH_UP_MS, |it| it.host == host);
         }
-        let other = self.running.values().find(|(_, other)| other == name && !self.unfenced.contains(name));
+        for (_, name) in self.declared_off.iter().filter(|(off, name)| *off == host && self.runs(host, name))
+        {
+            self.exemptions.open(Reason::DeclaredOff, host, name, self.now_ms);
+        }
+    }
+
+    /// During the faults, a command without a reply may still take effect.
+    fn close_wrong_words(&self) {
+        let until = self.now_ms + CATCH_UP_MS;
+        self.exemptions.close(Reason::NotOff, until, |it| self.is_healed && !self.runs(it.host, &it.project));
+    }
+
+    fn started(&mut self, start: u64, host: HostId, name: &str) -> Result<(), String> {
+        let place = (host, name.to_owned());
+        if self.declared_off.contains(&place) && self.hears_no_other(host) {
+            self.exemptions.open(Reason::DeclaredOff, host, name, self.now_ms);
+        } else {
+            self.declared_off.remove(&place);
+        }
+
+        let is_unfenced = |host: HostId| {
+            let excuses = |reason| self.exemptions.excuses(reason, host, name, self.now_ms);
+            excuses(Reason::DeclaredOff) || excuses(Reason::NotOff)
+        };
+        let other = self
+            .running
+            .values()
+            .find(|(on, other)| other == name && !is_unfenced(*on) && !is_unfenced(host));
         if let Some((other, _)) = other {
             return Err(format!("{name} started on host {host} while it ran on host {other}"));
         }
-        self.running.insert(start, (host, name.to_owned()));
+        self.running.insert(start, place);
         Ok(())
     }
 
@@ -112,7 +151,10 @@ impl Points {
                 self.newest.insert(container.clone(), *state);
             }
             PointEvent::Paused { host, container } => self.rest(*host, container),
-            PointEvent::Unfenced { session } => _ = self.unfenced.insert(session.clone()),
+            PointEvent::Unfenced { session, host } => {
+                self.exemptions.open(Reason::NotOff, *host, session, self.now_ms);
+                self.close_wrong_words();
+            }
             PointEvent::DeclaredOff { session, host } => {
                 _ = self.declared_off.insert((*host, session.clone()))
             }
@@ -144,16 +186,24 @@ impl Checker for Points {
 
     fn see(&mut self, observation: &Observation) -> Result<(), Violation> {
         let is_unsafe = |what: String| unsafe_at(NAME, observation.at_ns, what);
+        self.now_ms = observation.at_ns / 1_000_000;
         match &observation.seen {
             Seen::ContainerStarted { host, start, name, .. } => {
                 self.started(*start, *host, name).map_err(is_unsafe)
             }
             Seen::Peers { host, node, silent } => {
                 self.peers.insert(*host, (*node, silent.clone()));
+                self.follow_peers(*host);
+                Ok(())
+            }
+            Seen::Healed => {
+                self.is_healed = true;
+                self.close_wrong_words();
                 Ok(())
             }
             Seen::ContainerEnded { start, .. } => {
                 self.running.remove(start).into_iter().for_each(|(host, name)| self.rest(host, &name));
+                self.close_wrong_words();
                 Ok(())
             }
             Seen::Points(PointEvent::Ended { session, trouble: Some(trouble) }) => {
@@ -162,6 +212,10 @@ impl Checker for Points {
             Seen::Points(event) => self.event(event).map_err(is_unsafe),
             _ => Ok(()),
         }
+    }
+
+    fn excused(&self) -> Vec<Excused> {
+        self.exemptions.used_by(NAME)
     }
 
     fn finish(&mut self) -> Result<Verified, Violation> {
@@ -178,5 +232,37 @@ impl Checker for Points {
             "{new_volumes} new volumes and {exports} exports had a state at rest; {failovers} failovers by a lease{rebuilt}"
         );
         Ok(Verified { checker: NAME.into(), claim, events: self.new_volumes + self.exports, undecided: 0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Host 1 was declared off, and has started the session alone. Later it starts on host 2 too.
+    fn second_start(then_silent: &[u64]) -> Result<(), Violation> {
+        let peers = |host: HostId, silent: &[u64]| Seen::Peers {
+            host,
+            node: host.into(),
+            silent: silent.iter().copied().collect(),
+        };
+        let start = |host: HostId| Seen::ContainerStarted {
+            host,
+            start: host.into(),
+            name: "shop".into(),
+            labels: BTreeMap::new(),
+        };
+        let declared = Seen::Points(PointEvent::DeclaredOff { session: "shop".into(), host: 1 });
+        let mut points = Points::default();
+        for seen in [peers(2, &[1]), declared, peers(1, &[2]), start(1), peers(1, then_silent)] {
+            points.see(&Observation { at_ns: 0, seen }).unwrap();
+        }
+        points.see(&Observation { at_ns: (CATCH_UP_MS + 1) * 1_000_000, seen: start(2) })
+    }
+
+    #[test]
+    fn host_that_was_declared_off_is_excused_until_it_hears_a_peer() {
+        assert_eq!(second_start(&[2]), Ok(()));
+        assert!(second_start(&[]).is_err());
     }
 }

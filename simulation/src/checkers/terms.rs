@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::observation::applications::AppEvent;
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::{Fault, Plan, ScheduledFault};
 
@@ -55,6 +56,7 @@ impl Checker for Terms {
     }
 
     fn see(&mut self, observation: &Observation) -> Result<(), Violation> {
+        self.recovers |= matches!(observation.seen, Seen::App(AppEvent::Recovering));
         let Seen::Status { host, status } = &observation.seen else { return Ok(()) };
         self.events += 1;
         let reached = self.groups.entry(status.group).or_default();

@@ -85,6 +85,7 @@ pub(crate) fn plan(faults: &[Fault]) -> Plan {
         settle_ms: 60_000,
         unhealed: vec![],
         mutant: None,
+        finds: None,
         flip_payload: None,
         until_ms: None,
         hold: Hold::default(),

@@ -237,10 +237,10 @@ pub(super) struct RunArgs {
     /// Transport between nodes [default: memory, or that of the scenario]
     #[arg(long, value_enum, help_heading = "What to run")]
     pub(super) transport: Option<TransportKind>,
-    /// Run this plan, as printed by `expand`, instead of the options above
+    /// Run this plan, as printed by `expand`, instead of the options above; --seed and
+    /// --mutant replace those of the plan
     #[arg(long, value_name = "FILE", help_heading = "What to run",
-        conflicts_with_all = ["seed", "scenario", "profile", "nodes", "minutes", "transport", "mutant",
-            "flip_payload"])]
+        conflicts_with_all = ["scenario", "profile", "nodes", "minutes", "transport", "flip_payload"])]
     pub(super) plan: Option<PathBuf>,
     /// Change one byte of this write's value, counted from 0; the trace must change
     #[arg(long, value_name = "WRITE", help_heading = "What to run")]

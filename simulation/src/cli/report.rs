@@ -6,6 +6,7 @@ use longshore_api::what_if::words::Table;
 
 use super::output::{count, counts, fields, number, table, time};
 use crate::batch::child::Report;
+use crate::observation::exemptions::Excused;
 use crate::observation::{Property, Violation};
 use crate::plan::Plan;
 use crate::result::RunResult;
@@ -57,7 +58,17 @@ fn overview(result: &RunResult) -> Vec<(&'static str, String)> {
         (true, ms) => Some(("outage", format!("at most {} without an acknowledged write", time(ms)))),
     };
     let open = result.verified.iter().filter(|it| it.undecided > 0).map(|it| ("undecided", it.claim.clone()));
-    first.into_iter().chain([("faults", counts(&result.faults))]).chain(open).collect()
+    let excused = result.excused.iter().map(|it| ("excused", exemption(it)));
+    first.into_iter().chain([("faults", counts(&result.faults))]).chain(excused).chain(open).collect()
+}
+
+/// `departure: shop on h2 from 9.00 s to 1 min 14 s, used 3 times by uptime`.
+fn exemption(excused: &Excused) -> String {
+    let Excused { checker, reason, host, project, .. } = excused;
+    let from = time(excused.from_ms);
+    let until = excused.until_ms.map_or_else(|| "the end".to_owned(), time);
+    let uses = count(excused.uses, "time");
+    format!("{reason}: {project} on h{host} from {from} to {until}, used {uses} by {checker}")
 }
 
 fn details(result: &RunResult) -> Vec<(&'static str, String)> {

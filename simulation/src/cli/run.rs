@@ -7,6 +7,7 @@ use super::error::CliError;
 use super::{Console, Harness, execute, output, report};
 use crate::batch::child::Report;
 use crate::capsule::{Capsule, this_build};
+use crate::mutants;
 use crate::plan::Plan;
 use crate::plan::fair::check_fairness;
 use crate::plan::profile::Profile;
@@ -40,9 +41,18 @@ fn plan(args: &RunArgs) -> Result<(Plan, String), CliError> {
     if let Some(path) = &args.plan {
         let text = std::fs::read(path)
             .map_err(|error| CliError::new(format!("cannot read {}: {error}", path.display())))?;
-        let plan = serde_json::from_slice(&text)
+        let mut plan: Plan = serde_json::from_slice(&text)
             .map_err(|error| CliError::new(format!("{} is not a valid plan: {error}", path.display())))?;
-        return Ok((plan, format!("longshore-sim run --plan {}", path.display())));
+        let mut reproduce = format!("longshore-sim run --plan {}", path.display());
+        if let Some(seed) = args.seed {
+            plan.seed = seed;
+            reproduce.push_str(&format!(" --seed {seed}"));
+        }
+        if let Some(name) = &args.what.mutant {
+            plan.mutant = Some(mutants::find(name)?.name.to_owned());
+            reproduce.push_str(&format!(" --mutant {name}"));
+        }
+        return Ok((plan, reproduce));
     }
     let seed = args.seed.expect("clap requires a seed or a plan");
     let profile = args.profile.unwrap_or(Profile::Swarm);

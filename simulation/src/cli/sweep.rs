@@ -127,6 +127,10 @@ fn text(summary: &Summary, args: &SweepArgs) -> String {
             ),
         ),
         ("faults", output::counts(&summary.faults)),
+        (
+            "excused",
+            if summary.excused.is_empty() { "nothing".to_owned() } else { output::counts(&summary.excused) },
+        ),
         ("operations", output::number(summary.calls)),
         ("events", output::number(summary.events)),
         ("results", args.results.display().to_string()),

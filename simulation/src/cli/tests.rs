@@ -164,6 +164,9 @@ fn printed_plan_can_be_run() {
     let ran = command(&["run", "--plan", &plan, "--capsule", "none", "--trace", &trace]);
     ran.is(0, &["seed 9, clock, "]);
     assert_eq!(std::fs::read_to_string(&trace).unwrap(), "1 world begins\n");
+    let ran =
+        command(&["run", "--plan", &plan, "--capsule", "none", "--seed", "8", "--mutant", "call-back-early"]);
+    ran.is(0, &["seed 8, clock, ", "mutant call-back-early"]);
     let mut value: serde_json::Value = serde_json::from_str(&printed.stdout).unwrap();
     value["unhealed"] = serde_json::json!([1, 2, 3]);
     std::fs::write(&plan, value.to_string()).unwrap();

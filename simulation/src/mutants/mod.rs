@@ -219,6 +219,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn suite_has_every_profile_and_fifty_mutants() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/suite.toml");
+        let suite: toml::Table = toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+        let names =
+            |table: &str| BTreeSet::from_iter(suite[table].as_table().unwrap().keys().map(String::as_str));
+        assert_eq!(names("profiles"), BTreeSet::from(Profile::ALL.map(Profile::name)));
+        assert!(names("bugs").is_subset(&MUTANTS.iter().map(|it| it.name).collect()));
+        assert!(names("bugs").len() >= 50);
+    }
+
     /// Returns (name, file) of every hook in production code.
     fn hooks() -> BTreeSet<(String, String)> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate lies in the workspace");

@@ -141,11 +141,27 @@ pub enum AppEvent {
     /// The fleet says that the project's data is on a host that is lost for good. A failover may
     /// have brought it there, without a start.
     Stranded {
+        host: HostId,
         project: String,
     },
-    /// The operator says that the host is off.
+    /// The operator says that the host is off, in a command that concerns the project.
     DeclaredOff {
         host: HostId,
+        project: String,
+    },
+    /// A failover of all projects of the host has left out this one, which has no point.
+    LeftBehind {
+        host: HostId,
+        project: String,
+    },
+    /// The plan drains, removes or wipes the host, or lets it leave.
+    Departing {
+        host: HostId,
+    },
+    /// The host's wall clock has jumped.
+    ClockStepped {
+        host: HostId,
+        by_ms: i64,
     },
     /// A restore, move or failover that the fleet had accepted at this time.
     JobFailed {

@@ -7,6 +7,7 @@
 
 pub mod applications;
 pub mod cache;
+pub mod exemptions;
 pub mod images;
 pub mod points;
 pub mod projects;
@@ -571,4 +572,8 @@ pub trait Checker: Send {
     fn see(&mut self, observation: &Observation) -> Result<(), Violation>;
     /// Called at the end of the run.
     fn finish(&mut self) -> Result<Verified, Violation>;
+    /// The exemptions that it has used so far.
+    fn excused(&self) -> Vec<exemptions::Excused> {
+        Vec::new()
+    }
 }

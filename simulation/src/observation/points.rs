@@ -41,6 +41,7 @@ pub enum PointEvent {
     },
     /// The operator has said that this session's host is off, but it was turned on too early.
     Unfenced {
+        host: HostId,
         session: String,
     },
     /// The operator fails this session over, because its node has left the fleet.

@@ -51,6 +51,7 @@ pub fn expand(seed: u64, options: &Options) -> Plan {
         settle_ms: if recipe.uses_ring { RING_SETTLE_MS } else { SETTLE_MS },
         unhealed: Vec::new(),
         mutant: None,
+        finds: None,
         flip_payload: None,
         until_ms: None,
         hold: Hold::default(),

@@ -3,6 +3,8 @@
 //! Checkers detect events that must never happen. Conditions ensure that enough did happen, so that
 //! a scenario that no longer exercises its subject fails.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The conditions. `None` means unchecked.
@@ -29,6 +31,9 @@ pub struct Hold {
     /// Longest allowed time without an acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_unavailability_over_ms: Option<u64>,
+    /// Least values of the result's counters, such as `faults/kill` or `verified/hints`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub at_least: BTreeMap<String, u64>,
 }
 
 impl Hold {

@@ -100,6 +100,9 @@ pub struct Plan {
     /// Name of a planted bug; see `mutants`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
+    /// A bug that this plan must find when it is planted. Only regression plans name one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finds: Option<String>,
     /// Number of a write, counted from 0 in the order in which clients start them. One byte of its
     /// value is changed, and also of the following writes until one is acknowledged. The
     /// determinism check uses this to prove that a single different byte changes the trace.

@@ -15,6 +15,7 @@ fn regressions_are_valid_plans_with_one_sentence_each() {
         let plan: Plan = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{path:?}: {error}"));
         assert_eq!((plan.check(), check_fairness(&plan)), (Ok(()), Ok(())), "{path:?}");
         assert_eq!(path.file_stem().unwrap(), plan.profile.as_str());
+        assert!(plan.finds.is_some() || !plan.hold.is_empty(), "{path:?} needs `finds` or `hold`");
         let sentence = plan.description.expect("a regression has a description");
         assert!(sentence.ends_with('.') && sentence.matches(". ").count() == 0, "{sentence}");
     }

@@ -266,6 +266,7 @@ impl Scenario {
             settle_ms: fleet.settle_ms.unwrap_or(SETTLE_MS),
             unhealed: fleet.unhealed.clone(),
             mutant: None,
+            finds: None,
             flip_payload: None,
             until_ms: None,
             hold: self.content.hold.clone(),

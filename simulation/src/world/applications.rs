@@ -73,6 +73,20 @@ impl World {
         _ = if is_bad { known.bad_disks.insert(disk) } else { known.bad_disks.remove(&disk) };
     }
 
+    /// Tells the checkers of a fault that gives rise to an exemption.
+    pub(super) fn report_fault(&self, fault: &Fault) {
+        let event = match *fault {
+            Fault::Drain { host } | Fault::Leave { host } | Fault::Remove { host } | Fault::Wipe { host } => {
+                AppEvent::Departing { host }
+            }
+            Fault::StepWallClock { host, by_ms } => AppEvent::ClockStepped { host, by_ms },
+            _ => return,
+        };
+        if self.plan.load.applications.is_some() {
+            self.recorder.see(Seen::App(event));
+        }
+    }
+
     /// Tells the checkers what works, if that has changed, and returns it.
     pub(crate) fn report_conditions(&self) -> Vec<HostCondition> {
         let (hosts, mut known, now) = (self.hosts.lock(), self.conditions.lock(), runtime::global_ns());

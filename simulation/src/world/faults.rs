@@ -42,6 +42,7 @@ impl World {
             }
             let done = self.apply_fault(fault);
             self.note_fault(Some(fault));
+            self.report_fault(fault);
             event!("fault {name} {} {fault:?}", if done { "done" } else { "does not fit" });
             if done {
                 self.recorder.count("faults", fault.reported_as());

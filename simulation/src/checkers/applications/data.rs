@@ -10,6 +10,7 @@ use super::Promise;
 use super::picture::{Picture, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, ServiceId};
+use crate::observation::exemptions::Reason;
 use crate::plan::HostId;
 
 /// Wall clocks differ, and a point gets its time at the end of its pause, which may take 5 s.
@@ -84,20 +85,31 @@ impl Data {
         let span: u64 = lost.iter().rev().skip(1).map(|entry| self.entries[entry].after_ms).sum();
         let was_in_trouble =
             !picture.held(last.host, (last.at.saturating_sub(LEASE_MS), picture.now), is_sound);
-        let has_failed_over = was_in_trouble && project.max_loss.is_some_and(|most| span <= most);
-        let begins_anew =
-            found.is_none() && project.was_removed && picture.has_lost_volumes(last.host, last.at);
-        // A move has lost its new volume before it had ended, and has returned to the old one.
-        let has_moved = found.is_some_and(|entry| self.entries[&entry].host != last.host)
-            && lost.iter().all(|entry| self.entries[entry].host == last.host);
-        let has_switched_back = has_moved
-            && picture.was_busy(&service.0, picture.now)
-            && picture.has_lost_volumes(last.host, last.at);
-        if has_failed_over
-            || begins_anew
-            || has_switched_back
-            || self.take_consent(service, head, found, first)
+        if was_in_trouble
+            && let Some(most) = project.max_loss
+            && span <= most
         {
+            if last.at - first > most {
+                picture.exemptions.excuse_once(Reason::Downtime, last.host, &service.0, first..=last.at);
+            }
+            return Ok(());
+        }
+
+        if picture.has_lost_volumes(last.host, last.at) {
+            let mut writers =
+                picture.ran_since(last.at).filter(|it| it.service == *service && it.at <= last.at);
+            if found.is_none() && writers.any(|it| picture.was_removed(it)) {
+                return Ok(());
+            }
+            let has_moved = found.is_some_and(|entry| self.entries[&entry].host != last.host)
+                && lost.iter().all(|entry| self.entries[entry].host == last.host);
+            if has_moved && picture.exemptions.excuses(Reason::SwitchBack, last.host, &service.0, picture.now)
+            {
+                return Ok(());
+            }
+        }
+
+        if self.take_consent(service, head, found, first) {
             return Ok(());
         }
         let why = match project.max_loss {
@@ -129,7 +141,9 @@ impl Promise for Data {
                     .insert(*entry, Entry { parent: *parent, host: *host, at: picture.now, after_ms });
                 let head = self.heads.get(service).copied();
                 // The old copy on a host that was declared off writes to a line of its own.
-                if head == *parent || *is_first && !picture.is_unfenced(*host) {
+                let is_old_copy =
+                    || picture.exemptions.excuses(Reason::DeclaredOff, *host, &service.0, picture.now);
+                if head == *parent || *is_first && !is_old_copy() {
                     self.heads.insert(service.clone(), *entry);
                     head.filter(|_| *is_first)
                         .map_or(Ok(()), |head| self.judge(picture, service, head, *parent))?;

@@ -5,6 +5,7 @@ use super::Promise;
 use super::picture::Picture;
 use crate::observation::Property;
 use crate::observation::applications::AppEvent;
+use crate::observation::exemptions::Reason;
 
 #[derive(Debug, Default)]
 pub(super) struct Hints;
@@ -14,9 +15,13 @@ impl Promise for Hints {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "hints were followed, and the applications run";
 
-    fn event(&mut self, _: &Picture, event: &AppEvent) -> Result<bool, String> {
+    fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Followed(step) => step.clone().map(|_| true),
+            AppEvent::LeftBehind { host, project } => {
+                picture.exemptions.excuse_once(Reason::NoPoint, *host, project, picture.now..=picture.now);
+                Ok(false)
+            }
             _ => Ok(false),
         }
     }

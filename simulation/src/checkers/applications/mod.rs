@@ -1,6 +1,7 @@
 //! The six promises of `docs/guarantees.md`. Each holds during the faults, not only after them.
 
 mod data;
+mod grants;
 mod hints;
 mod names;
 mod once;
@@ -12,8 +13,10 @@ mod truth;
 mod uptime;
 mod writers;
 
+use self::grants::Grants;
 use self::picture::{Picture, Start};
 use crate::observation::applications::AppEvent;
+use crate::observation::exemptions::Excused;
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::Plan;
 
@@ -40,6 +43,7 @@ trait Promise: Default + Send + 'static {
 
 struct Kept<P> {
     picture: Picture,
+    grants: Grants,
     promise: P,
     checked: u64,
 }
@@ -47,7 +51,12 @@ struct Kept<P> {
 /// The checkers of all promises.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     fn of<P: Promise>(plan: &Plan) -> Box<dyn Checker> {
-        Box::new(Kept { picture: Picture::new(plan), promise: P::default(), checked: 0 })
+        Box::new(Kept {
+            picture: Picture::new(plan),
+            grants: Grants::default(),
+            promise: P::default(),
+            checked: 0,
+        })
     }
     let all = [
         of::<writers::OneWriter>,
@@ -74,7 +83,7 @@ impl<P: Promise> Checker for Kept<P> {
     }
 
     fn see(&mut self, Observation { at_ns, seen }: &Observation) -> Result<(), Violation> {
-        let Self { picture, promise, .. } = self;
+        let Self { picture, grants, promise, .. } = self;
         picture.now = at_ns / 1_000_000;
         let outcome = match seen {
             Seen::ContainerStarted { host, start, name, labels } => {
@@ -90,12 +99,17 @@ impl<P: Promise> Checker for Kept<P> {
                 outcome
             }
             Seen::App(event) => promise.event(picture, event).inspect(|_| picture.note(event)),
-            _ => return Ok(()),
+            _ => Ok(false),
         };
+        grants.see(picture, seen);
         let violation =
             |what| Violation { promise: P::PROPERTY, checker: P::NAME.to_owned(), at_ns: *at_ns, what };
         self.checked += u64::from(outcome.map_err(violation)?);
         Ok(())
+    }
+
+    fn excused(&self) -> Vec<Excused> {
+        self.picture.exemptions.used_by(P::NAME)
     }
 
     fn finish(&mut self) -> Result<Verified, Violation> {

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, is_sound};
+use crate::checkers::exemptions::FLEET;
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS, IngressEvent};
+use crate::observation::exemptions::Reason;
 use crate::plan::HostId;
 
 /// The first pause after a failure, with room for clocks that differ.
@@ -15,11 +17,23 @@ const CERTIFIED_WITHIN_MS: u64 = 25_000;
 /// As for a port. Some simulated networks are far slower than a LAN.
 const MOVED_WITHIN_MS: u64 = 15_000;
 
+/// The host names of the workload end with their project and a zone.
+fn project_of(name: &str) -> &str {
+    name.rsplit('.').nth(1).unwrap_or(name)
+}
+
+struct Challenge {
+    at: u64,
+    next_allowed: u64,
+}
+
 /// The fleet has one account. It proves a name again only for a renewal, or after its pause.
 #[derive(Default)]
 pub(super) struct Orders {
-    has_account: bool,
-    not_before: BTreeMap<String, u64>,
+    /// When the account was created.
+    account: Option<u64>,
+    /// The last one of each name.
+    challenges: BTreeMap<String, Challenge>,
 }
 
 impl Promise for Orders {
@@ -29,15 +43,25 @@ impl Promise for Orders {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
-            _ if picture.has_recovered => Ok(false),
-            AppEvent::Ingress(IngressEvent::NewAccount) if std::mem::replace(&mut self.has_account, true) => {
-                Err("the fleet has a second account".to_owned())
+            AppEvent::Ingress(IngressEvent::NewAccount) => {
+                let first = self.account.replace(picture.now);
+                if first.is_some_and(|at| !picture.excuses_project(Reason::Recovery, FLEET, at)) {
+                    return Err("the fleet has a second account".to_owned());
+                }
+                Ok(false)
             }
-            AppEvent::Ingress(IngressEvent::Challenged { name, is_proved }) if !picture.has_wrong_clocks => {
-                let next = picture.now + if *is_proved { CERTIFICATE_LIFETIME_MS / 3 } else { PAUSE_MS };
-                let early =
-                    self.not_before.insert(name.clone(), next).and_then(|at| at.checked_sub(picture.now));
-                early.map_or(Ok(true), |ms| Err(format!("{name} was ordered again, {ms} ms too early")))
+            AppEvent::Ingress(IngressEvent::Challenged { name, is_proved }) => {
+                let at = picture.now;
+                let next_allowed = at + if *is_proved { CERTIFICATE_LIFETIME_MS / 3 } else { PAUSE_MS };
+                if let Some(last) = self.challenges.insert(name.clone(), Challenge { at, next_allowed })
+                    && let Some(ms) = last.next_allowed.checked_sub(at)
+                    && !picture.excuses_project(Reason::Recovery, project_of(name), last.at)
+                    && !picture.excuses_project(Reason::WrongClock, project_of(name), last.at)
+                    && !picture.excuses_project(Reason::WrongClock, project_of(name), at)
+                {
+                    return Err(format!("{name} was ordered again, {ms} ms too early"));
+                }
+                Ok(true)
             }
             _ => Ok(false),
         }
@@ -61,7 +85,7 @@ impl Promise for Certificates {
             self.refused.insert(name.clone());
         }
         let AppEvent::Ingress(IngressEvent::Seen { uncertified, .. }) = event else { return Ok(false) };
-        let is_owed = picture.is_calm_for(0) && !picture.has_wrong_clocks;
+        let is_owed = picture.is_calm_for(0);
         let since =
             |key: &(String, HostId)| (key.clone(), self.lacking.get(key).copied().unwrap_or(picture.now));
         self.lacking = uncertified
@@ -69,8 +93,14 @@ impl Promise for Certificates {
             .filter(|(name, _)| is_owed && !self.refused.contains(name))
             .map(since)
             .collect();
-        let late = self.lacking.iter().find(|(_, since)| {
-            **since + CERTIFIED_WITHIN_MS < picture.now && picture.is_calm_for(CERTIFIED_WITHIN_MS)
+        let late = self.lacking.iter().find(|((name, _), since)| {
+            **since + CERTIFIED_WITHIN_MS < picture.now
+                && picture.is_calm_for(CERTIFIED_WITHIN_MS)
+                && !picture.excuses_project(
+                    Reason::WrongClock,
+                    project_of(name),
+                    picture.now - CERTIFIED_WITHIN_MS,
+                )
         });
         late.map_or(Ok(is_owed), |((name, host), _)| {
             Err(format!("h{host} has no valid certificate for {name}"))
@@ -81,7 +111,8 @@ impl Promise for Certificates {
 /// A term has one holder, so that of two one yields. The majority soon reaches a holder.
 #[derive(Default)]
 pub(super) struct FloatingAddress {
-    terms: BTreeMap<u32, HostId>,
+    /// The holders of each term, and when each was first seen.
+    terms: BTreeMap<u32, BTreeMap<HostId, u64>>,
     adrift_since: Option<u64>,
 }
 
@@ -92,10 +123,17 @@ impl Promise for FloatingAddress {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Ingress(IngressEvent::Seen { holders, adrift, .. }) = event else { return Ok(false) };
-        for (host, term) in holders.iter().filter(|_| !picture.has_recovered) {
-            if let Some(other) = self.terms.insert(*term, *host).filter(|other| other != host) {
+        for (host, term) in holders {
+            let known = self.terms.entry(*term).or_default();
+            if known.contains_key(host) {
+                continue;
+            }
+            let rival =
+                known.iter().find(|(_, since)| !picture.excuses_project(Reason::Recovery, FLEET, **since));
+            if let Some((other, _)) = rival {
                 return Err(format!("h{other} and h{host} hold the floating address in term {term}"));
             }
+            known.insert(*host, picture.now);
         }
         let sound = Vec::from_iter(
             picture.hosts().filter(|host| picture.held(*host, picture.last(HEALTHY_AFTER), is_sound)),

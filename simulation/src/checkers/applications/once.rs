@@ -15,7 +15,7 @@ const REPORT_MS: u64 = 5_000;
 pub(super) struct Once {
     /// The last entry of each ledger.
     heads: BTreeMap<ServiceId, u64>,
-    /// When a project has last begun on older data, or was removed.
+    /// When a project has last begun on older data.
     set_back: BTreeMap<String, u64>,
 }
 
@@ -33,10 +33,10 @@ impl Promise for Once {
         let mut earlier = running.chain(picture.ended.iter().map(|(it, at)| (it, *at)));
         let counts = |(old, ended): &(&Start, u64)| {
             let is_same = (&old.service, old.version) == (&new.service, new.version);
-            let is_undone = self.set_back.get(project).is_some_and(|at| *at >= old.at)
-                || picture.projects[project].was_removed;
+            let is_undone = self.set_back.get(project).is_some_and(|at| *at >= old.at);
             let is_lost = picture.condition(old.host).is_lost || picture.has_lost_volumes(old.host, old.at);
-            is_same && !is_undone && !is_lost && picture.held(old.host, (old.at, ended + REPORT_MS), is_sound)
+            let is_reported = picture.held(old.host, (old.at, ended + REPORT_MS), is_sound);
+            is_same && !is_undone && !is_lost && is_reported && !picture.was_removed(old)
         };
         earlier
             .find(counts)

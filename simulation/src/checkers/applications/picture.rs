@@ -1,14 +1,20 @@
 //! What all six checkers need to know: what has worked since when, and what the operator has done.
 //! Times are in ms.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use crate::checkers::exemptions::Exemptions;
 use crate::observation::applications::*;
+use crate::observation::exemptions::Reason;
 use crate::plan::applications::ProjectShape;
-use crate::plan::{Fault, HostId, Plan};
+use crate::plan::{HostId, Plan};
 
 /// A host is healthy once its power, engine and node have worked for this long.
 pub(super) const HEALTHY_AFTER: u64 = 10_000;
+/// A host acts on what it has missed within this time of its return.
+pub(super) const CATCH_UP_MS: u64 = 20_000;
+/// The longest that the fleet waits for a host whose proxy answers, or whose engine is away.
+pub(super) const HOST_PATIENCE_MS: u64 = 45_000;
 
 /// One start of a container.
 #[derive(Debug, Clone)]
@@ -29,9 +35,6 @@ pub(super) struct Handling {
     pub(super) commanded: u64,
     pub(super) settled: u64,
     pub(super) wanted: Vec<String>,
-    pub(super) was_removed: bool,
-    /// When its data was last seen to be on a lost host.
-    pub(super) stranded: Option<u64>,
     pub(super) max_loss: Option<u64>,
 }
 
@@ -39,10 +42,8 @@ pub(super) struct Handling {
 pub(super) struct Picture {
     pub(super) now: u64,
     shapes: Vec<ProjectShape>,
-    /// The plan itself drains or removes nodes, which may move any project at any time.
-    pub(super) has_departures: bool,
-    /// A wall clock jumps, or is off by more than a few seconds.
-    pub(super) has_wrong_clocks: bool,
+    /// How far each wall clock is ahead.
+    pub(super) clocks_ahead: BTreeMap<HostId, i64>,
     /// Each change of the hosts.
     conditions: Vec<(u64, Vec<HostCondition>)>,
     pub(super) running: BTreeMap<u64, Start>,
@@ -50,9 +51,7 @@ pub(super) struct Picture {
     pub(super) ended: Vec<(Start, u64)>,
     pub(super) projects: BTreeMap<String, Handling>,
     pub(super) mishaps: Vec<(u64, HostId, String, Mishap)>,
-    pub(super) declared_off: BTreeSet<HostId>,
-    /// The operator has recovered groups, which may have forgotten anything.
-    pub(super) has_recovered: bool,
+    pub(super) exemptions: Exemptions,
 }
 
 pub(super) fn is_healthy(it: &HostCondition) -> bool {
@@ -82,20 +81,8 @@ impl Picture {
         let shapes: Vec<ProjectShape> =
             plan.load.applications.iter().flat_map(|it| it.projects.clone()).collect();
         let projects = shapes.iter().map(|it| (it.name.clone(), Handling::default())).collect();
-        let departs = |fault: &Fault| {
-            matches!(
-                fault,
-                Fault::Drain { .. } | Fault::Leave { .. } | Fault::Remove { .. } | Fault::Wipe { .. }
-            )
-        };
-        Self {
-            shapes,
-            projects,
-            has_wrong_clocks: plan.faults.iter().any(|it| matches!(it.fault, Fault::StepWallClock { .. }))
-                || plan.fleet.hosts.iter().any(|it| it.wall_ahead_ms.abs() > 3_000),
-            has_departures: plan.faults.iter().any(|it| departs(&it.fault)),
-            ..Self::default()
-        }
+        let clocks_ahead = (1..).zip(plan.fleet.hosts.iter().map(|it| it.wall_ahead_ms)).collect();
+        Self { shapes, projects, clocks_ahead, ..Self::default() }
     }
 
     /// `None`: the container belongs to no project of the plan.
@@ -125,17 +112,14 @@ impl Picture {
                     (it.commands, it.settled, it.wanted) = (it.commands - 1, now, wanted.clone())
                 });
             }
-            AppEvent::Removed { project } => handle(project, &|it| it.was_removed = true),
-            AppEvent::Stranded { project } => handle(project, &|it| it.stranded = Some(now)),
             AppEvent::Leased { project, max_loss_ms } => {
                 handle(project, &|it| it.max_loss = Some(*max_loss_ms))
             }
-            AppEvent::Recovering => self.has_recovered = true,
+            AppEvent::ClockStepped { host, by_ms } => *self.clocks_ahead.entry(*host).or_default() += by_ms,
             AppEvent::Hosts(conditions) => self.conditions.push((now, conditions.clone())),
             AppEvent::Mishap { host, project, mishap } => {
                 self.mishaps.push((now, *host, project.clone(), *mishap))
             }
-            AppEvent::DeclaredOff { host } => _ = self.declared_off.insert(*host),
             _ => {}
         }
     }
@@ -182,6 +166,11 @@ impl Picture {
         (self.now.saturating_sub(ms), self.now)
     }
 
+    /// Whether a command for the project is under way.
+    pub(super) fn is_busy(&self, project: &str) -> bool {
+        self.projects.get(project).is_some_and(|it| it.commands > 0)
+    }
+
     /// Whether a command for the project was under way at this time or later.
     pub(super) fn was_busy(&self, project: &str, from: u64) -> bool {
         self.projects.get(project).is_some_and(|it| it.commands > 0 || it.settled >= from)
@@ -198,9 +187,25 @@ impl Picture {
         self.running.values().chain(ended).filter(|it| !it.is_foreign)
     }
 
-    /// Whether a host was declared off although it runs, or has returned without a way to learn it.
-    pub(super) fn is_unfenced(&self, host: HostId) -> bool {
-        self.declared_off.contains(&host)
+    /// Whether a container of the project has ended on this host, and none has replaced it.
+    pub(super) fn ran_last_on(&self, host: HostId, project: &str) -> bool {
+        let mut ended = self.ended.iter().filter(|(it, _)| it.host == host && it.service.0 == project);
+        ended.any(|(old, at)| !self.ran_since(*at).any(|new| new.service == old.service && new.at > old.at))
+    }
+
+    /// Uses an exemption of the container's host and project for what happens now, if there is one.
+    pub(super) fn excuses(&self, reason: Reason, start: &Start) -> bool {
+        self.exemptions.excuses(reason, start.host, &start.service.0, self.now)
+    }
+
+    /// The same where one host affects the whole project, for what happened at this time.
+    pub(super) fn excuses_project(&self, reason: Reason, project: &str, at: u64) -> bool {
+        self.hosts().any(|host| self.exemptions.excuses(reason, host, project, at))
+    }
+
+    /// Uses the exemption for a container that started before its project was removed.
+    pub(super) fn was_removed(&self, start: &Start) -> bool {
+        self.exemptions.excuses(Reason::Removal, start.host, &start.service.0, start.at)
     }
 
     /// Whether volumes were taken away from this host at this time or later.

@@ -7,15 +7,27 @@ use longshore_model::projects::RESULTS_MAX;
 
 use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, Start, is_sound};
+use crate::checkers::exemptions::FLEET;
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, HOOK, REPORT};
+use crate::observation::exemptions::Reason;
+use crate::runtime::EPOCH_UNIX_MS;
 
 /// A calm fleet looks at a repository within this time.
 const ACTS_WITHIN_MS: u64 = 45_000;
 
-/// Whether a project's record may have begun anew, so that the names of its containers repeat.
-fn may_have_forgotten(picture: &Picture, project: &str) -> bool {
-    picture.has_recovered || picture.projects[project].was_removed
+/// Whether the project's record may have begun anew since this start, so that its name can repeat.
+fn may_have_forgotten(picture: &Picture, start: &Start) -> bool {
+    picture.was_removed(start) || picture.excuses_project(Reason::Recovery, &start.service.0, start.at)
+}
+
+/// The same for a listed run, which may have had no container.
+fn may_have_forgotten_after(picture: &Picture, project: &str, run: &OneOffView) -> bool {
+    let ahead = picture.clocks_ahead.values().copied().max().unwrap_or(0);
+    let due = run.due_at_ms.unwrap_or(0).saturating_sub(EPOCH_UNIX_MS.saturating_add_signed(ahead));
+    [Reason::Removal, Reason::Recovery]
+        .into_iter()
+        .any(|reason| picture.excuses_project(reason, project, due))
 }
 
 /// Each due time has one entry, and each entry one start at most. Runs of a job do not overlap.
@@ -28,15 +40,15 @@ impl Promise for DueTimes {
     const CHECKED: &'static str = "runs of jobs and hooks have started once, and no due time is lost";
 
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
-        let (project, service) = &new.service;
-        if ![REPORT, HOOK].contains(&service.as_str()) || may_have_forgotten(picture, project) {
+        if ![REPORT, HOOK].contains(&new.service.1.as_str()) {
             return Ok(false);
         }
-        if picture.ran_since(0).any(|old| old.name == new.name) {
+        if picture.ran_since(0).any(|old| old.name == new.name && !may_have_forgotten(picture, old)) {
             return Err(format!("{} has started twice", new.name));
         }
         let is_known = |old: &&Start| {
             picture.held(old.host, (old.at.saturating_sub(HEALTHY_AFTER), picture.now), is_sound)
+                && !may_have_forgotten(picture, old)
         };
         picture
             .copies(&new.service)
@@ -51,7 +63,8 @@ impl Promise for DueTimes {
         // A full list keeps its last run, and those that are unfinished, however old they are.
         let whole = due.iter().skip(if due.len() >= RESULTS_MAX { 3 } else { 0 });
         for ((earlier, from), (later, to)) in whole.clone().zip(whole.skip(1)) {
-            if from + u64::from(earlier.times) != *to && !may_have_forgotten(picture, project) {
+            if from + u64::from(earlier.times) != *to && !may_have_forgotten_after(picture, project, earlier)
+            {
                 let (name, times) = (&earlier.container, earlier.times);
                 return Err(format!(
                     "{name} stands for {times} due times from number {from}, but {} has number {to}",
@@ -94,9 +107,11 @@ impl Promise for Results {
     }
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
-        let AppEvent::Listed { project, runs } = event else { return Ok(false) };
-        let wrong =
-            runs.iter().find(|run| !may_have_forgotten(picture, project) && !self.is_true(picture, run));
+        let AppEvent::Listed { runs, .. } = event else { return Ok(false) };
+        let is_name_reused = |run: &OneOffView| {
+            picture.ran_since(0).any(|old| old.name == run.container && may_have_forgotten(picture, old))
+        };
+        let wrong = runs.iter().find(|run| !self.is_true(picture, run) && !is_name_reused(run));
         wrong.map_or(Ok(!runs.is_empty()), |OneOffView { container, result, .. }| {
             Err(format!(
                 "{container} is listed as {result:?}, but its exit code is {:?}",
@@ -110,6 +125,7 @@ impl Promise for Results {
 #[derive(Default)]
 pub(super) struct Commits {
     last: BTreeMap<String, String>,
+    deployed_at: BTreeMap<String, u64>,
     /// The projects that may get their last commit again, after a deploy by hand.
     resumed: BTreeSet<String>,
     pushed: BTreeMap<String, u64>,
@@ -126,11 +142,13 @@ impl Promise for Commits {
             AppEvent::Pushed { project, .. } => _ = self.pushed.insert(project.clone(), picture.now),
             AppEvent::CommitDeployed { project, commit } => {
                 self.pushed.remove(project);
-                let may_repeat = self.resumed.contains(project) || picture.has_recovered;
+                let last_at = self.deployed_at.insert(project.clone(), picture.now).unwrap_or(0);
+                let is_resumed = self.resumed.contains(project);
+                let may_repeat = || is_resumed || picture.excuses_project(Reason::Recovery, project, last_at);
                 let last = self
                     .last
                     .insert(project.clone(), commit.clone())
-                    .filter(|last| last > commit || last == commit && !may_repeat);
+                    .filter(|last| last > commit || last == commit && !may_repeat());
                 return last
                     .map_or(Ok(true), |last| Err(format!("{project} has got commit {commit} after {last}")));
             }
@@ -151,8 +169,11 @@ impl Promise for Commits {
 /// A problem is announced once until it is over. A message that comes again is the same one.
 #[derive(Default)]
 pub(super) struct Messages {
-    all: Vec<AppEvent>,
-    announced: BTreeSet<(String, String)>,
+    /// By their numbers.
+    all: BTreeMap<u64, AppEvent>,
+    last_at: u64,
+    /// With the time of the announcement.
+    announced: BTreeMap<(String, String), u64>,
 }
 
 impl Promise for Messages {
@@ -163,16 +184,22 @@ impl Promise for Messages {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         // A node without a majority sends its own, with the number 0.
         let AppEvent::Notified { number: number @ 1.., begun, ended } = event else { return Ok(false) };
-        if picture.has_recovered || self.all.get(*number as usize - 1) == Some(event) {
+        if self.all.get(number) == Some(event) {
             return Ok(false);
         }
-        self.all.push(event.clone());
-        if self.all.len() as u64 != *number {
-            return Err(format!("message {} has the number {number}", self.all.len()));
+        let is_forgotten = |at: u64| picture.excuses_project(Reason::Recovery, FLEET, at);
+        let expected = self.all.keys().next_back().map_or(1, |last| last + 1);
+        if *number != expected && !is_forgotten(self.last_at) {
+            return Err(format!("message {expected} has the number {number}"));
         }
-        self.announced.retain(|problem| !ended.contains(problem));
-        let known = begun.iter().find(|problem| self.announced.contains(*problem));
-        self.announced.extend(begun.iter().cloned());
+        self.all.retain(|earlier, _| earlier < number);
+        self.all.insert(*number, event.clone());
+        self.last_at = picture.now;
+
+        self.announced.retain(|problem, _| !ended.contains(problem));
+        let known =
+            begun.iter().find(|problem| self.announced.get(*problem).is_some_and(|at| !is_forgotten(*at)));
+        self.announced.extend(begun.iter().map(|problem| (problem.clone(), picture.now)));
         known.map_or(Ok(true), |(_, what)| Err(format!("message {number} says again: {what}")))
     }
 }

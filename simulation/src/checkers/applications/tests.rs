@@ -2,7 +2,7 @@
 
 use crate::checkers::Checker;
 use crate::observation::applications::*;
-use crate::observation::{Observation, Seen};
+use crate::observation::{Observation, ReplicaStatus, Seen};
 use crate::plan::HostId;
 use crate::plan::applications::{ApplicationLoad, ProjectShape, Protection, VolumeKind};
 use crate::plan::expand::{Options, expand};
@@ -53,6 +53,7 @@ impl Story {
             notifies: false,
         });
         plan.faults.clear();
+        plan.fleet.hosts.iter_mut().for_each(|host| host.wall_ahead_ms = 0);
         let mut story = Self { checkers: super::all(&plan), now_ms: 0, broken: Vec::new() };
         story
             .hosts(WELL)
@@ -108,6 +109,12 @@ impl Story {
         self.tell(AppEvent::Wrote { host, service, entry, parent, is_first })
     }
 
+    /// The reasons of the exemptions that were used. No checker may have objected.
+    fn excused(&self) -> Vec<String> {
+        assert_eq!(self.broken, [""; 0]);
+        self.checkers.iter().flat_map(|it| it.excused()).map(|it| it.reason.to_string()).collect()
+    }
+
     fn claim(&mut self, claim: Claim) -> &mut Self {
         self.tell(AppEvent::Claimed { by: 2, asked_ms: self.now_ms, claim })
     }
@@ -139,7 +146,10 @@ fn start_on_an_empty_volume_needs_a_command() {
 #[test]
 fn second_database_is_excused_only_by_the_word_that_the_first_is_off() {
     assert_eq!(Story::new().hosts(CUT_OFF).start(2, 2, DATABASE).broken, ["one-writer"]);
-    assert_eq!(Story::new().tell(AppEvent::DeclaredOff { host: 1 }).start(2, 2, DATABASE).broken, [""; 0]);
+    assert_eq!(
+        Story::new().tell(AppEvent::DeclaredOff { host: 1, project: shop() }).start(2, 2, DATABASE).broken,
+        [""; 0]
+    );
 }
 
 #[test]
@@ -169,4 +179,132 @@ fn job_runs_again_only_if_its_host_could_not_report_its_end() {
 #[test]
 fn hint_that_fails_breaks_the_promise() {
     assert_eq!(Story::new().tell(AppEvent::Followed(Err("it fails".to_owned()))).broken, ["hints"]);
+}
+
+#[test]
+fn word_that_a_host_is_off_holds_for_its_project_until_the_host_is_back() {
+    let off = |project: &str| AppEvent::DeclaredOff { host: 1, project: project.to_owned() };
+    assert_eq!(
+        Story::new().hosts(CUT_OFF).tell(off("shop")).wait(60).start(2, 2, DATABASE).excused(),
+        ["declared-off"]
+    );
+    assert_eq!(Story::new().tell(off("shop")).wait(60).start(2, 2, DATABASE).broken, ["one-writer"]);
+    assert_eq!(Story::new().tell(off("blog")).start(2, 2, DATABASE).broken, ["one-writer"]);
+}
+
+#[test]
+fn departure_excuses_only_the_projects_of_its_host_and_only_for_a_while() {
+    let departs = |host| AppEvent::Departing { host };
+    assert_eq!(Story::new().tell(departs(1)).end(1).wait(60).excused(), ["departure"]);
+    assert_eq!(Story::new().tell(departs(1)).end(1).wait(70).broken, ["uptime"]);
+    assert_eq!(Story::new().tell(departs(2)).end(1).wait(1).broken, ["uptime"]);
+}
+
+#[test]
+fn replaced_worker_restarts_only_on_a_host_that_cannot_know() {
+    let restart_after = |seconds| {
+        let mut story = Story::new();
+        story.start(1, 2, WORKER).hosts(HostCondition::default()).end(2).wait(1).start(2, 3, WORKER);
+        story.hosts(WELL).wait(seconds).start(1, 4, WORKER);
+        story
+    };
+    assert_eq!(restart_after(1).excused(), ["restart"]);
+    assert_eq!(restart_after(30).broken, ["one-writer"]);
+}
+
+#[test]
+fn lease_is_in_doubt_for_a_minute_after_the_trouble_of_its_host() {
+    let second_after = |seconds| {
+        let mut story = Story::new();
+        story.tell(AppEvent::Leased { project: shop(), max_loss_ms: 20_000 }).start(1, 2, WORKER);
+        story.hosts(HostCondition { has_node: false, ..WELL }).wait(9);
+        story.hosts(WELL).wait(seconds).start(2, 3, WORKER);
+        story
+    };
+    assert_eq!(second_after(60).excused(), ["lease-in-doubt"]);
+    assert_eq!(second_after(61).broken, ["one-writer"]);
+}
+
+#[test]
+fn stranded_project_is_excused_until_its_database_starts() {
+    let mut story = Story::new();
+    story.crash().tell(AppEvent::Stranded { host: 2, project: shop() }).wait(60);
+    assert_eq!(story.excused(), ["stranded"]);
+    assert_eq!(story.start(1, 1, DATABASE).write(1, 9, Some(1)).wait(30).crash().wait(30).broken, ["uptime"]);
+}
+
+#[test]
+fn move_switches_back_only_from_a_host_that_has_lost_the_volume() {
+    let prune = |host| {
+        let mut story = Story::new();
+        story.tell(AppEvent::Commanded { project: shop() }).write(2, 5, Some(1));
+        story.tell(AppEvent::Mishap { host, project: shop(), mishap: Mishap::Prune }).write(1, 9, Some(1));
+        story
+    };
+    assert_eq!(prune(2).excused(), ["switch-back"]);
+    assert_eq!(prune(3).broken, ["data"]);
+}
+
+#[test]
+fn removal_forgets_only_the_jobs_before_it() {
+    let mut story = Story::new();
+    story.start(1, 2, JOB).end(2);
+    story.tell(AppEvent::Commanded { project: shop() }).tell(AppEvent::Removed { project: shop() });
+    story.tell(AppEvent::Settled { project: shop(), wanted: Vec::new() }).wait(9);
+    assert_eq!(story.start(1, 3, JOB).end(3).excused(), ["removal"]);
+    assert_eq!(story.wait(9).start(1, 4, JOB).broken, ["once"]);
+}
+
+#[test]
+fn recovery_forgets_only_what_was_before_it() {
+    let account = |_| AppEvent::Ingress(IngressEvent::NewAccount);
+    let message = |nth: u32| AppEvent::Notified {
+        number: 1,
+        begun: vec![(nth.to_string(), shop())],
+        ended: Vec::new(),
+    };
+    let holder = |host| {
+        AppEvent::Ingress(IngressEvent::Seen {
+            uncertified: Vec::new(),
+            holders: vec![(host, 1)],
+            adrift: Vec::new(),
+            erring: Vec::new(),
+        })
+    };
+    let check = |event: fn(u32) -> AppEvent, checker: &str| {
+        let mut story = Story::new();
+        story.tell(event(1)).hosts(HostCondition { is_lost: true, ..CUT_OFF }).tell(AppEvent::Recovering);
+        assert_eq!(story.wait(1).tell(event(2)).excused(), ["recovery"]);
+        assert_eq!(story.tell(event(3)).broken, [checker]);
+    };
+    check(account, "once (orders)");
+    check(message, "once (messages)");
+    check(holder, "uptime (floating address)");
+}
+
+#[test]
+fn wrong_clock_excuses_an_order_only_on_the_leader() {
+    let order_twice = |host| {
+        let status = ReplicaStatus {
+            group: 0,
+            node: 1,
+            replica: 1,
+            term: 1,
+            is_leader: true,
+            leader: None,
+            last_log: None,
+            committed: None,
+            applied: None,
+            voters: Vec::new(),
+            epoch: None,
+        };
+        let order =
+            AppEvent::Ingress(IngressEvent::Challenged { name: "www.shop.example".into(), is_proved: true });
+        let mut story = Story::new();
+        story.see(Seen::Status { host: 1, status }).tell(order.clone()).wait(1);
+        story.tell(AppEvent::ClockStepped { host, by_ms: 60_000 }).tell(order);
+        story
+    };
+    assert_eq!(order_twice(1).excused(), ["wrong-clock"]);
+    assert_eq!(order_twice(2).broken, ["once (orders)"]);
 }

@@ -7,20 +7,17 @@
 use std::collections::BTreeMap;
 
 use super::Promise;
-use super::picture::{HEALTHY_AFTER, Picture, Start, is_healthy, is_sound};
+use super::picture::{CATCH_UP_MS, HEALTHY_AFTER, HOST_PATIENCE_MS, Picture, Start, is_healthy, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{
     AppEvent, CRASHED, HOOK, HostCondition, JOB, Mishap, REPORT, SIDECAR, ServiceId, WEB, has_data,
 };
+use crate::observation::exemptions::Reason;
 use crate::plan::HostId;
 
 const BACK_WITHIN_MS: u64 = 15_000;
-/// A host acts on what it has missed within this time of its return.
-const CATCH_UP_MS: u64 = 20_000;
 /// The longest pause between two attempts to start a container.
 const PAUSE_MAX_MS: u64 = 60_000;
-/// The longest that the fleet waits for a host whose proxy answers, or whose engine is away.
-const HOST_PATIENCE_MS: u64 = 45_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Uptime {
@@ -55,8 +52,10 @@ fn may_end(picture: &Picture, start: &Start, at: u64) -> bool {
         && !picture.held(host, during(HOST_PATIENCE_MS + CATCH_UP_MS), is_sound);
     let has_stopped =
         !picture.held(host, during(CATCH_UP_MS), |it: &HostCondition| it.has_engine && !it.is_lost);
-    let is_given_up = picture.has_departures || picture.is_unfenced(host);
-    is_commanded || was_left || has_stopped || is_given_up || picture.mishaps.iter().any(is_struck)
+    let has_cause = is_commanded || was_left || has_stopped || picture.mishaps.iter().any(is_struck);
+    has_cause
+        || picture.excuses_project(Reason::Departure, project, at)
+        || picture.exemptions.excuses(Reason::DeclaredOff, host, project, at)
 }
 
 /// When a service without a container must have one again. `None`: nothing is promised at present.
@@ -68,8 +67,8 @@ fn deadline(picture: &Picture, service: &ServiceId) -> Option<u64> {
     let writers =
         || picture.ended.iter().filter(|(it, _)| it.service.0 == service.0 && has_data(&it.service.1));
     let has_stranger = picture.running.values().any(|it| it.is_foreign && it.service.0 == service.0);
-    let lacks_data = writers().any(|(it, _)| is_damaged(it.host)) || project.stranded > Some(*ended);
-    if has_stranger || lacks_data || picture.has_departures {
+    let lacks_data = writers().any(|(it, _)| is_damaged(it.host));
+    if has_stranger || lacks_data {
         return None;
     }
     let failures = ends().filter(|(_, at)| at + 2 * PAUSE_MAX_MS > *ended).count() as u32;
@@ -121,6 +120,8 @@ impl Uptime {
             for service in handling.wanted.iter().map(|name| (project.clone(), name.clone())) {
                 if picture.copies(&service).next().is_none()
                     && deadline(picture, &service).is_some_and(|at| now > at)
+                    && !picture.excuses_project(Reason::Stranded, project, now)
+                    && !picture.excuses_project(Reason::Departure, project, now)
                 {
                     return Err(format!(
                         "{project}/{} is still down, although a healthy host could run it",
@@ -164,7 +165,7 @@ impl Promise for Uptime {
                 let is_calm = picture.hosts().all(|host| picture.held(host, span, is_sound));
                 let is_alone =
                     picture.projects[project].is_alone_since(*begun_ms) && picture.mishaps.is_empty();
-                if is_calm && is_alone && !picture.has_departures {
+                if is_calm && is_alone && !picture.excuses_project(Reason::Departure, project, picture.now) {
                     return Err(format!(
                         "a job of {project} was accepted, and has failed without any fault: {why}"
                     ));

@@ -5,6 +5,8 @@ use super::Promise;
 use super::picture::{Picture, Start, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, WORKER, has_data};
+use crate::observation::exemptions::Reason;
+use crate::plan::HostId;
 
 /// A surplus worker ends within this time of its node's return.
 const SURPLUS_MS: u64 = 5_000;
@@ -15,6 +17,27 @@ const PROCESS_AWAY_MS: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(super) struct OneWriter;
+
+/// Whether the fleet had to take the host for dead.
+fn has_seemed_dead(picture: &Picture, host: HostId) -> bool {
+    let span = picture.last(2 * PROCESS_AWAY_MS);
+    let was_reachable = picture.held(host, span, |it| it.is_reachable && it.has_engine);
+    let was_away_for_long = (span.0..=picture.now.saturating_sub(PROCESS_AWAY_MS))
+        .step_by(1_000)
+        .any(|from| picture.held(host, (from, from + PROCESS_AWAY_MS), |it| !it.has_node));
+    !was_reachable || was_away_for_long
+}
+
+/// Whether a worker that may run twice has a reason to.
+fn may_start_beside(picture: &Picture, new: &Start, old: &Start) -> bool {
+    let was_replaced = |it: &Start| it.service == new.service && it.host == new.host && it.at <= old.at;
+    let is_restart = picture.ended.iter().any(|(it, _)| was_replaced(it));
+    has_seemed_dead(picture, old.host)
+        || picture.was_busy(&new.service.0, picture.now.saturating_sub(2 * PROCESS_AWAY_MS))
+        || picture.excuses(Reason::Departure, old)
+        || picture.excuses(Reason::LeaseInDoubt, old)
+        || is_restart && picture.excuses(Reason::Restart, new)
+}
 
 impl Promise for OneWriter {
     const NAME: &'static str = "one-writer";
@@ -28,8 +51,7 @@ impl Promise for OneWriter {
         }
         let is_strict = has_data(service) || picture.shape(project).is_exclusive;
         for old in picture.running.values().filter(|old| old.service == new.service) {
-            let is_given_up =
-                |host| picture.is_unfenced(host) || !has_data(service) && picture.condition(host).is_lost;
+            let is_given_up = |host| !has_data(service) && picture.condition(host).is_lost;
             if old.host != new.host && (is_given_up(old.host) || is_given_up(new.host)) {
                 continue;
             }
@@ -40,26 +62,16 @@ impl Promise for OneWriter {
             {
                 continue;
             }
+            if !is_strict && may_start_beside(picture, new, old) {
+                continue;
+            }
+            if old.host != new.host && [old, new].iter().any(|it| picture.excuses(Reason::DeclaredOff, it)) {
+                continue;
+            }
             if is_strict {
                 return Err(format!("{new} has started while {old} ran"));
             }
-            let span = picture.last(2 * PROCESS_AWAY_MS);
-            let was_reachable = picture.held(old.host, span, |it| it.is_reachable && it.has_engine);
-            let was_away_for_long = (span.0..=picture.now - PROCESS_AWAY_MS.min(picture.now))
-                .step_by(1_000)
-                .any(|from| picture.held(old.host, (from, from + PROCESS_AWAY_MS), |it| !it.has_node));
-            // With automatic failover, the whole project leaves when its lease ends.
-            let has_lost_its_lease =
-                picture.projects[project].max_loss.is_some() && !picture.held(old.host, span, is_sound);
-            let is_wanted = picture.was_busy(project, span.0) || picture.has_departures || has_lost_its_lease;
-            // A container that starts again on its own host is the one that was replaced.
-            let is_restart =
-                picture.ended.iter().any(|(it, _)| it.service == new.service && it.host == new.host);
-            if was_reachable && !was_away_for_long && !is_wanted && !is_restart {
-                return Err(format!(
-                    "{new} has started beside {old}, of which only the node's process was away"
-                ));
-            }
+            return Err(format!("{new} has started beside {old}, of which only the node's process was away"));
         }
         Ok(true)
     }

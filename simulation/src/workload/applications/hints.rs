@@ -194,17 +194,25 @@ impl Operator<'_> {
         Err(format!("{down:?} do not run, and nothing is printed that was not tried: {seen:?}"))
     }
 
-    /// Whether a failover of all projects has left out only those that have no point.
+    /// Whether a failover of all projects has left out only those that have no point. If so,
+    /// the checker learns their names.
     fn only_lacks_points(&self, printed: &str) -> bool {
         let left = printed.lines().find_map(|line| line.strip_prefix("error: still on ")?.split_once(": "));
-        left.is_some_and(|(_, names)| names.split(", ").all(|name| self.surviving_point(name).is_none()))
+        let Some((nodes, names)) = left else { return false };
+        if names.split(", ").any(|name| self.surviving_point(name).is_some()) {
+            return false;
+        }
+        let first = nodes.split([',', ' ']).find_map(|node| self.world.host_named(node));
+        for name in names.split(", ") {
+            let Some(host) = self.notes(name, |notes| notes.home).or(first) else { return false };
+            self.tell(AppEvent::LeftBehind { host, project: name.to_owned() });
+        }
+        true
     }
 
     /// Fails if the command is refused, unless that only asks for a confirmation.
     async fn type_hint(&self, client: &Client, mut line: String) -> Result<(), String> {
-        for (host, _) in (1..).zip(self.world.report_conditions()).filter(|(_, it)| it.is_lost) {
-            self.tell(AppEvent::DeclaredOff { host });
-        }
+        let conditions = self.world.report_conditions();
         if line.starts_with("longshore recover") {
             self.tell(AppEvent::Recovering);
         }
@@ -212,6 +220,9 @@ impl Operator<'_> {
         let is_for_all = !self.load.projects.iter().any(|shape| is_named(&shape));
         let projects: Vec<_> = self.load.projects.iter().filter(|it| is_for_all || is_named(it)).collect();
         for project in projects.iter().map(|shape| shape.name.clone()) {
+            for (host, _) in (1..).zip(&conditions).filter(|(_, it)| it.is_lost) {
+                self.tell(AppEvent::DeclaredOff { host, project: project.clone() });
+            }
             self.tell(AppEvent::Commanded { project: project.clone() });
             self.tell(AppEvent::Allowed { back_to_ms: self.surviving_point(&project), project });
         }

@@ -97,6 +97,7 @@ impl Operator<'_> {
         }
         let rest = async {
             self.world.inject_faults().await;
+            self.world.show_all_durable();
             self.world.heal();
             *self.healed_ms.borrow_mut() = Some(now_ms());
             sleep_global(AFTERMATH).await;
@@ -104,6 +105,7 @@ impl Operator<'_> {
                 sleep_global(AFTERMATH).await;
                 self.deploy_again().await;
             }
+            self.world.show_all_durable();
         };
         tokio::select! {
             biased;
@@ -208,8 +210,8 @@ impl Operator<'_> {
             )
         });
         let (points, home) = (points.collect(), view.home.as_ref().and_then(|it| self.world.host_named(it)));
-        if home.is_some_and(|host| self.world.report_conditions()[host as usize - 1].is_lost) {
-            self.tell(AppEvent::Stranded { project: project.to_owned() });
+        if let Some(host) = home.filter(|host| self.world.report_conditions()[*host as usize - 1].is_lost) {
+            self.tell(AppEvent::Stranded { host, project: project.to_owned() });
         }
         self.notes(project, |notes| (notes.points, notes.home) = (points, home.or(notes.home)));
         Ok(view)

@@ -128,7 +128,7 @@ impl Operator<'_> {
                 let Some((host, _)) = home.and_then(|home| self.world.without_power(&home)) else {
                     return Ok(());
                 };
-                self.tell(AppEvent::DeclaredOff { host });
+                self.tell(AppEvent::DeclaredOff { host, project: name.clone() });
                 let failover = JobSubmission { confirmed_off: true, ..job(JobKind::Failover) };
                 self.lose_writes(client, name, failover, newest.as_ref()).await
             }

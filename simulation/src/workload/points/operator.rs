@@ -46,8 +46,8 @@ pub(super) async fn abandon(world: &World, client: &Client, view: &SessionView) 
         return Ok(false);
     }
     let (session, confirmed_off) = (view.name.clone(), !view.failover.is_some_and(|auto| auto.guarded));
-    if confirmed_off {
-        world.recorder.see(Seen::Points(PointEvent::Unfenced { session: session.clone() }));
+    if confirmed_off && let Some(host) = world.host_named(home) {
+        world.recorder.see(Seen::Points(PointEvent::Unfenced { host, session: session.clone() }));
     }
     world.recorder.see(Seen::Points(PointEvent::Abandoned { session }));
     let job = JobSubmission { kind: JobKind::Failover, confirmed_off, ..Default::default() };
@@ -165,12 +165,15 @@ impl Operator {
             .await;
         let is_refused =
             matches!(&begun, Err(ClientError::Api { error, .. }) if error.code != ErrorCode::OutcomeUnknown);
-        if !is_refused && (begun.is_err() || self.world.without_power(home) != before) {
-            self.world.recorder.see(Seen::Points(PointEvent::Unfenced { session: RESTORED.to_owned() }));
-        } else if let Some((host, _)) = before.filter(|_| !is_refused) {
-            self.world
-                .recorder
-                .see(Seen::Points(PointEvent::DeclaredOff { session: RESTORED.to_owned(), host }));
+        if !is_refused && let Some((host, _)) = before {
+            let session = RESTORED.to_owned();
+            let was_off = begun.is_ok() && self.world.without_power(home) == before;
+            let event = if was_off {
+                PointEvent::DeclaredOff { session, host }
+            } else {
+                PointEvent::Unfenced { session, host }
+            };
+            self.world.recorder.see(Seen::Points(event));
         }
         begun.map(drop)
     }
