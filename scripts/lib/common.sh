@@ -44,7 +44,7 @@ wait_until() {
 process_start_time() {
     local stat
     # `$(<file)` would not work: with `set -e`, bash 5.2 exits if the file does not exist.
-    stat="$(cat "/proc/$1/stat" 2>/dev/null)" || return 1
+    { read -r stat <"/proc/$1/stat"; } 2>/dev/null || return 1
     # Field 2, the name, may contain spaces and parentheses.
     stat="${stat##*) }"
     # shellcheck disable=SC2086 # splitting into fields is the point
