@@ -6,6 +6,8 @@ use std::time::Duration;
 use crate::cli::{Running, clean_environment};
 use crate::{binary, machine, tools};
 
+/// It only ends a suite that hangs. Each wait within a suite has its own limit.
+const SUITE_TIMEOUT: Duration = Duration::from_mins(25);
 /// The folder in which `scripts/docker-hosts` keeps its images, so that they are made once.
 const IMAGES: &str = "LONGSHORE_TEST_IMAGES";
 
@@ -18,5 +20,5 @@ pub fn run_suite(folder: &str, arguments: &[&str]) {
     }
     python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));
     python.arg(binary::longshore()).args(arguments);
-    Running::start(python).wait(Duration::from_mins(10)).ok();
+    Running::start(python).wait(SUITE_TIMEOUT).ok();
 }

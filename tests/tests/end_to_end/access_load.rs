@@ -212,6 +212,8 @@ fn check_limit(fleet: &Fleet, attack: &Attack, outcomes: &Outcomes, killed_at: &
     );
     println!("errors of the attempts without an answer: {:?}", outcomes.others);
     assert_eq!(most, attack.count, "{outcomes:?}");
+    // Late attempts can begin one more window, which they do not fill.
+    windows.truncate(attack.windows as usize);
     let unchanged: Vec<usize> =
         windows.iter().filter(|(_, has_change)| !has_change).map(|(count, _)| *count).collect();
     assert!(unchanged.len() + killed_at.len() >= attack.windows as usize, "{windows:?}");

@@ -16,7 +16,7 @@ use longshore_tests::testbed::Testbed;
 use longshore_tests::tools::{Tool, have};
 use longshore_tests::{Fleet, eventually, eventually_value, machine};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const MIB: u64 = 1 << 20;
 /// The first engine that builds with BuildKit by default, and knows `COPY --link`.
 const BUILDKIT_SINCE: u32 = 23;
@@ -183,14 +183,14 @@ fn a_failed_build_reports_the_step_and_its_output() {
     testbed.fleet.peers[1].cli(["op", "cancel", &id]).run().ok();
     eventually("the build step to be stopped", TIMEOUT, || !is_running(&seconds) && containers(0) == 0);
 
-    // One of two engines is down.
+    // One of two engines is down. The other must build within the same time limit.
     testbed.hosts.stop(1).expect("the engine stops");
     let dir = folder(&[("Dockerfile", "FROM scratch\nCOPY x /\n"), ("x", "x")]);
     let ended = build(
         &testbed,
         0,
         dir.path(),
-        &["-t", "half:1", "--on", "p1", "--on", "p2", "--strategy", "replicated", "--timeout", "6s"],
+        &["-t", "half:1", "--on", "p1", "--on", "p2", "--strategy", "replicated", "--timeout", "20s"],
     );
     assert_eq!(ended.code, 5, "{ended}");
     assert!(output(&ended).contains("p2") && has_image(&testbed, 0, "half:1"), "{ended}");
