@@ -5,7 +5,7 @@
 
 use std::fs::{File, OpenOptions};
 
-use rustix::process::{getpgid, getppid, getuid, setpgid, setsid};
+use rustix::process::getuid;
 
 /// The lock. A test holds it until it ends.
 #[derive(Debug)]
@@ -14,7 +14,6 @@ pub struct Machine(#[expect(dead_code, reason = "held for its lock")] File);
 
 /// Waits until no test has the machine to itself, and lets other tests share it.
 pub fn lock_shared() -> Machine {
-    start_session();
     let file = open();
     file.lock_shared().expect("the lock file can be locked");
     Machine(file)
@@ -22,24 +21,9 @@ pub fn lock_shared() -> Machine {
 
 /// Waits until no other test runs, and keeps others from starting.
 pub fn lock_exclusive() -> Machine {
-    start_session();
     let file = open();
     file.lock().expect("the lock file can be locked");
     Machine(file)
-}
-
-/// Gives a test of cargo-nextest a session of its own. Linux shares the processors between sessions
-/// first, so otherwise the commands of all tests together would get as much as one engine.
-fn start_session() {
-    if std::env::var_os("NEXTEST").is_none() {
-        return;
-    }
-    // The leader of a process group cannot start a session, so the test first leaves its group. The
-    // new group has the same id, and gets the runner's signals.
-    let has_left = getpgid(getppid()).and_then(|group| setpgid(None, Some(group))).is_ok();
-    if has_left && setsid().is_err() {
-        setpgid(None, None).expect("the test can return to its process group");
-    }
 }
 
 fn open() -> File {

@@ -139,17 +139,6 @@ impl PeerSpec {
     }
 }
 
-/// The words that give a server a session of its own, as a service has. Linux shares the processors
-/// between sessions first, so otherwise all nodes together would get as much as one engine.
-///
-/// Ctrl-C does not reach that session, so the server ends with the thread that has started it.
-fn own_session() -> Vec<OsString> {
-    match (tools::which("setsid"), tools::which("setpriv")) {
-        (Some(setsid), Some(setpriv)) => vec![setsid.into(), setpriv.into(), "--pdeathsig=KILL".into()],
-        _ => Vec::new(),
-    }
-}
-
 /// A server process, which may have ended and can be started again.
 #[derive(Debug)]
 pub struct Peer {
@@ -173,8 +162,7 @@ impl Peer {
     fn spawn(&mut self, start: &Start) {
         assert!(self.child.is_none(), "{} is already running", self.spec.name);
         self.starts += 1;
-        let mut words = own_session();
-        words.extend_from_slice(&self.spec.wrapper);
+        let mut words = self.spec.wrapper.clone();
         let program = self.spec.program.as_deref().unwrap_or_else(|| binary::longshore());
         words.push(program.as_os_str().to_owned());
         words.extend(self.spec.args(start));

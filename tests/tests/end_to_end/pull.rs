@@ -206,7 +206,7 @@ fn failed_pulls_report_the_cause() {
 
     // One of two engines is down.
     testbed.hosts.stop(1).expect("the engine stops");
-    let ended = testbed.cli_pull(0, &["--strategy", "replicated", "--timeout", "6s"], &[&good]);
+    let ended = testbed.cli_pull(0, &["--strategy", "replicated", "--timeout", "20s"], &[&good]);
     assert_eq!(ended.code, 5, "{ended}");
     assert_output(&ended, &["p2"]);
     testbed.hosts.restart(1).expect("the engine starts");

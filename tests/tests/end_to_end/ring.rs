@@ -11,7 +11,7 @@ use std::time::Duration;
 use longshore_client::api::types::RingView;
 use longshore_tests::keys::{self, KeyRecord, Writers};
 use longshore_tests::wait::Stopwatch;
-use longshore_tests::{Fleet, eventually_value, measuring};
+use longshore_tests::{Fleet, eventually_value, machine, measuring};
 use rustix::process::Signal;
 
 const GROUPS: u32 = 32;
@@ -89,7 +89,8 @@ fn the_ring_adapts_to_joining_and_leaving_nodes_under_load() {
 /// move to the other nodes, in exchange for idle ones.
 #[test]
 fn busy_groups_are_not_all_led_by_one_node() {
-    let _machine = measuring::lock_machine();
+    // A group is busy only from a certain rate of commands.
+    let _machine = machine::lock_exclusive();
     let fleet = Fleet::with_ring(3, "busy", GROUPS, REPLICATION);
     let ring = fleet.wait_leaders_balanced();
     let leaders = |ring: &RingView| -> Vec<Option<String>> {
