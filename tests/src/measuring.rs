@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use crate::fleet::SETTLE_TIMEOUT;
 use crate::machine::{self, Machine};
 
 /// `scripts/bench` sets this variable to 1. With `shared`, other tests may run at the same time:
 /// then only ratios and differences of interleaved measurements mean anything.
 const VARIABLE: &str = "LONGSHORE_MEASURE";
+/// Outside a benchmark, this only ends a wait that hangs.
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether this is a benchmark run.
 pub fn is_benchmark() -> bool {
@@ -34,7 +35,7 @@ pub fn assert_within(took: Duration, target: Duration) {
 
 /// The time limit of a wait that has a target.
 pub fn limit(target: Duration) -> Duration {
-    if is_benchmark() { target } else { SETTLE_TIMEOUT }
+    if is_benchmark() { target } else { HANG_TIMEOUT }
 }
 
 /// Reads a number that `scripts/bench` may set in the environment.
