@@ -117,7 +117,9 @@ fn comparable(text: &[u8]) -> String {
     let is_id = |word: &str| word.len() >= 12 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let word = |word: &str| if is_id(word) { "ID".to_owned() } else { word.to_owned() };
     let line =
-        |line: &str| line.split([' ', ':', '/', '.', '=', '"', '-']).map(word).collect::<Vec<_>>().join(" ");
+        |line: &str| line.split([' ', ':', '/', '.', '=', '"']).map(word).collect::<Vec<_>>().join(" ");
+    // `compose run` ends the name of its container with a random id.
+    let text = text.replace("-run-", "-run ");
     let mut lines: Vec<String> = text.lines().map(line).collect();
     lines.sort();
     lines.join("\n")
