@@ -55,6 +55,7 @@ def deploy_nginx(hosts: Hosts, *ports: object) -> None:
     image = hosts.run(SCRIPTS / "app-images", "push", hosts.registry, "nginx").stdout.strip()
     config = {"source": "nginx", "target": "/etc/nginx/nginx.conf"}
     web = {"image": image, "restart": "always", "ports": [f"{PORT}:80", *ports], "configs": [config], "deploy": QUICK}
+    web["x-longshore"] = {"allow": ["other"]}
     deploy(hosts, "site", {"services": {"web": web}, "configs": {"nginx": {"content": NGINX}}})
 
 
