@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-from hosts import CheckError, require
+from hosts import COMMAND_LIMIT_S, CheckError, require
 
 FORM = "application/x-www-form-urlencoded"
 
@@ -27,8 +27,8 @@ class Site(ABC):
         self.rows: list[str] = []
         self.files: dict[str, bytes] = {}
 
-    def request(self, path: str, body: bytes | None = None, kind: str = FORM, address: str | None = None) -> bytes:
-        connection = http.client.HTTPConnection(address or self.address, self.port, timeout=30)
+    def request(self, path: str, body: bytes | None = None, kind: str = FORM, address: str | None = None, limit_s: float = 30) -> bytes:
+        connection = http.client.HTTPConnection(address or self.address, self.port, timeout=limit_s)
         try:
             # WordPress stores the name under which it was installed, and redirects to it.
             connection.request("GET" if body is None else "POST", path, body, {"Host": "localhost", "Content-Type": kind})
@@ -128,7 +128,12 @@ class WordPress(Site):
     def set_up(self) -> None:
         form = {"weblog_title": "Blog", "user_name": self.USER, "admin_email": "admin@example.com", "pw_weak": "1"}
         form |= {"admin_password": self.PASSWORD, "admin_password2": self.PASSWORD}
-        page = self.request("/wp-admin/install.php?step=2", urlencode(form).encode())
+        # WordPress goes on installing when its client gives up, and refuses a second attempt. So only the visit may be repeated.
+        self.request("/wp-admin/install.php")
+        try:
+            page = self.request("/wp-admin/install.php?step=2", urlencode(form).encode(), limit_s=COMMAND_LIMIT_S)
+        except RequestError as error:
+            raise CheckError(f"the installation of WordPress has failed: {error}") from error
         require(b"Success!" in page, f"WordPress refuses its installation: {page[-400:]!r}")
 
     def post_row(self, text: str, address: str | None = None) -> None:
