@@ -129,6 +129,17 @@ pub fn have(tool: Tool) -> bool {
     false
 }
 
+/// Whether Python is installed. If not, the caller skips its test: `scripts/test` installs nothing,
+/// and counts the skips.
+#[track_caller]
+pub fn have_python() -> bool {
+    let is_installed = which("python3").is_some();
+    if !is_installed {
+        skips::skip("python3", "python3 is missing (Debian package python3)");
+    }
+    is_installed
+}
+
 /// `scripts/test all` sets this variable.
 const BROWSER: &str = "LONGSHORE_TEST_BROWSER";
 
