@@ -31,6 +31,8 @@ const CTA_PROTOINFO_TCP_STATE: [u16; 3] = [4, 1, 1];
 const SYN_SENT: u8 = 1;
 /// The states before both ends have closed.
 const OPEN: RangeInclusive<u8> = SYN_SENT..=5;
+/// The states from the container's first reply to the last acknowledgement.
+const ACCEPTED: RangeInclusive<u8> = 2..=6;
 const UDP: u8 = 17;
 /// The family, a version and an id precede the attributes of a flow.
 const FLOW_HEADER_BYTES: usize = 4;
@@ -91,11 +93,16 @@ fn tcp_state(flow: &[u8]) -> Option<u8> {
 }
 
 /// Deletes the flows from a stable address to what is no longer its target, except TCP connections
-/// that were accepted. Returns at once.
+/// that were accepted and have not ended. Returns at once.
+///
+/// Ended connections must not be left to the engine. When a container stops, Docker lists its flows
+/// and deletes each by the client's port. A client that has used the port again by then loses its
+/// connection to the new container, and waits for a reply that never comes.
 pub(crate) fn forget_misled(targets: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) {
     let is_misled = move |flow: &[u8]| {
         let is_old = |(address, target)| targets.get(&address).is_some_and(|now| !now.contains(&target));
-        translation(flow).is_some_and(is_old) && tcp_state(flow).is_none_or(|state| state == SYN_SENT)
+        translation(flow).is_some_and(is_old)
+            && tcp_state(flow).is_none_or(|state| !ACCEPTED.contains(&state))
     };
     Runtime::run_task("forget flows to old containers", async move {
         if let Ok(Err(error)) = Runtime::blocking(move || forget(is_misled)).await {
@@ -131,9 +138,13 @@ fn each_flow(mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Errno>) -> Result
 fn forget(is_stale: impl Fn(&[u8]) -> bool) -> Result<(), Errno> {
     let deleting = netlink::open_netfilter()?;
     each_flow(|header, flow| {
-        // Without a tuple, the request would delete all flows.
-        let Some(tuple) = find(flow, &[CTA_TUPLE_ORIG]).filter(|_| is_stale(flow)) else { return Ok(()) };
-        let body = [header, &attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, tuple)].concat();
+        if !is_stale(flow) {
+            return Ok(());
+        }
+        // Without a tuple, the request would delete all flows. That of the replies names the old
+        // target, so it cannot match a flow that the client has begun since the listing.
+        let Some(tuple) = find(flow, &[CTA_TUPLE_REPLY]) else { return Ok(()) };
+        let body = [header, &attribute(CTA_TUPLE_REPLY | NLA_F_NESTED, tuple)].concat();
         netlink::request(&deleting, IPCTNL_MSG_CT_DELETE, 0, &body, Errno::NOENT)
     })
 }

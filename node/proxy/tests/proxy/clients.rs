@@ -2,26 +2,12 @@
 //! namespace of its own, and its container and clients have further ones.
 
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd;
 
 use longshore_proxy::{Backend, Caveat, WayBack, shut_down};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::fixtures::*;
-
-/// Runs `work` in a namespace. The sockets that it creates stay there.
-fn within<T>(name: &str, work: impl FnOnce() -> T) -> T {
-    let enter = |file: &std::fs::File| {
-        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-    };
-    let own = std::fs::File::open("/proc/thread-self/ns/net").unwrap();
-    enter(&std::fs::File::open(format!("/run/netns/{name}")).unwrap());
-    let result = work();
-    enter(&own);
-    result
-}
 
 /// A host that forwards to a second one, whose container has the listener.
 async fn hosts() -> (Host, Host, TcpListener) {

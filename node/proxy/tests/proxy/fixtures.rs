@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
@@ -11,6 +12,7 @@ use longshore_core::runtime::JoinHandle;
 use longshore_core::{FleetId, NodeId, Runtime};
 use longshore_proxy::{Backend, Error, Options, Published, Routes, ServiceRoutes, Setup, Status};
 use longshore_raft::transport::pki::Authority;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -70,6 +72,18 @@ pub(crate) fn shell(script: &str) -> String {
     let output = Command::new("sh").args(["-c", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Runs `work` in a namespace. The sockets that it creates stay there.
+pub(crate) fn within<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    let enter = |file: &std::fs::File| {
+        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+    };
+    let own = std::fs::File::open("/proc/thread-self/ns/net").unwrap();
+    enter(&std::fs::File::open(format!("/run/netns/{name}")).unwrap());
+    let result = work();
+    enter(&own);
+    result
 }
 
 pub(crate) fn fleet() -> Authority {

@@ -9,3 +9,4 @@ mod relaying;
 mod routing;
 #[path = "../../../../tests/src/skips.rs"]
 mod skips;
+mod stable_addresses;
