@@ -186,8 +186,11 @@ class Upgrade:
 
     def check_afterwards(self) -> None:
         rows = self.rows()
+        # Both commands return before the engine has acted.
         self.old("op", "stop", "ledger-redis")
+        until("the container to stop", lambda: not self.hosts.docker(1, "ps", "--quiet"))
         self.old("op", "start", "ledger-redis")
+        until("the container to start", lambda: "running" in self.old("op", "ps"))
         until("Redis to answer", lambda: self.inside("ledger-redis", "redis-cli ping || true") == ["PONG"])
         same(self.rows(), rows)
         passed("the old command line stops and starts the container, which keeps its data")
