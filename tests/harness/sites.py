@@ -27,7 +27,9 @@ class Site(ABC):
         self.rows: list[str] = []
         self.files: dict[str, bytes] = {}
 
-    def request(self, path: str, body: bytes | None = None, kind: str = FORM, address: str | None = None, limit_s: float = 30) -> bytes:
+    def request(
+        self, path: str, body: bytes | None = None, kind: str = FORM, address: str | None = None, limit_s: float = 30
+    ) -> bytes:
         connection = http.client.HTTPConnection(address or self.address, self.port, timeout=limit_s)
         try:
             # WordPress stores the name under which it was installed, and redirects to it.
