@@ -4,7 +4,6 @@ Usage: ingress-bench.py LONGSHORE TRAEFIK [ROUNDS]
 """
 
 import contextlib
-import json
 import os
 import re
 import resource
@@ -19,32 +18,12 @@ from string import Template
 
 from applications import wait_for
 from hosts import SCRIPTS, Hosts, require, running_hosts, seconds
+from https_load import NAME, answered, deploy, processor_s, proxy_of
 
-NAME = "shop.test"
-ROUND_S = 4
 PROJECTS, NAMES_EACH, IDLE_CONNECTIONS = 10, 100, 10_000
 PORTS = {"nginx": 8441, "haproxy": 8442, "caddy": 8443, "traefik": 8444, "longshore": 443, "through a peer": 443}
 # The share of nginx's rate that Longshore should reach, with each client.
 TARGETS = {"wrk": 0.75, "h2load": 0.6}
-BACKEND = f"""events {{ worker_connections 4096; }}
-http {{ access_log off; keepalive_requests 10000000; server {{ return 200 {"x" * 1024}; }} }}"""
-
-
-def deploy(hosts: Hosts, project: str, names: list[str]) -> None:
-    web = {
-        "image": f"{hosts.registry}/library/nginx:1",
-        "configs": [{"source": "nginx", "target": "/etc/nginx/nginx.conf"}],
-        "deploy": {"update_config": {"monitor": "1s"}},
-        "x-longshore": {"routes": [{"domain": name} for name in names]},
-    }
-    file = {"name": project, "services": {"web": web}, "configs": {"nginx": {"content": BACKEND}}}
-    (hosts.folder / "compose.yaml").write_text(json.dumps(file))
-    hosts.command("up", "--on", "p1", cwd=hosts.folder)
-    wait_for("certificates", lambda: all(it["tls"] == "valid" for it in hosts.show("ingress", "ls")["names"]))
-
-
-def proxy_of(hosts: Hosts, number: int) -> int:
-    return hosts.listeners(number, 443)[0]
 
 
 def start_others(hosts: Hosts, traefik: str) -> dict[str, list[int]]:
@@ -65,21 +44,6 @@ def start_others(hosts: Hosts, traefik: str) -> dict[str, list[int]]:
     started = {name: [hosts.spawn(name, *hosts.within(1), *line.split()).pid] for name, line in commands.items()}
     wait_for("the other proxies", lambda: hosts.run(*hosts.within(1), "ss", "-ltn").stdout.count(":844") == len(commands))
     return started
-
-
-def processor_s(pids: list[int]) -> float:
-    ticks = (int(it) for pid in pids for it in Path(f"/proc/{pid}/stat").read_text().split()[13:15])
-    return sum(ticks) / os.sysconf("SC_CLK_TCK")
-
-
-def answered(hosts: Hosts, client: str, address: str) -> int:
-    if client == "wrk":
-        said = hosts.run("wrk", "-t1", "-c64", f"-d{ROUND_S}", "-H", f"Host: {NAME}", f"https://{address}/").stdout
-        require("Non-2xx" not in said and "errors" not in said, said)
-    else:
-        said = hosts.run("h2load", "-c8", "-m8", f"-D{ROUND_S}", f"--connect-to={address}", f"https://{NAME}/").stdout
-        require(" 0 failed" in said and "protocol: h2" in said, said)
-    return int(re.findall(r"(\d+) (?:requests in|succeeded)", said)[0])
 
 
 def compare(hosts: Hosts, pids: dict[str, list[int]], client: str, rounds: int) -> bool:

@@ -19,9 +19,9 @@ program() {
         [[ -f "${!1}" && -x "${!1}" ]] || die "$1=${!1} is not a program"
         return
     fi
-    if [[ "$ROWS_BUILD" == dist ]]; then
+    if [[ "$ROWS_BUILD" != testing ]]; then
         # One package in each call: cargo would give the node the features that the simulator asks for.
-        cargo build --profile dist --package "$2" --bin "$3" || return
+        cargo build --profile "$ROWS_BUILD" --package "$2" --bin "$3" || return
     else
         scripts/lib/cargo-for-tests build --bins || return
     fi
@@ -29,6 +29,7 @@ program() {
 }
 
 tool_node() { program LONGSHORE_BIN longshore-node longshore; }
+tool_quick_node() { ROWS_BUILD=quick program QUICK_NODE longshore-node longshore; }
 tool_simulator() { program LONGSHORE_SIM longshore-simulation longshore-sim; }
 tool_mutants() { ROWS_BUILD=testing program SIM_WITH_MUTANTS longshore-simulation longshore-sim; }
 tool_end_to_end() { tool_node && end_to_end_program --no-run; }
@@ -53,6 +54,7 @@ tool_restic() { install_missing restic=restic; }
 tool_s3() { install_seaweedfs; }
 tool_ssh() { install_missing sshd=openssh-server git=git; }
 tool_web_clients() { install_web_clients; }
+tool_wrk() { install_missing wrk=wrk; }
 
 # ---- commands ------------------------------------------------------------------------------------------------------
 
