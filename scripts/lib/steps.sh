@@ -70,7 +70,8 @@ install_missing() {
     say "    installing $missing"
     log="$(mktemp)"
     export DEBIAN_FRONTEND=noninteractive
-    if { apt-get update && apt-get install -y --no-install-recommends "${packages[@]}"; } >"$log" 2>&1 </dev/null; then
+    local install=(apt-get install -y --no-install-recommends "${packages[@]}")
+    if { "${install[@]}" || { apt-get update && "${install[@]}"; }; } >"$log" 2>&1 </dev/null; then
         rm -f "$log"
         missing=''
         return 0

@@ -20,6 +20,8 @@ SCRIPTS = HARNESS.parents[1] / "scripts"
 # The hosts of a fleet of the usual size.
 NUMBERS = (1, 2, 3)
 COMMAND_LIMIT_S = 600
+# The engines' sockets are far below TMPDIR, and the path of a unix socket has at most 107 bytes.
+TMPDIR_LENGTH_MAX = 16
 
 Finished = subprocess.CompletedProcess[str]
 
@@ -168,8 +170,8 @@ def running_hosts(
     longshore: str, count: int = len(NUMBERS), disk_gib: int = 0, kind: type[Hosts] = Hosts, engines: Sequence[str] = ()
 ) -> Iterator[Hosts]:
     """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data."""
-    # A short name: the path of a unix socket has at most 107 bytes.
-    folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir="/tmp"))
+    parent = tempfile.gettempdir()
+    folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir=parent if len(parent) <= TMPDIR_LENGTH_MAX else "/tmp"))
     script: list[str | Path] = [SCRIPTS / "docker-hosts", "--dir", folder / "h"]
     try:
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
