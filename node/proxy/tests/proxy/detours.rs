@@ -106,7 +106,7 @@ async fn proxy_that_is_no_peer_answers_a_probe_until_its_way_breaks() {
 
 #[tokio::test]
 async fn unused_ways_to_many_peers_rest_and_get_a_detour_when_they_are_needed() {
-    if !is_isolated("") {
+    if !has_nft() || !is_isolated("") {
         return;
     }
     shell("ip rule add pref 9 table local && ip rule del pref 0");

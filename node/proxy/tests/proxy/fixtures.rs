@@ -68,6 +68,15 @@ pub(crate) fn is_isolated(wrapper: &str) -> bool {
     false
 }
 
+/// Records a skip if `nft` is missing.
+pub(crate) fn has_nft() -> bool {
+    let is_installed = !shell("command -v nft || true").is_empty();
+    if !is_installed {
+        crate::skips::skip("nft", "nft is missing (Debian package nftables)");
+    }
+    is_installed
+}
+
 pub(crate) fn shell(script: &str) -> String {
     let output = Command::new("sh").args(["-c", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));

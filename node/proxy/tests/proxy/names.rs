@@ -205,8 +205,8 @@ async fn removed_addresses_return_and_routes_to_them_are_reported() {
 
 #[tokio::test]
 async fn new_service_leaves_the_other_rules_alone_and_what_is_removed_later_returns() {
-    if shell("command -v nft || true").is_empty() {
-        return crate::skips::skip("nft", "nft is missing (Debian package nftables)");
+    if !has_nft() {
+        return;
     }
     if !is_isolated("") {
         return;
