@@ -22,6 +22,11 @@ skip() { printf '    skipped: %s\n' "$*"; }
 # The wall clock in milliseconds.
 now_ms() { date +%s%3N; }
 
+require_compilers() {
+    have cargo || die "cargo is missing; install Rust from https://rustup.rs"
+    install_missing cc=build-essential >&2 || die "a C compiler is missing; install $missing"
+}
+
 # Prints cargo's target directory, which may be configured.
 target_directory() {
     cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'

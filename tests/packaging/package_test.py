@@ -52,7 +52,7 @@ class Package(InFolder):
         self.write("program.c", PROGRAM.replace("TEXT", text).replace("COMMIT", commit))
         variables = os.environ | {"PATH": f"{self.folder}:{os.environ['PATH']}", "CARGO_BUILD_JOBS": ""}
         ended = subprocess.run(
-            [ROOT / "scripts/package", *options], cwd=self.folder, env=variables, capture_output=True, text=True
+            [ROOT / "scripts/package", *options], cwd=self.folder, env=variables, capture_output=True, text=True, umask=0o077
         )
         self.assertEqual(ended.returncode, code, ended.stderr)
         return ended.stderr
@@ -91,6 +91,9 @@ class Package(InFolder):
         self.assertIn("cannot build for vax", self.package("--arch", "vax", code=2))
         self.assertIn("not a folder", self.package("--output", "missing", code=1))
         self.assertIn("not a longshore binary", self.package("--binary", "missing/longshore", code=1))
+        self.assertIn("needs a value", self.package("--binary", "", code=2))
+        self.assertIn("exclude each other", self.package("--full", "--unoptimised", code=2))
+        self.assertIn("cannot write", self.package("--output", "/proc/sys", code=1))
         self.assertFalse((self.folder / "calls").exists())
 
 
