@@ -33,13 +33,13 @@ def refuse_check(name: str) -> None:
 
 def turns_of(table: Sequence[Row], words: Sequence[str]) -> list[Turn]:
     rows = {row.name: row for row in table}
-    if not words or "all" in words:
-        words = list(rows)
-    elif (row := rows.get(words[0])) and '"$@"' in row.command:
+    if words and (row := rows.get(words[0])) and '"$@"' in row.command:
         for part in words[1:]:
             refuse_check(f"{row.name}-{part}")
         return [Turn(row, row.command, f"scripts/bench {shlex.join(words)}", arguments=words[1:])]
 
+    if not words or "all" in words:
+        words = list(rows)
     for name in words:
         if name not in rows:
             refuse_check(name)
@@ -55,14 +55,19 @@ def main(words: Sequence[str]) -> int:
 
     runner = Runner("dist")
     turns = turns_of(table, [word for word in words if word not in HELP])
+    without_build = runner.variables | {"LONGSHORE_BIN": ""}
     if HELP & set(words):
         if len(turns) == 1 and '"$@"' in turns[0].command:
-            return 0 if runner.succeeds("help", turns[0].command, runner.variables | {"LONGSHORE_BIN": ""}, ["--help"]) else 1
+            return 0 if runner.succeeds("help", turns[0].command, without_build, ["--help"]) else 1
         say(f"{__doc__}\n{listing([turn.row for turn in turns])}")
         return 0
 
+    arguments = turns[0].arguments
+    if arguments and not runner.succeeds("the check of arguments", turns[0].command, without_build, ["--only-parse", *arguments]):
+        return 2
+
     runner.succeeds("the description of this machine", "describe_machine", runner.variables, [])
-    if not turns[0].arguments:
+    if not arguments:
         say(f"Expect about {duration(60 * sum(turn.row.minutes for turn in turns))} on two cores, without builds")
     return runner.run(turns)
 

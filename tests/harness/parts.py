@@ -17,6 +17,7 @@ from hosts import CheckError
 class PartOptions(argparse.Namespace):
     longshore: str
     parts: list[str]
+    only_parse: bool
     scale: float
     engines: str | None
 
@@ -43,13 +44,21 @@ def run_parts(parser: argparse.ArgumentParser, options: Options, all_parts: Sequ
     parts, failed = {part.__name__: part for part in all_parts}, []
     parser.epilog = "parts:\n" + "\n".join(f"  {name:<13} {part.__doc__}" for name, part in parts.items())
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("longshore", type=os.path.abspath)
+    if Path(sys.argv[0]).parent.name == "bench":
+        parser.prog = f"scripts/bench {parser.prog.removesuffix('-bench.py')}"
+    parser.add_argument("longshore", type=os.path.abspath, help=argparse.SUPPRESS)
+    parser.add_argument("--only-parse", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     parser.add_argument("--scale", type=float, default=1, help="factor for all sizes, for a short run")
     parser.add_argument("--engines", help="other engines for the hosts, in turn, such as classic,system")
     parser.parse_intermixed_args(namespace=options)
+    if options.parts == ["all"]:
+        options.parts = []
     if unknown := set(options.parts) - parts.keys():
         parser.error(f"unknown part {', '.join(unknown)}; choose from {', '.join(parts)}")
+    if options.only_parse:
+        return
+
     for name in options.parts or parts:
         print(f"{name}: {parts[name].__doc__}", flush=True)
         try:

@@ -20,6 +20,8 @@ FUNCTIONS = ROOT / "tests/harness/rows.sh"
 PROGRESS_EVERY_S = 60
 # An interrupted command has this long to stop its nodes and engines.
 STOP_LIMIT_S = 60
+# These take a long build, so they are prepared once all other tools are there.
+BUILT_TOOLS = {"node", "quick_node", "simulator", "mutants", "end_to_end", "unit_tests"}
 
 
 @dataclass(frozen=True)
@@ -135,9 +137,10 @@ class Runner:
         return self.tools[tool]
 
     def take(self, turn: Turn) -> Result:
-        if lacking := [tool for tool in turn.row.tools if not self.has_tool(tool)]:
-            say(f"    it cannot run without: {', '.join(lacking)}")
-            return Result(turn, Outcome.LACKS_TOOL)
+        for tool in sorted(turn.row.tools, key=lambda tool: tool in BUILT_TOOLS):
+            if not self.has_tool(tool):
+                say(f"    it cannot run without: {tool}")
+                return Result(turn, Outcome.FAILED if tool in BUILT_TOOLS else Outcome.LACKS_TOOL)
 
         began = time.monotonic()
         outcome = Outcome.PASSED

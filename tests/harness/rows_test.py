@@ -18,6 +18,7 @@ from soak import in_turn, turn_of
 TOOLS = """
 tool_present() { echo once >>"$FOLDER/installed"; export FOUND=yes; }
 tool_absent() { false; }
+tool_node() { touch "$FOLDER/built"; false; }
 end_to_end_program() { echo "test result: ok. $COUNT passed; 0 failed"; return "${CODE:-0}"; }
 """
 
@@ -53,6 +54,12 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(self.run_rows(row("a", "true", "absent"), row("b", "true")), 1)
         self.assertEqual(self.outcomes(), ["lacked a tool", "passed"])
 
+    def test_nothing_is_built_for_a_row_that_lacks_a_tool(self) -> None:
+        self.run_rows(row("a", "true", "node", "absent"))
+        self.assertFalse((self.folder / "built").exists())
+        self.run_rows(row("b", "true", "node"))
+        self.assertEqual(self.outcomes(), ["lacked a tool", "failed"])
+
     def test_a_filter_that_selects_no_test_fails(self) -> None:
         self.run_rows(*(row("a", f"{it} end_to_end a::") for it in ("COUNT=0", "COUNT=10", "COUNT=1 CODE=101")))
         self.assertEqual(self.outcomes(), ["failed", "passed", "failed"])
@@ -84,6 +91,9 @@ class RunnerTest(unittest.TestCase):
         for line, hint in [
             ("scripts/bench chaos", "`scripts/soak chaos`"),
             ("scripts/bench images risk", "`scripts/soak images-risk`"),
+            ("scripts/bench images layr", "unknown part layr"),
+            ("scripts/bench images all --scale", "expected one argument"),
+            ("scripts/soak failover", "`scripts/bench failover`"),
             ("scripts/bench nothing", "`scripts/bench --list`"),
             ("scripts/soak nothing", "`scripts/soak --list`"),
             ("scripts/soak --minutes 0", "must be above 0"),

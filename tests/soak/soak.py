@@ -9,7 +9,7 @@ import random
 import sys
 from collections.abc import Iterator, Sequence
 
-from rows import SOAK_TABLE, Outcome, Row, Runner, Turn, duration, listing, named, read_table, say
+from rows import BENCH_TABLE, SOAK_TABLE, Outcome, Row, Runner, Turn, duration, listing, named, read_table, say
 
 SEEDS = 1_000_000_000
 
@@ -45,7 +45,11 @@ def main() -> int:
     options = parser.parse_intermixed_args()
 
     table = read_table(SOAK_TABLE)
+    if options.names == ["all"]:
+        options.names = []
     if unknown := [name for name in options.names if not named(table, name)]:
+        if any(row.name == unknown[0] for row in read_table(BENCH_TABLE)):
+            parser.error(f"{unknown[0]} is a measurement, not a check; run `scripts/bench {unknown[0]}`")
         parser.error(f"unknown check {', '.join(unknown)}; see `scripts/soak --list`")
     if not 0 <= options.seed < SEEDS:
         parser.error(f"--seed must be between 0 and {SEEDS - 1}, not {options.seed}")
