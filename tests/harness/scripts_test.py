@@ -23,5 +23,8 @@ class BeforeABuild(unittest.TestCase):
             self.assertEqual((ended.returncode, ended.stderr), (0, ""), name)
             self.assertIn(name, ended.stdout)
 
+    def test_a_filter_named_help_does_not_pass_without_tests(self) -> None:
+        self.assertNotEqual(self.run_script("./test client help").returncode, 0)
+
     def test_demo_looks_for_its_binary_in_the_folder_of_the_caller(self) -> None:
         self.assertIn(f"{SCRIPTS}/missing is not a program", self.run_script("LONGSHORE_BIN=./missing ./demo").stderr)
