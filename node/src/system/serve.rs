@@ -235,9 +235,12 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
 /// The release that this node reports, which tells the others which formats it supports. Upgrade
 /// tests override it, to run this program as an earlier release.
 fn version() -> String {
-    let overridden =
-        cfg!(feature = "testing").then(|| std::env::var("TEST_LONGSHORE_VERSION").ok()).flatten();
-    overridden.unwrap_or_else(|| VERSION.to_owned())
+    // `scripts/package` looks for this name. With `cfg!`, an unoptimised binary would contain it.
+    #[cfg(feature = "testing")]
+    if let Ok(version) = std::env::var("TEST_LONGSHORE_VERSION") {
+        return version;
+    }
+    VERSION.to_owned()
 }
 
 fn tables_in(folder: PathBuf) -> OpenTables {
