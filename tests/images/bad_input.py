@@ -148,6 +148,8 @@ def check_one_other_host_pulls_when_the_first_dies_midway(hosts):
             eventually(lambda: all(hosts.has(number, image) for number in hosts.alive()))
     same(len(hosts.pullers(image) - {source}), 1)
     hosts.until_all_are_alive()
+    # It resumes its part, which would share the slow link of the next check.
+    eventually(lambda: hosts.has(source, image))
 
 
 def check_transfer_shows_its_source_and_outlives_it(hosts):
@@ -155,10 +157,11 @@ def check_transfer_shows_its_source_and_outlives_it(hosts):
     with contextlib.ExitStack() as slow_link:
         slow_link.enter_context(hosts.limited(3, mbit=4))
         hosts.push(image)
-        operation = hosts.view(f"pull --detach --on p3 {image.name}")["id"]
-        source = int(eventually(lambda: re.search(r"from p([12])", hosts.type(f"op inspect {operation}")))[1])
+        # p3 is still fetching its copy. Each layer has its own source, so the bytes tell who sends the large one.
         before = hosts.sent()
-        eventually(lambda: (hosts.sent() - before)[source] > MIB / 2)
+        [source] = eventually(lambda: [number for number in (1, 2) if (hosts.sent() - before)[number] > MIB])
+        operation = hosts.view(f"pull --detach --on p3 {image.name}")["id"]
+        eventually(lambda: f"p3 fetches it from p{source}" in hosts.type(f"op inspect {operation}"))
         with killed_node(hosts, source):
             assert not hosts.has(3, image)
             slow_link.close()
