@@ -148,7 +148,7 @@ def check_one_other_host_pulls_when_the_first_dies_midway(hosts):
             eventually(lambda: all(hosts.has(number, image) for number in hosts.alive()))
     same(len(hosts.pullers(image) - {source}), 1)
     hosts.until_all_are_alive()
-    # It resumes its part, which would share the slow link of the next check.
+    # The restarted node resumes its pull, which would share the slow link of the next check.
     eventually(lambda: hosts.has(source, image))
 
 
