@@ -76,6 +76,8 @@ struct State {
     pulls: BTreeMap<ImageReference, PullCounts>,
     log: Vec<LoggedRequest>,
     held: bool,
+    /// A part of the path of the next request to drop.
+    to_drop: Option<&'static str>,
     delay: Duration,
 }
 
@@ -142,6 +144,11 @@ impl CountingProxy {
         self.shared.state.lock().delay = delay;
     }
 
+    /// Closes the connection of the next request whose path contains `text`, without forwarding it.
+    pub fn drop_next(&self, text: &'static str) {
+        self.shared.state.lock().to_drop = Some(text);
+    }
+
     /// Closes all open connections, as if the engine had crashed and restarted at once.
     pub async fn cut(&self) {
         self.acceptor.cut().await;
@@ -167,6 +174,10 @@ async fn serve(client: UnixStream, shared: Arc<Shared>) {
 async fn forward(mut request: Request<Incoming>, shared: Arc<Shared>) -> Result<Response<Body>, BoxError> {
     let image = pulled_image(&request);
     let (received, index) = (Instant::now(), shared.log(&request, image.clone()));
+    let dropped = shared.state.lock().to_drop.take_if(|text| request.uri().path().contains(*text));
+    if dropped.is_some() {
+        return Err("the test drops this request".into());
+    }
     let pull = image.map(|image| ActivePull::start(shared.clone(), image));
     if pull.is_some() {
         shared.admit_pull().await;

@@ -42,6 +42,14 @@ pub fn is_stopped(pid: u32) -> bool {
     })
 }
 
+/// Whether the process has installed a handler for the signal.
+pub fn catches(pid: u32, signal: rustix::process::Signal) -> bool {
+    let status = read(pid, "status");
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("a line SigCgt");
+    let mask = u64::from_str_radix(mask.trim(), 16).expect("a hexadecimal mask");
+    mask & (1 << (signal.as_raw() - 1)) != 0
+}
+
 /// UDP datagrams that this machine has sent since boot. If no other program sends any, the
 /// difference between two readings is what the nodes have sent.
 pub fn datagrams_sent() -> u64 {

@@ -6,13 +6,57 @@ use longshore_tests::registry::UNLIMITED;
 use longshore_tests::screen::PtySession;
 use longshore_tests::testbed::Testbed;
 use longshore_tests::tools::{Tool, have};
-use longshore_tests::{eventually, machine};
+use longshore_tests::{eventually, eventually_value, machine, procfs};
+use rustix::process::Signal;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const STEERING: &str = "busybox printf '\\033[2J\\033[31mred\\n'; sleep 600";
 const CTRL_C: &str = "\u{3}";
 /// Ctrl-P Ctrl-Q, which detaches, as in Docker.
 const DETACH: &str = "\u{10}\u{11}";
+
+/// Waits until the shell on `p2` reports these rows and columns.
+#[track_caller]
+fn wait_size(screen: &mut PtySession, testbed: &Testbed, size: &str) {
+    let from = screen.output.len();
+    eventually_value(&format!("the size {size}"), TIMEOUT, || {
+        screen.press("busybox stty size\r");
+        screen.read();
+        if screen.output[from..].contains(size) {
+            return Ok(());
+        }
+        let mut resizes = testbed.proxies[1].log();
+        resizes.retain(|request| request.target.contains("/resize"));
+        let last_lines: Vec<&str> = screen.output.lines().rev().take(4).collect();
+        Err(format!("{last_lines:?}; the engine got {resizes:?}"))
+    });
+}
+
+#[test]
+fn no_change_of_the_window_is_lost() {
+    if !have(Tool::Docker) {
+        return;
+    }
+    let _machine = machine::lock_shared();
+    let testbed = Testbed::of(2, "window", UNLIMITED);
+    let image = testbed.hosts.small_image().to_string();
+    let peer = &testbed.fleet.peers[0];
+    peer.cli(["op", "run", "-q", "--name", "db", "--on", "p2", &image, "sleep", "600"]).run().ok();
+
+    // The window changes before the node has answered.
+    peer.freeze();
+    let mut screen = PtySession::start(&mut peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
+    eventually("the command to watch the window", TIMEOUT, || {
+        procfs::catches(screen.child.id(), Signal::WINCH)
+    });
+    screen.resize(31, 97);
+    peer.thaw();
+    wait_size(&mut screen, &testbed, "31 97");
+
+    testbed.proxies[1].drop_next("/resize");
+    screen.resize(40, 120);
+    wait_size(&mut screen, &testbed, "40 120");
+}
 
 #[test]
 fn a_shell_on_another_host_has_a_terminal_until_it_exits_or_is_detached() {
@@ -41,14 +85,9 @@ fn a_shell_on_another_host_has_a_terminal_until_it_exits_or_is_detached() {
     };
 
     let mut screen = shell();
-    screen.press("busybox stty size\r");
-    screen.wait_shown("24 80", 0);
+    wait_size(&mut screen, &testbed, "24 80");
     screen.resize(31, 97);
-    eventually("the new size", TIMEOUT, || {
-        screen.press("busybox stty size\r");
-        screen.read();
-        screen.output.contains("31 97")
-    });
+    wait_size(&mut screen, &testbed, "31 97");
     screen.press("echo asleep-$((1+1)); sleep 600\r");
     screen.wait_shown("asleep-2", 0);
     screen.press(CTRL_C);

@@ -1,5 +1,6 @@
 //! Interactive sessions with processes in containers: `longshore exec -it` and `op run -it`.
 
+use std::convert::Infallible;
 use std::io::{self, BufRead};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::error::{CliError, Exit};
 use super::session::Session;
-use super::signals;
+use super::signals::{self, ResizeSignal};
 use super::streams::{self, Printer, StreamEnd};
 use longshore_api::types::{AttachRequest, ExecRequest, InputView, TerminalSizeView};
 
@@ -68,6 +69,8 @@ pub(super) async fn run_interactive(
 ) -> Result<StreamEnd, CliError> {
     let (typed, input) = mpsc::channel(TYPED_MAX);
     let input = stream::unfold(input, async |mut input| Some((input.recv().await?, input)));
+    // Before the size is read: the window may change while the process starts.
+    let resized = attached.terminal.then(signals::resized);
     let request = AttachRequest { exec, terminal: attached.terminal.then(size), files: None };
     let watch = session.client.attach(container, &request, input).await.map_err(streams::with_list_hint)?;
     let raw = if attached.terminal && attached.input { Some(RawMode::begin()?) } else { None };
@@ -78,7 +81,7 @@ pub(super) async fn run_interactive(
     let end = tokio::select! {
         biased;
         end = streams::show(session, watch, printer) => end,
-        never = follow_size(typed, attached) => match never {},
+        never = follow_size(typed, resized) => match never {},
     };
     drop(raw);
     if has_detached.load(Ordering::Relaxed) {
@@ -108,9 +111,8 @@ fn size() -> TerminalSizeView {
 }
 
 /// Sends changes of the window's size to the process.
-async fn follow_size(typed: mpsc::Sender<InputView>, attached: AttachOptions) -> std::convert::Infallible {
-    if attached.terminal {
-        let mut resized = signals::resized();
+async fn follow_size(typed: mpsc::Sender<InputView>, resized: Option<ResizeSignal>) -> Infallible {
+    if let Some(mut resized) = resized {
         while resized.next().await {
             let _ = typed.send(InputView::Size(size())).await;
         }

@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Used if the client does not send its terminal size.
 const DEFAULT_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };
-/// Retries for setting the initial terminal size: for one second in total.
+/// Retries for setting the terminal size: for one second in total.
 const SIZE_ATTEMPTS: u32 = 50;
 const SIZE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Poll interval for the exit code of a container whose output has ended.
@@ -217,7 +217,7 @@ impl BollardEngine {
         let (reader, writer) = tokio::io::split(stream);
         let forwarding = async {
             if let Some(size) = terminal {
-                self.set_initial_size(target, size).await;
+                self.set_size(target, size).await;
             }
             let has_detached = match input {
                 Some(input) => self.forward_input(writer, target, terminal.is_some(), input).await,
@@ -250,7 +250,7 @@ impl BollardEngine {
                 // A failed write is not an error: the process may stop reading but still write
                 // output.
                 Input::Bytes(bytes) => drop(process.write_all(&bytes).await),
-                Input::Size(size) => drop(self.resize(target, size).await),
+                Input::Size(size) => self.set_size(target, size).await,
                 Input::Leave => return true,
             }
         }
@@ -267,10 +267,10 @@ impl BollardEngine {
         false
     }
 
-    /// Sets the size once the process has started. The engine does not report that, so this
-    /// retries.
+    /// Retries, because the engine refuses until the process has started, and does not report when
+    /// it has. The client sends each size only once, so no other failure may lose one either.
     #[expect(clippy::disallowed_methods, reason = "the real implementation of `ContainerEngine`")]
-    async fn set_initial_size(&self, target: &AttachTarget<'_>, size: TerminalSize) {
+    async fn set_size(&self, target: &AttachTarget<'_>, size: TerminalSize) {
         for _ in 0..SIZE_ATTEMPTS {
             if self.resize(target, size).await {
                 return;
