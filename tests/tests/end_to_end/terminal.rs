@@ -85,7 +85,9 @@ fn a_shell_on_another_host_has_a_terminal_until_it_exits_or_is_detached() {
     };
 
     let mut screen = shell();
-    wait_size(&mut screen, &testbed, "24 80");
+    // Asked only once: the first command must already see the size.
+    screen.press("busybox stty size\r");
+    screen.wait_shown("24 80", 0);
     screen.resize(31, 97);
     wait_size(&mut screen, &testbed, "31 97");
     screen.press("echo asleep-$((1+1)); sleep 600\r");
