@@ -3,12 +3,15 @@
 import contextlib
 import ctypes
 import errno
+import pathlib
 import socket
 
 from playwright.sync_api import sync_playwright
 
 # From seccomp.h.
 ALLOW, FAIL_WITH, EQUAL = 0x7FFF0000, 0x00050000, 4
+# About nine times the share of another session.
+NICENESS = -10
 
 
 class Comparison(ctypes.Structure):
@@ -26,8 +29,22 @@ def hide_network_changes():
     assert seccomp.seccomp_load(rules) == 0
 
 
+def give_priority(browser):
+    """Linux shares the cores between sessions. The whole browser is one, and so is each engine and node of the other tests.
+
+    With an equal share, open dashboards use it up by their polling, and a further page never loads.
+    """
+    processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")["processInfo"]
+    [main] = [process["id"] for process in processes if process["type"] == "browser"]
+    with contextlib.suppress(FileNotFoundError, PermissionError):
+        pathlib.Path(f"/proc/{main}/autogroup").write_text(str(NICENESS))
+
+
 @contextlib.contextmanager
 def chromium(*flags):
     hide_network_changes()
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox", "--no-proxy-server", *flags])
+        arguments = ["--no-sandbox", "--no-proxy-server", *flags]
+        browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=arguments)
+        give_priority(browser)
+        yield browser

@@ -8,11 +8,17 @@ import sys
 from chromium import chromium
 
 
+def report(request):
+    # Chromium also calls a request aborted if its answer is "not modified".
+    if request.failure != "net::ERR_ABORTED":
+        print(request.url, request.failure, file=sys.stderr)
+
+
 def main(url, tabs):
     with chromium() as browser:
         # Pages of one context share its connections.
         context = browser.new_context()
-        context.on("requestfailed", lambda it: print(it.url, it.failure, file=sys.stderr))
+        context.on("requestfailed", report)
         pages = [context.new_page() for _ in range(int(tabs))]
         for page in pages:
             page.goto(url, wait_until="commit")
