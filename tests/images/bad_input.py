@@ -148,8 +148,13 @@ def check_one_other_host_pulls_when_the_first_dies_midway(hosts):
             eventually(lambda: all(hosts.has(number, image) for number in hosts.alive()))
     same(len(hosts.pullers(image) - {source}), 1)
     hosts.until_all_are_alive()
-    # The restarted node resumes its pull, which would share the slow link of the next check.
-    eventually(lambda: hosts.has(source, image))
+    # The restarted node resumes its pull, unless its lease ran out while the others pulled.
+    eventually(lambda: (hosts.view(f"op inspect {operation}") or {}).get("ended_at_ms"))
+    [part] = [part for part in hosts.view(f"op inspect {operation}")["sub_operations"] if part["node"] == f"p{source}"]
+    if part["state"] == "succeeded":
+        assert hosts.has(source, image)
+    else:
+        same(part["error"], "its node does not respond")
 
 
 def check_transfer_shows_its_source_and_outlives_it(hosts):
