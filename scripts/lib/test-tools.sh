@@ -2,6 +2,9 @@
 # shellcheck shell=bash
 source scripts/lib/redis-frameworks.sh
 
+# Prints the end-to-end tests that `scripts/test all` leaves to `scripts/soak`.
+long_tests() { grep '^[a-z]' tests/soak/long-tests.txt; }
+
 # Exports LONGSHORE_TEST_WITHOUT with the tools that are still missing. A test fails if it lacks any other tool.
 install_test_tools() {
     local without=()

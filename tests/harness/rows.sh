@@ -2,7 +2,7 @@
 # A line also has $SEED, and $SCRATCH, a folder that ends with its row.
 # shellcheck shell=bash
 source scripts/lib/steps.sh
-source scripts/lib/redis-frameworks.sh
+source scripts/lib/test-tools.sh
 
 export PYTHONPATH="$PWD/tests/harness" PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 # A test that lacks a tool must fail.
@@ -38,6 +38,7 @@ tool_engines() {
     scripts/docker-hosts install && LONGSHORE_ENGINE=modern scripts/docker-hosts check &&
         install_missing curl=curl nft=nftables openssl=openssl mkfs.ext4=e2fsprogs
 }
+tool_all_of_the_tests() { install_test_tools && [[ -z "$LONGSHORE_TEST_WITHOUT" ]]; }
 tool_browser() { install_browser && install_missing certutil=libnss3-tools; }
 tool_cc() { install_missing cc=build-essential; }
 tool_clones() { install_missing mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs; }
@@ -83,6 +84,13 @@ end_to_end_program() {
 
 # end_to_end MODULE::[PREFIX]: runs end-to-end tests, one at a time. `load::` leaves out `access_load::`.
 end_to_end() { some_tests end_to_end_program --quiet -- --nocapture --test-threads=1 --skip "_$1" "$1"; }
+
+# Runs the end-to-end tests whose full names are on standard input, one for each core at once.
+exact_end_to_end() {
+    local names
+    mapfile -t names
+    some_tests end_to_end_program -- --exact "${names[@]}"
+}
 
 # unit_tests [FILTER]
 unit_tests() { some_tests scripts/lib/cargo-for-tests test --lib --quiet --no-fail-fast -- "$@"; }

@@ -37,7 +37,7 @@ class TablesTest(unittest.TestCase):
         providers = {
             "on_node |suite |LONGSHORE_BIN": {"node", "end_to_end"},
             "LONGSHORE_SIM": {"simulator"},
-            "end_to_end ": {"end_to_end"},
+            r"end_to_end\b": {"end_to_end"},
         }
         for use, tools in providers.items():
             users = [row for row in SOAK + BENCH if re.search(use, row.command + row.short)]
@@ -59,6 +59,11 @@ class TablesTest(unittest.TestCase):
         sources = text_of("node/**/*.rs")
         for it in self.found(r"unit_tests (\w+)"):
             self.assertTrue(re.search(rf"(fn|mod) \w*{it[1]}", sources), it[0])
+
+    def test_long_tests_exist(self) -> None:
+        for it in self.found(r"(?m)^[^#\n].*", text_of("tests/soak/long-tests.txt")):
+            module, _, name = it[0].partition("::")
+            self.assertTrue(f"#[test]\nfn {name}()" in (END_TO_END / f"{module}.rs").read_text(), it[0])
 
     def test_variables_are_read(self) -> None:
         sources = text_of("tests/**/*.rs", "tests/*/*.py", "node/api/**/*.rs")

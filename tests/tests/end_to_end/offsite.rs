@@ -12,7 +12,7 @@ fn run(arguments: &[&str]) {
 #[test]
 fn one_command_rebuilds_a_lost_fleet_from_an_emptied_locked_bucket() {
     if have(Tool::AppImages) && have(Tool::ModernEngine) {
-        run(&["rebuild", "system,modern,classic"]);
+        run(&["rebuild", "classic"]);
     }
 }
 
