@@ -32,7 +32,7 @@ impl PtySession {
     ///
     /// # Panics
     /// If no terminal can be opened, or the program cannot be started.
-    pub fn start(command: &mut Command) -> Self {
+    pub fn start(command: &Command) -> Self {
         let user_side =
             openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
         grantpt(&user_side).and_then(|()| unlockpt(&user_side)).expect("the terminal can be used");
@@ -42,6 +42,7 @@ impl PtySession {
             File::from(rustix::fs::open(&name, flags, Mode::empty()).expect("the terminal opens"));
         rustix::io::ioctl_fionbio(&user_side, true).expect("reads need not wait");
         let side = || program_side.try_clone().expect("one more handle");
+        let mut command = in_own_session(command);
         command.env("TERM", "xterm-256color").stdin(side()).stdout(side()).stderr(side());
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&program_side, size).expect("the terminal has a size");
@@ -86,18 +87,13 @@ impl PtySession {
         self.user_side.write_all(keys.as_bytes()).expect("the terminal takes keys");
     }
 
-    /// Changes the size of the terminal and sends the program SIGWINCH, as a terminal emulator
-    /// does.
+    /// Changes the size of the terminal. The kernel tells the program.
     ///
     /// # Panics
-    /// If the program has ended.
+    /// If the terminal is closed.
     pub fn resize(&self, rows: u16, columns: u16) {
         let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&self.program_side, size).expect("the terminal has a size");
-        // This is not the program's controlling terminal, so the kernel sends no signal.
-        let program = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(program, rustix::process::Signal::WINCH)
-            .expect("the program is running");
     }
 
     /// Whether the terminal is in raw mode.
@@ -123,6 +119,23 @@ impl PtySession {
         assert_eq!(exit_code(status), code, "{}", self.output);
         assert!(!self.is_raw(), "the program left the terminal in raw mode");
     }
+}
+
+/// The same command, with its standard input as its controlling terminal. Otherwise `/dev/tty`, from
+/// which the program takes its size, would be the terminal of whoever runs the tests.
+fn in_own_session(command: &Command) -> Command {
+    let mut wrapped = Command::new("setsid");
+    wrapped.arg("--ctty").arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => wrapped.env(name, value),
+            None => wrapped.env_remove(name),
+        };
+    }
+    if let Some(folder) = command.get_current_dir() {
+        wrapped.current_dir(folder);
+    }
+    wrapped
 }
 
 impl Drop for PtySession {

@@ -85,9 +85,9 @@ impl Reader {
     /// interrupted once it has shown some, and a shell in a container is left with `exit`.
     #[track_caller]
     fn enter(&self, line: &str) -> String {
-        let mut command = self.command(line);
+        let command = self.command(line);
         if line.contains(" -it ") {
-            let mut screen = PtySession::start(&mut command);
+            let mut screen = PtySession::start(&command);
             screen.press("echo in-$((40+2))\r");
             screen.wait_shown("in-42", 0);
             screen.press("exit\r");

@@ -45,7 +45,7 @@ fn no_change_of_the_window_is_lost() {
 
     // The window changes before the node has answered.
     peer.freeze();
-    let mut screen = PtySession::start(&mut peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
+    let mut screen = PtySession::start(&peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
     eventually("the command to watch the window", TIMEOUT, || {
         procfs::catches(screen.child.id(), Signal::WINCH)
     });
@@ -71,11 +71,11 @@ fn a_shell_on_another_host_has_a_terminal_until_it_exits_or_is_detached() {
     eventually("a pipe to get all bytes", TIMEOUT, || {
         peer.cli(["logs", "db"]).run().ok().contains("\x1b[2J")
     });
-    let mut logs = PtySession::start(&mut peer.cli(["logs", "db"]).command());
+    let mut logs = PtySession::start(&peer.cli(["logs", "db"]).command());
     logs.wait_exit(0);
     assert!(logs.output.contains("\\u{1b}[2J\x1b[31mred"), "{:?}", logs.output);
     let shell = || {
-        let mut screen = PtySession::start(&mut peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
+        let mut screen = PtySession::start(&peer.cli(["op", "exec", "-it", "db", "--", "sh"]).command());
         // The terminal echoes the typed command, so the output must differ from it: the shell
         // computes a sum.
         screen.press("echo ready-$((40+2))\r");
