@@ -3,7 +3,7 @@
 source scripts/lib/redis-frameworks.sh
 
 # Prints the end-to-end tests that `scripts/test all` leaves to `scripts/soak`.
-long_tests() { grep '^[a-z]' tests/soak/long-tests.txt; }
+long_tests() { python3 -B tests/soak/long_tests.py; }
 
 # Exports LONGSHORE_TEST_WITHOUT with the tools that are still missing. A test fails if it lacks any other tool.
 install_test_tools() {

@@ -89,6 +89,7 @@ end_to_end() { some_tests end_to_end_program --quiet -- --nocapture --test-threa
 exact_end_to_end() {
     local names
     mapfile -t names
+    ((${#names[@]} > 0)) || die "no end-to-end test was named"
     some_tests end_to_end_program -- --exact "${names[@]}"
 }
 

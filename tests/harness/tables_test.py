@@ -2,8 +2,10 @@
 
 import re
 import subprocess
+import sys
 import unittest
 
+import long_tests
 from rows import BENCH_TABLE, FUNCTIONS, ROOT, SOAK_TABLE, named, read_table
 
 SOAK = read_table(SOAK_TABLE)
@@ -61,9 +63,16 @@ class TablesTest(unittest.TestCase):
             self.assertTrue(re.search(rf"(fn|mod) \w*{it[1]}", sources), it[0])
 
     def test_long_tests_exist(self) -> None:
-        for it in self.found(r"(?m)^[^#\n].*", text_of("tests/soak/long-tests.txt")):
-            module, _, name = it[0].partition("::")
-            self.assertTrue(f"#[test]\nfn {name}()" in (END_TO_END / f"{module}.rs").read_text(), it[0])
+        subprocess.run([sys.executable, "-B", long_tests.__file__], stdout=subprocess.DEVNULL, check=True)
+
+    def test_list_of_long_tests_may_be_untidy(self) -> None:
+        text = "# first\r\n  a::one \r\n\r\nb::two # it's slow\r\na::one"
+        self.assertEqual(long_tests.listed_in(text, {"a::one", "b::two", "c::three"}), ["a::one", "b::two"])
+
+    def test_no_test_runs_in_neither_command(self) -> None:
+        for name, cause in (("a::", "there is no"), ("a::on", "there is no"), ("a::one", "part of the name a::one_more")):
+            with self.assertRaisesRegex(ValueError, f"line 2: .*{cause}"):
+                long_tests.listed_in(f"\n{name}", {"a::one", "a::one_more"})
 
     def test_variables_are_read(self) -> None:
         sources = text_of("tests/**/*.rs", "tests/*/*.py", "node/api/**/*.rs")
