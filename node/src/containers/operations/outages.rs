@@ -143,8 +143,9 @@ impl OutageWatch {
                         None
                     }
                 };
-                let is_expected_back =
-                    || shutdown_notices.is_expected_back(node.id, core.lineage.last_restart(node.id));
+                let is_expected_back = || {
+                    shutdown_notices.is_expected_back(node.id, core.lineage.last_restart(node.id), gone_after)
+                };
                 let how = match node.standing {
                     MemberStatus::Left | MemberStatus::Removed => NodeOutage::Gone,
                     _ if silent_for >= gone_after && !is_expected_back() => NodeOutage::Gone,

@@ -42,11 +42,17 @@ impl ShutdownNotices {
     }
 
     /// Whether a node will probably return soon. A restart ends its notice, also one that was too
-    /// quick for a suspicion.
-    pub(super) fn is_expected_back(&self, node: NodeId, last_restart: Option<Instant>) -> bool {
-        let holds =
-            |came: &Instant| came.elapsed() < RETURN_TIMEOUT && last_restart.is_none_or(|at| at <= *came);
-        self.0.lock().get(&node).is_some_and(holds)
+    /// quick for a suspicion. But it does so only after `grace`: a node connects first, and counts
+    /// as alive a moment later.
+    pub(super) fn is_expected_back(
+        &self,
+        node: NodeId,
+        last_restart: Option<Instant>,
+        grace: Duration,
+    ) -> bool {
+        let Some(came) = self.0.lock().get(&node).copied() else { return false };
+        let has_returned = last_restart.is_some_and(|at| at > came && at.elapsed() >= grace);
+        came.elapsed() < RETURN_TIMEOUT && !has_returned
     }
 
     /// Sends the others a notice that this node shuts down, and waits a moment for their replies.
@@ -66,13 +72,15 @@ mod tests {
 
     use super::*;
 
+    const GRACE: Duration = Duration::from_secs(2);
+
     #[tokio::test(start_paused = true)]
     async fn notice_holds_for_a_while_or_until_the_node_returns() {
         let shutdown_notices = ShutdownNotices::new();
         let (first, second) = (NodeId(1), NodeId(2));
         shutdown_notices.receive(first);
         shutdown_notices.receive(second);
-        let is_expected = |node| shutdown_notices.is_expected_back(node, None);
+        let is_expected = |node| shutdown_notices.is_expected_back(node, None, GRACE);
         assert!(is_expected(first) && !is_expected(NodeId(3)));
         shutdown_notices.forget(second);
         assert!(!is_expected(second), "it has returned, so its next failure counts");
@@ -81,11 +89,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn notice_ends_with_the_next_start_of_its_node() {
+    async fn notice_ends_soon_after_the_next_start_of_its_node() {
         let (shutdown_notices, node, started) = (ShutdownNotices::new(), NodeId(1), Instant::now());
         shutdown_notices.receive(node);
         advance(Duration::from_millis(100)).await;
-        assert!(shutdown_notices.is_expected_back(node, Some(started)));
-        assert!(!shutdown_notices.is_expected_back(node, Some(Instant::now())));
+        let restarted = Instant::now();
+        let is_expected = |start| shutdown_notices.is_expected_back(node, Some(start), GRACE);
+        assert!(is_expected(restarted), "it has connected, but is still suspect");
+
+        advance(GRACE).await;
+        assert!(is_expected(started));
+        assert!(!is_expected(restarted));
     }
 }
