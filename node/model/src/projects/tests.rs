@@ -190,14 +190,16 @@ impl Fleet {
 
     /// Each round takes the steps of a plan, and starts the containers that it has added.
     fn rounds(&mut self, count: usize) {
+        let mut restored = None;
         for _ in 0..count {
             self.at.time.0 += STEP_MS;
             self.copy.follow(self.plan()).unwrap();
             self.copy.start_containers(|node| self.states[&node] != HostState::Lost);
-            assert_eq!(
-                PartitionState::restore(&self.state.snapshot(FormatLevel::LATEST)).as_ref(),
-                Ok(&self.state)
-            );
+            // Most rounds change nothing.
+            if restored.as_ref() != Some(&self.state) {
+                restored = Some(PartitionState::restore(&self.state.snapshot(FormatLevel::LATEST)).unwrap());
+                assert_eq!(restored.as_ref(), Some(&self.state));
+            }
             let Some(project) = self.state.projects().get(&self.name) else { return };
             let admitted =
                 project.routes(self.state.operations()).services.iter().map(|it| it.admitted.len()).sum();
