@@ -74,7 +74,8 @@ class Suite:
         """Yields each check with the name of its profile, scenario, plan or bug."""
         for name, rows in table["profiles"].items():
             for row in rows:
-                yield name, partial(self.passes, name, Run.parse(f"--profile {name} {row}"), twice or row == rows[0])
+                is_repeated = twice or (name in table["repeated"] and row == rows[0])
+                yield name, partial(self.passes, name, Run.parse(f"--profile {name} {row}"), is_repeated)
 
         for name in (it["name"] for it in self.simulator.ask("scenarios")):
             yield name, partial(self.passes, name, Run(f"--scenario {name}", table["scenarios"].get(name, 1)), twice)
