@@ -30,9 +30,10 @@ def hide_network_changes():
 
 
 def give_priority(browser):
-    """Linux shares the cores between sessions. The whole browser is one, and so is each engine and node of the other tests.
+    """Gives the browser a larger share of the cores.
 
-    With an equal share, open dashboards use it up by their polling, and a further page never loads.
+    Linux shares them equally between sessions, and each engine and node of other tests has its own.
+    Open dashboards can use up the browser's share by polling. Further pages then never load.
     """
     processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")["processInfo"]
     [main] = [process["id"] for process in processes if process["type"] == "browser"]

@@ -1,6 +1,7 @@
-"""Prints the names in long-tests.txt. `scripts/test` skips whatever contains one, and `scripts/soak` runs exactly those.
+"""Checks and prints the names in long-tests.txt.
 
-So a name must be that of one whole test, and part of no other: else a test would run in neither command.
+`scripts/test` skips every test whose name contains one of them. `scripts/soak` matches them
+exactly. So a partial name would keep a test out of both commands.
 """
 
 import re

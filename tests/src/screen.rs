@@ -121,8 +121,8 @@ impl PtySession {
     }
 }
 
-/// The same command, with its standard input as its controlling terminal. Otherwise `/dev/tty`, from
-/// which the program takes its size, would be the terminal of whoever runs the tests.
+/// Makes the command's standard input its controlling terminal. The program reads the window size
+/// from `/dev/tty`, which would otherwise be the developer's terminal.
 fn in_own_session(command: &Command) -> Command {
     let mut wrapped = Command::new("setsid");
     wrapped.arg("--ctty").arg(command.get_program()).args(command.get_args());

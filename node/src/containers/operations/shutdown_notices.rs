@@ -41,9 +41,8 @@ impl ShutdownNotices {
         self.0.lock().remove(&node);
     }
 
-    /// Whether a node will probably return soon. A restart ends its notice, also one that was too
-    /// quick for a suspicion. But it does so only after `grace`: a node connects first, and counts
-    /// as alive a moment later.
+    /// Whether a node will probably return soon. Its notice ends `grace` after a restart, even if
+    /// nobody suspected it. The delay is needed because a node connects before it counts as alive.
     pub(super) fn is_expected_back(
         &self,
         node: NodeId,
