@@ -13,10 +13,10 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 25] = [
+const RELEASES: [&str; 26] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
     "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0", "0.19.0", "0.20.0", "0.21.0",
-    "0.22.0", "0.23.0", "0.24.0", "0.25.0",
+    "0.22.0", "0.23.0", "0.24.0", "0.25.0", "0.26.0",
 ];
 
 impl FormatLevel {
@@ -71,6 +71,8 @@ impl FormatLevel {
     pub const V0_24: Self = Self(24);
     /// Allows more host names.
     pub const V0_25: Self = Self(25);
+    /// Adds restores that are deploys, generations of volumes, and listeners in the health gate.
+    pub const V0_26: Self = Self(26);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -187,7 +189,8 @@ mod tests {
             ("0.22.0", FormatLevel::V0_22),
             ("0.23.0", FormatLevel::V0_23),
             ("0.24.0", FormatLevel::V0_24),
-            ("0.25.0", FormatLevel::LATEST),
+            ("0.25.0", FormatLevel::V0_25),
+            ("0.26.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),
