@@ -109,6 +109,10 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
     if let Some(load) = &plan.load.applications {
         return Box::pin(workload::applications::run(world, load)).await.err();
     }
+    if let Some(load) = &plan.load.restores {
+        Box::pin(workload::restores::run(world, load)).await;
+        return None;
+    }
     if let Some(load) = plan.load.images {
         Box::pin(workload::images::run(world, load)).await;
         return None;

@@ -29,6 +29,7 @@
 //! | [`scaling`] | policies keep bounds and cooldowns; missing data removes no copy |
 //! | [`projects`] | data stays on its host; deploys end truthfully, and fail no request |
 //! | [`applications`] | the six promises of `docs/guarantees.md` |
+//! | [`restores`] | a move loses no write; backups stay; a slow project comes back |
 //! | [`forecast`] | what `what-if` says happens |
 //! | [`images`] | a needed image is never without a copy; the others are deleted |
 //! | [`rotation`] | old keys are locked out, and no member lacks the key in use |
@@ -61,6 +62,7 @@ pub mod points;
 pub mod policy;
 pub mod projects;
 pub mod raft;
+pub mod restores;
 pub mod ring;
 pub mod rotation;
 pub mod scaling;
@@ -86,6 +88,13 @@ use crate::plan::{Fault, HostId, Plan};
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     if plan.load.applications.as_ref().is_some_and(|it| it.question.is_some()) {
         return vec![Box::new(forecast::Forecasts::default()), Box::new(tasks::Tasks::default())];
+    }
+    if plan.load.restores.is_some() {
+        return vec![
+            Box::new(restores::Restores::default()),
+            Box::new(raft::States::new()),
+            Box::new(tasks::Tasks::default()),
+        ];
     }
     if plan.load.images.is_some() {
         return vec![

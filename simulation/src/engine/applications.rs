@@ -18,18 +18,27 @@ const FOREIGN_WRITER_RUNS: Duration = Duration::from_secs(8);
 /// The exit code after SIGTERM.
 const TERMINATED: i64 = 143;
 
+impl Writer<'_> {
+    /// Writes an entry of the ledger, and returns the one before it.
+    pub(super) fn append(&self, entry: u64) -> Option<u64> {
+        let parent =
+            self.volume.get(LEDGER).and_then(|bytes| Some(u64::from_le_bytes(*bytes.first_chunk()?)));
+        self.volume.put(LEDGER, entry.to_le_bytes().to_vec());
+        parent
+    }
+}
+
 impl HostEngine {
     /// From now on, every database reads the last entry in its volume, and writes one that names it.
     pub fn run_ledgers(&self) {
         self.run_writers(Self::write_entry);
     }
 
-    fn write_entry(&self, Writer { user, volume, is_first, .. }: &Writer<'_>) {
-        let labels = self.shared.fake.labels_of(&user.id);
+    fn write_entry(&self, writer: &Writer<'_>) {
+        let labels = self.shared.fake.labels_of(&writer.user.id);
         let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
-        let parent = volume.get(LEDGER).and_then(|bytes| Some(u64::from_le_bytes(*bytes.first_chunk()?)));
-        let (host, entry, is_first) = (self.shared.host, self.serial(), *is_first);
-        volume.put(LEDGER, entry.to_le_bytes().to_vec());
+        let (host, entry, is_first) = (self.shared.host, self.serial(), writer.is_first);
+        let parent = writer.append(entry);
         let service = (label(PROJECT_LABEL), label(SERVICE_LABEL));
         (self.shared.on_seen)(Seen::App(AppEvent::Wrote { host, service, entry, parent, is_first }));
     }

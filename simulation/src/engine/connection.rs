@@ -349,7 +349,12 @@ impl ContainerEngine for Connection {
 
     fn exec(&self, container: &str, command: &ExecSpec, output: OutputSink) -> BoxFuture<'_, Answer<i64>> {
         let (container, command) = (container.to_owned(), command.clone());
-        self.call(|engine| async move { engine.exec(&container, &command, output).await })
+        // The only command in a server is its health check.
+        let fails = self.engine.server(&container).is_some_and(|server| !server.passes_check());
+        self.call(move |engine| async move {
+            let code = engine.exec(&container, &command, output).await?;
+            Ok(if fails { 1 } else { code })
+        })
     }
 
     fn talk(

@@ -17,6 +17,7 @@ pub(crate) mod outside;
 mod project_data;
 pub mod projects;
 mod registry;
+pub(crate) mod servers;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -24,6 +25,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use connection::Connection;
@@ -79,6 +81,7 @@ struct Shared {
     guard: Mutex<guard::Guard>,
     routes: Mutex<Option<longshore_node::ports::proxy::Routes>>,
     made: Mutex<BTreeSet<projects::Made>>,
+    servers_fail_checks: AtomicBool,
 }
 
 struct EngineBehaviour {
@@ -149,6 +152,7 @@ impl HostEngine {
                 guard: Mutex::default(),
                 routes: Mutex::default(),
                 made: Mutex::default(),
+                servers_fail_checks: AtomicBool::new(false),
             }),
         }
     }

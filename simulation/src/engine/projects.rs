@@ -174,7 +174,14 @@ impl ProjectHost for SimulatedHost {
     }
 
     fn details<'a>(&'a self, container: &'a str) -> HostResult<'a, Option<ContainerDetails>> {
-        self.with(|fake| fake.details(container))
+        let server = self.0.as_ref().and_then(|engine| engine.server(container));
+        self.with(|fake| {
+            let mut details = fake.details(container)?;
+            if let (Some(server), Some(details)) = (server, &mut details) {
+                server.complete(details);
+            }
+            Ok(details)
+        })
     }
 
     fn find<'a>(&'a self, place: &'a Place) -> HostResult<'a, Option<String>> {
@@ -235,7 +242,10 @@ impl ProjectHost for SimulatedHost {
 
     fn listening_ports(&self, container: &str, _: &ContainerDetails) -> BoxFuture<'_, Vec<u16>> {
         let mut servers = self.0.iter().flat_map(|engine| engine.running_with(SERVER_LABEL));
-        let listens = servers.any(|(id, _, running_ms)| id == container && running_ms >= LISTENS_AFTER_MS);
+        let listens = match self.0.as_ref().and_then(|engine| engine.server(container)) {
+            Some(server) => server.listens(),
+            None => servers.any(|(id, _, running_ms)| id == container && running_ms >= LISTENS_AFTER_MS),
+        };
         Box::pin(std::future::ready(Vec::from_iter(listens.then_some(80))))
     }
 

@@ -11,6 +11,7 @@ pub mod exemptions;
 pub mod images;
 pub mod points;
 pub mod projects;
+pub mod restores;
 pub mod rotation;
 pub mod scaling;
 pub mod validation;
@@ -391,6 +392,7 @@ pub enum Seen {
     Rotation(rotation::RotationEvent),
     Project(projects::ProjectEvent),
     Image(images::ImageEvent),
+    Restore(restores::RestoreEvent),
     App(applications::AppEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {

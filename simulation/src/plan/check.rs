@@ -133,6 +133,9 @@ impl Plan {
             ensure(has_service, || format!("{} needs `database`, `worker` or `web`", project.name))?;
             self.check_host(project.on).map_err(|what| format!("load: {}: {what}", project.name))?;
         }
+        if let Some(restores) = &load.restores {
+            restores.check(&self.fleet.hosts).map_err(|what| format!("load: restores: {what}"))?;
+        }
         if let Some(points) = &load.points {
             check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
         }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applications::{ApplicationLoad, ProjectShape};
 use super::is_zero;
+use super::restores::RestoreLoad;
 use crate::random::Latency;
 
 /// What clients do during the whole run.
@@ -61,6 +62,9 @@ pub struct Load {
     /// An operator who brings new images. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub images: Option<ImageLoad>,
+    /// An operator who restores and moves one project. There are no other clients then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<RestoreLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -22,6 +22,7 @@ mod recipe;
 mod recovery;
 #[cfg(test)]
 mod regressions;
+pub mod restores;
 mod rotation;
 mod scaling;
 pub mod scenario;

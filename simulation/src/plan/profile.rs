@@ -61,10 +61,12 @@ pub enum Profile {
     /// `longshore what-if` is asked, and then its event happens
     #[serde(rename = "what-if")]
     WhatIf,
+    /// A project with slow starts and rare checks is restored, moved and copied while clients write
+    Restores,
 }
 
 impl Profile {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -90,6 +92,7 @@ impl Profile {
         Self::Offsite,
         Self::Transactions,
         Self::WhatIf,
+        Self::Restores,
     ];
 
     pub fn name(self) -> &'static str {

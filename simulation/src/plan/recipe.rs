@@ -6,8 +6,8 @@ use super::essentials::RequiredFaults;
 use super::expand::{FAULT_MS, add_fair, break_permanently};
 use super::profile::Profile;
 use super::{
-    EngineShape, Latency, Plan, applications, cache, hosts, images, points, recovery, rotation, scaling,
-    storm, upgrade, validation, what_if,
+    EngineShape, Latency, Plan, applications, cache, hosts, images, points, recovery, restores, rotation,
+    scaling, storm, upgrade, validation, what_if,
 };
 
 /// Each function gets the dice of its aspect.
@@ -361,6 +361,25 @@ impl Profile {
                 message_faults: &[],
                 finish: |plan, _| what_if::draw(plan),
                 ..Self::Applications.recipe()
+            },
+            Self::Restores => Recipe {
+                name: "restores",
+                hosts: |dice| dice.pick(&[2, 2, 3]),
+                message_faults: &[],
+                engine: |_, engine| {
+                    engine.present = true;
+                    engine.step = Latency::even(1_000, 20_000);
+                },
+                fault_ms: restores::FAULT_MS,
+                kinds: &[
+                    (Kind::Kill, 8_000),
+                    (Kind::PowerLoss, 8_000),
+                    (Kind::Isolate, 4_000),
+                    (Kind::Pause, 2_000),
+                    (Kind::EngineDown, 2_000),
+                ],
+                finish: |plan, _| restores::draw(plan),
+                ..FEATURE
             },
             Self::Rotation => Recipe {
                 name: "rotation",

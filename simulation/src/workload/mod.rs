@@ -14,6 +14,7 @@ mod mutes;
 mod points;
 mod projects;
 mod resp;
+pub(crate) mod restores;
 mod rotation;
 mod runs;
 mod scaling;

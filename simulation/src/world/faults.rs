@@ -56,8 +56,7 @@ impl World {
         match fault {
             Fault::Kill { host } => self.kill(*host, false),
             Fault::Die { host } => {
-                self.host_mut(*host, |host| host.is_dead = true);
-                self.kill(*host, true);
+                self.kill_for_good(*host);
                 true
             }
             Fault::Order { project, order } => {
@@ -242,6 +241,12 @@ impl World {
     fn with_process(&self, host: HostId, act: impl FnOnce(&Process)) -> bool {
         let process = self.hosts.lock()[&host].process.clone();
         process.as_ref().map(act).is_some()
+    }
+
+    /// Cuts the power of a host, which never starts again.
+    pub(crate) fn kill_for_good(self: &Arc<Self>, id: HostId) {
+        self.host_mut(id, |host| host.is_dead = true);
+        self.kill(id, true);
     }
 
     /// Kills the process of a host, and cuts the host's power if `power_loss`. Returns whether

@@ -110,7 +110,8 @@ impl World {
         let fabric = Fabric::new(plan.seed, plan.fleet.network.clone(), zones, Arc::clone(&context));
         let registry = ImageRegistry::new();
         // A drill rightly fails for an image that has lost all its names.
-        if plan.load.images.is_none() && !plan.load.points.is_some_and(|load| load.has_target) {
+        let has_drills = plan.load.restores.is_some() || plan.load.points.is_some_and(|load| load.has_target);
+        if plan.load.images.is_none() && !has_drills {
             registry.move_tags();
         }
         let observer = Arc::clone(&recorder);

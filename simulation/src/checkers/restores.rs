@@ -1,0 +1,161 @@
+//! Checks a project that is backed up, restored, moved and copied while clients write. The rules:
+//!
+//! - A volume loses acknowledged writes only in a command that says so, and only once. A move
+//!   loses none, whether it succeeds or not.
+//! - A restore, a failover and a copy start on their backup. An undo goes back one command.
+//! - A copy writes to no volume of production.
+//! - The last backup of a volume that began anew stays.
+//! - A container that does not listen never replaces one that did.
+//! - Liveness: without faults every command succeeds, however slowly the project starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::unsafe_at;
+use crate::observation::restores::{Command, RestoreEvent};
+use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
+
+const NAME: &str = "restores";
+
+/// The writes of one service. Each entry names the one before it, so they form a tree.
+#[derive(Debug, Default)]
+struct Ledger {
+    parents: BTreeMap<u64, Option<u64>>,
+    /// The last entry of production.
+    head: Option<u64>,
+    /// The entries that production's volume has ended with since the last backup began.
+    since_backup: BTreeSet<u64>,
+    /// The chosen point ends with one of these.
+    in_point: BTreeSet<u64>,
+    /// The entries of the present command, and of the one before it, which an undo takes back.
+    of_this_command: BTreeSet<u64>,
+    of_last_command: BTreeSet<u64>,
+    of_copies: BTreeSet<u64>,
+    /// The present command has taken the volume back.
+    has_gone_back: bool,
+}
+
+/// Follows the ledgers and the operator's commands.
+#[derive(Debug, Default)]
+pub struct Restores {
+    ledgers: BTreeMap<String, Ledger>,
+    command: Option<Command>,
+    commands: u64,
+    writes: u64,
+}
+
+impl Ledger {
+    fn line(&self, from: Option<u64>) -> impl Iterator<Item = u64> {
+        std::iter::successors(from, |entry| self.parents[entry])
+    }
+
+    fn may_go_back(&self, command: Option<Command>, found: Option<u64>) -> bool {
+        let is_promised = match (command, found) {
+            (Some(Command::Restore | Command::Failover), Some(entry)) => self.in_point.contains(&entry),
+            (Some(Command::Undo), Some(entry)) => self.of_last_command.contains(&entry),
+            (Some(Command::BeginAnew), None) => true,
+            _ => false,
+        };
+        is_promised && !self.has_gone_back
+    }
+
+    fn write(&mut self, command: Option<Command>, entry: u64, found: Option<u64>) -> Result<(), String> {
+        if found.is_some_and(|found| self.of_copies.contains(&found)) {
+            return Err("has a write of a copy in its volume".to_owned());
+        }
+        if found != self.head {
+            if !self.may_go_back(command, found) {
+                let kept = BTreeSet::from_iter(self.line(found));
+                let lost = self.line(self.head).take_while(|entry| !kept.contains(entry)).count();
+                return Err(format!("has lost {lost} acknowledged writes"));
+            }
+            self.has_gone_back = true;
+        }
+        self.head = Some(entry);
+        self.since_backup.insert(entry);
+        self.of_this_command.insert(entry);
+        Ok(())
+    }
+
+    fn write_in_copy(&mut self, entry: u64, found: Option<u64>) -> Result<(), String> {
+        if !found.is_some_and(|found| self.in_point.contains(&found) || self.of_copies.contains(&found)) {
+            return Err("has a copy that did not start on its backup".to_owned());
+        }
+        self.of_copies.insert(entry);
+        Ok(())
+    }
+
+    fn begin(&mut self, command: Command) {
+        self.has_gone_back = false;
+        self.of_last_command = std::mem::replace(&mut self.of_this_command, BTreeSet::from_iter(self.head));
+        if command == Command::Backup {
+            self.since_backup = BTreeSet::from_iter(self.head);
+        }
+    }
+}
+
+impl Restores {
+    fn check_safety(&mut self, event: &RestoreEvent) -> Result<(), String> {
+        match event {
+            RestoreEvent::Wrote { service, is_copy, entry, parent } => {
+                self.writes += 1;
+                let ledger = self.ledgers.entry(service.clone()).or_default();
+                ledger.parents.insert(*entry, *parent);
+                let written = if *is_copy {
+                    ledger.write_in_copy(*entry, *parent)
+                } else {
+                    ledger.write(self.command, *entry, *parent)
+                };
+                written.map_err(|what| format!("{service} {what}"))?;
+            }
+            RestoreEvent::Began(command) => {
+                self.command = Some(*command);
+                self.ledgers.values_mut().for_each(|ledger| ledger.begin(*command));
+            }
+            RestoreEvent::Ended { .. } => {
+                self.command = None;
+                self.commands += 1;
+            }
+            RestoreEvent::ChosePoint => {
+                self.ledgers.values_mut().for_each(|ledger| ledger.in_point.clone_from(&ledger.since_backup));
+            }
+            RestoreEvent::Listed { points, last_of_old_volumes } if !points.contains(last_of_old_volumes) => {
+                return Err(format!(
+                    "{last_of_old_volumes}, the last backup of the lost volumes, was deleted"
+                ));
+            }
+            RestoreEvent::CopyMounted(volume) => return Err(format!("a copy can write to {volume}")),
+            RestoreEvent::Probed { service, is_served: false } => {
+                return Err(format!(
+                    "a container of {service} that does not listen has replaced one that did"
+                ));
+            }
+            RestoreEvent::Listed { .. } | RestoreEvent::Probed { .. } | RestoreEvent::Stuck(_) => {}
+        }
+        Ok(())
+    }
+}
+
+impl Checker for Restores {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn see(&mut self, observation: &Observation) -> Result<(), Violation> {
+        let Seen::Restore(event) = &observation.seen else { return Ok(()) };
+        let command = self.command;
+        let violation = |what: &str| {
+            let during = command.map(|command| format!("{command:?}: ")).unwrap_or_default();
+            unsafe_at(NAME, observation.at_ns, format!("{during}{what}"))
+        };
+        if let RestoreEvent::Stuck(why) | RestoreEvent::Ended { error: Some(why), is_calm: true } = event {
+            return Err(Violation { promise: Property::Liveness, ..violation(why) });
+        }
+        self.check_safety(event).map_err(|what| violation(&what))
+    }
+
+    fn finish(&mut self) -> Result<Verified, Violation> {
+        let claim =
+            format!("{} commands have lost only what they said, of {} writes", self.commands, self.writes);
+        Ok(Verified { checker: NAME.into(), claim, events: self.commands, undecided: 0 })
+    }
+}

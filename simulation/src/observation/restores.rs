@@ -1,0 +1,76 @@
+//! What happens to the project of the profile `restores`.
+
+use serde::{Deserialize, Serialize};
+
+/// The project that clients use. All others with data are copies of it.
+pub const PRODUCTION: &str = "shop";
+
+/// How a server starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Startup {
+    /// From then on it listens, passes its health check, and acknowledges writes.
+    pub ready_after_ms: u64,
+    /// `None`: it has no health check.
+    pub check_every_ms: Option<u64>,
+}
+
+/// What the operator does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    Backup,
+    /// Restores the last backup. The next three commands use that one too.
+    Restore,
+    Test,
+    Copy,
+    /// The project's host dies first.
+    Failover,
+    Undo,
+    Move,
+    /// On the new host, the containers take writes and fail their health checks.
+    MoveToFailingChecks,
+    /// `down`, and `docker volume rm`.
+    LoseVolumes,
+    /// The same with a schedule, and `up` once all points are older than the schedule keeps them.
+    BeginAnew,
+    /// Deploys a version of the last service that never listens.
+    DeployWithoutListener,
+    /// Drains the host of another project, which has no data.
+    Drain,
+}
+
+/// An event of the profile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum RestoreEvent {
+    /// A container has acknowledged an entry of its ledger. `parent`: the last one in its volume.
+    Wrote {
+        service: String,
+        is_copy: bool,
+        entry: u64,
+        parent: Option<u64>,
+    },
+    Began(Command),
+    /// The command has ended, and the project has come to rest. `is_calm`: no fault has met it.
+    Ended {
+        error: Option<String>,
+        is_calm: bool,
+    },
+    /// The operator has chosen the point for the next restores. It was taken since the last
+    /// [`Command::Backup`] began.
+    ChosePoint,
+    /// The project does not come to rest, although the faults have ended.
+    Stuck(String),
+    /// The points after the first one of volumes that began anew.
+    Listed {
+        points: Vec<String>,
+        last_of_old_volumes: String,
+    },
+    /// A copy can write to this volume of production.
+    CopyMounted(String),
+    /// Whether a proxy leads to a container that listens, while the service is being replaced.
+    Probed {
+        service: String,
+        is_served: bool,
+    },
+}
