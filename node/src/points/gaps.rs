@@ -51,7 +51,7 @@ impl Points {
             })
         };
         let newest = session.and_then(Session::newest);
-        let age_ms = newest.map(|point| now.0.saturating_sub(point.taken.0));
+        let age_ms = session.zip(newest).map(|(session, it)| self.age_ms(session, it.taken, it.unix_ms, now));
         let state = age_ms.map_or("there is no recovery point".to_owned(), |ms| {
             format!("the newest recovery point is {} old", in_words(ms))
         });

@@ -1,13 +1,13 @@
 //! How much an automatic failover would lose: the time from a point to the last possible write.
 //!
 //! Log time stands still while a group has no leader, but containers go on writing. So each replica
-//! also counts on its own clock, from when it has first seen the point. For the time before its
-//! own start, it has only the wall clocks.
+//! also counts on its own clock, from when it has first seen the point. For the time before
+//! that, it has only the wall clocks.
 
 use std::collections::BTreeMap;
 
 use longshore_core::machine::LogTime;
-use longshore_core::{Instant, NodeId, Runtime};
+use longshore_core::{Instant, NodeId};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{Point, PointId, Session};
@@ -33,15 +33,18 @@ impl Points {
     pub(super) fn note_sightings(&self, replicas: &Replicas) {
         let (before, mut all) = (self.sightings.lock().clone(), Sightings::new());
         let mut note = |session: &Session| {
-            let ((home, epoch), point) = (session.failover.as_ref()?.lease?, session.newest()?);
+            let lease = session.failover.as_ref()?.lease;
+            let point = session.newest()?;
             let (known, now) = (before.get(&session.name), Instant::now());
             let (point, age_ms) = match known {
                 Some(known) if known.point.0 == point.id => (known.point, known.age_ms),
-                _ => ((point.id, now), self.age_at_first_sight(point, home)),
+                _ => ((point.id, now), self.age_at_first_sight(session, point)),
             };
-            let closed = known.and_then(|it| it.closed).filter(|(of, _)| *of == epoch).or_else(|| {
-                let (_, state) = self.lease_of(session, home)?;
-                (state == LeaseState::Closed).then_some((epoch, now))
+            let closed = lease.and_then(|(home, epoch)| {
+                known.and_then(|it| it.closed).filter(|(of, _)| *of == epoch).or_else(|| {
+                    let (_, state) = self.lease_of(session, home)?;
+                    (state == LeaseState::Closed).then_some((epoch, now))
+                })
             });
             all.insert(session.name.clone(), Sighting { point, age_ms, closed })
         };
@@ -51,11 +54,12 @@ impl Points {
         *self.sightings.lock() = all;
     }
 
-    /// 0 unless the point is older than this process.
-    fn age_at_first_sight(&self, point: &Point, home: NodeId) -> u64 {
-        let ahead_ms = self.core.clock_skew_ms(home).unwrap_or(0);
-        let age_ms = Runtime::unix_time_ms().saturating_add_signed(ahead_ms).saturating_sub(point.unix_ms);
-        if u128::from(age_ms) > self.core.started.elapsed().as_millis() { age_ms } else { 0 }
+    /// A replica that was cut off sees a point late. Without a measure of the host's clock, only a
+    /// point that is older than this process counts as old.
+    fn age_at_first_sight(&self, session: &Session, point: &Point) -> u64 {
+        let age_ms = self.wall_age_ms(session, point.unix_ms);
+        let is_measured = session.home.is_some_and(|home| self.core.clock_skew_ms(home).is_some());
+        if is_measured || u128::from(age_ms) > self.core.started.elapsed().as_millis() { age_ms } else { 0 }
     }
 
     /// The latest time at which the containers on `home` can have written, if they fail over now.
@@ -70,7 +74,7 @@ impl Points {
         let since = |at: Instant| at.elapsed().as_millis() as u64;
         let age = match seen {
             Some(seen) if seen.point.0 == point.id => seen.age_ms + since(seen.point.1),
-            _ => self.age_at_first_sight(point, home),
+            _ => self.age_at_first_sight(session, point),
         };
         let now = now.0.max(point.taken.0 + age);
         LogTime(match self.lease_of(session, home) {

@@ -11,6 +11,7 @@
 //! Must never: write into a volume that a container has used, or delete a pack unless all groups
 //! have answered.
 
+mod ages;
 mod blobs;
 mod browsing;
 mod caches;

@@ -256,6 +256,7 @@ impl Scheduler {
                             policy.every_ms
                         }
         });
+        let is_due = is_due || self.points.is_overdue(session, policy.every_ms, now);
         if !is_due && nodes.draining.is_empty() {
             return None;
         }

@@ -68,9 +68,26 @@ impl Points {
         // No rebuild could open a point whose key is in no snapshot.
         let keys = self.core.group.with_state(|state| state.data_keys().count() as u32);
         record.snapshot.filter(|snapshot| snapshot.keys >= keys)?;
-        let kind = backup.due(backup.copy_in(&name, record.writer), newest, now)?;
+        let copy = backup.copy_in(&name, record.writer);
+        let kind =
+            backup.due(copy, newest, now).or_else(|| self.overdue_copy(session, copy?, newest?, now))?;
         let node = newest?.complete().find(|node| self.responds(*node))?;
         Some(SessionChange::Backup(BackupChange::Assign { former, new: Some((node, kind)) }))
+    }
+
+    /// The copy of a new point that has become due while log time stood still.
+    fn overdue_copy(
+        &self,
+        session: &Session,
+        copy: &OffsiteCopy,
+        newest: &Point,
+        now: LogTime,
+    ) -> Option<ChoreKind> {
+        let last = session.backup.last_copy.as_ref().filter(|last| last.error.is_none())?;
+        let every_ms = session.backup.settings.offsite.as_ref()?.every_ms;
+        let since_ms =
+            now.0.saturating_sub(last.began.0) + self.stalled_ms(session, copy.taken, copy.unix_ms, now);
+        (newest.id != copy.point && since_ms >= every_ms).then_some(ChoreKind::Copy(newest.id))
     }
 
     /// The point of a project without data that is due, or the removal of one that has no use.

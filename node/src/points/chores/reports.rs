@@ -63,7 +63,7 @@ impl Points {
             every_ms: policy.every_ms,
             retention: Self::retention_view(policy.retention),
             point: copy.map(|it| it.point.to_string()),
-            age_ms: copy.map(|it| now.0.saturating_sub(it.taken.0)),
+            age_ms: copy.map(|it| self.age_ms(session, it.taken, it.unix_ms, now)),
             points: copy.map_or(0, |it| it.points),
             bytes: copy.map_or(0, |it| it.bytes),
             lacks: copy.and_then(|it| it.lacks.clone()),

@@ -1,6 +1,7 @@
 //! Sessions, points and jobs as the API shows them.
 
 use longshore_api::types::*;
+use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::{Kept, RunPlan};
 use longshore_model::sessions::*;
@@ -77,6 +78,12 @@ impl Service {
     }
 
     pub(super) fn point_view(&self, info: &SessionInfo, point: &Point) -> PointView {
+        let SessionInfo { session, now, .. } = info;
+        // A check has no wall clock, but the next point tells how long log time has stood still since.
+        let stalled_since = |checked: LogTime| {
+            let next = session.points.iter().find(|it| it.taken >= checked && it.reason.is_own());
+            next.map_or(0, |it| self.work.points.stalled_ms(session, it.taken, it.unix_ms, *now))
+        };
         let holder = |holder: &Holder| HolderView {
             node: self.node_name(holder.node),
             state: match holder.state {
@@ -85,15 +92,15 @@ impl Service {
                 HolderState::Copying => Holding::Copying,
             },
             responds: self.work.points.responds(holder.node),
-            verified_ago_ms: info.now.0.saturating_sub(holder.checked.0),
+            verified_ago_ms: now.0.saturating_sub(holder.checked.0) + stalled_since(holder.checked),
             repaired: holder.repaired,
         };
-        let logged_ms = info.now.0.saturating_sub(point.taken.0);
+        let age_ms = self.work.points.age_ms(session, point.taken, point.unix_ms, *now);
         let (reason, age_ms) = match point.reason {
-            PointReason::Policy => ("policy", logged_ms),
-            PointReason::Manual => ("manual", logged_ms),
-            PointReason::Move => ("move", logged_ms),
-            PointReason::Deploy(_) => ("deploy", logged_ms),
+            PointReason::Policy => ("policy", age_ms),
+            PointReason::Manual => ("manual", age_ms),
+            PointReason::Move => ("move", age_ms),
+            PointReason::Deploy(_) => ("deploy", age_ms),
             // The log only knows when it was imported.
             PointReason::Import => {
                 ("import", longshore_core::Runtime::unix_time_ms().saturating_sub(point.unix_ms))
