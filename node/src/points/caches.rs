@@ -108,6 +108,10 @@ impl Attempt {
                 self.progress.begin("restoring the caches", 0);
                 self.points.restore_caches(&session.name, self.source_point()?, (job, switch)).await
             }
+            // A cache has only the keys that the switch before this one has replaced.
+            Task::Undo if session.generations.chosen.is_some_and(|it| it.switch + 2 != session.switches) => {
+                Ok(())
+            }
             Task::Restore | Task::Undo => {
                 for namespace in self.caches().await? {
                     self.points.change_cache(&namespace, WholeRequest::Undo { job, switch }).await?;
@@ -120,7 +124,7 @@ impl Attempt {
 }
 
 impl Points {
-    async fn caches_of(&self, name: &SessionId) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn caches_of(&self, name: &SessionId) -> Result<Vec<String>, Failure> {
         let is_own =
             |it: &longshore_model::control::WholeRecord| it.project.as_deref() == Some(name.as_str());
         if !self.core.group.with_state(|state| state.wholes.values().any(is_own)) {

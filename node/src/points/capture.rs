@@ -72,7 +72,7 @@ impl Attempt {
         };
         let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
         self.points.lifecycle.hosting.check_gone(&names).await?;
-        let mut capture = Capture::new(self).await?;
+        let mut capture = Capture::new(self, &self.info, volumes.clone()).await?;
         let is_draft = (&self.job.task, self.job.step) == (&Task::Move, Step::Capture);
         let moment = match consistency {
             Consistency::Stop => {
@@ -119,6 +119,25 @@ impl Attempt {
             self.announce(&point).await?;
         }
         Ok(Report::Captured(Box::new(point)))
+    }
+
+    /// Reads volumes that the session has left. `info` and `unix_ms`: as it was then.
+    pub(super) async fn capture_retained(
+        &self,
+        info: SessionInfo,
+        volumes: Vec<String>,
+        unix_ms: Option<u64>,
+    ) -> Result<Point, Failure> {
+        let mut capture = Capture::new(self, &info, volumes).await?;
+        capture.caches.clear();
+        capture.while_running(1).await?;
+        let mut moment = Moment::of(info, Instant::now());
+        moment.unix_ms = unix_ms.unwrap_or(moment.unix_ms);
+        // Other projects may still use an external volume.
+        if !capture.writers().await?.is_empty() {
+            moment.paused = capture.while_paused(false).await?.paused;
+        }
+        Box::pin(capture.finish(&moment, PointReason::Import, Scope::Files)).await
     }
 
     /// Lets the holders note a point. The leader tells them too, but may die before that.
@@ -169,7 +188,12 @@ impl Attempt {
 
     /// The records of the application. The job keeps its runs with volumes as they are.
     async fn entry(&self, info: &SessionInfo) -> Result<CatalogEntry, Failure> {
-        let session = Session { points: Vec::new(), retained: Vec::new(), ..info.session.clone() };
+        let session = Session {
+            points: Vec::new(),
+            retained: Vec::new(),
+            generations: Default::default(),
+            ..info.session.clone()
+        };
         let (mut runs, project) = (info.runs.clone(), self.project().await?);
         let others = project.iter().flat_map(|it| &it.runs).filter(|run| run.volumes().is_empty());
         runs.extend(others.cloned());
@@ -227,9 +251,9 @@ impl Moment {
 }
 
 impl<'a> Capture<'a> {
-    async fn new(attempt: &'a Attempt) -> Result<Self, Failure> {
-        let Attempt { points, info, job, .. } = attempt;
-        let ((host, _), volumes, mut files) = (points.host()?, info.volumes(), Vec::new());
+    async fn new(attempt: &'a Attempt, info: &SessionInfo, volumes: Vec<String>) -> Result<Self, Failure> {
+        let Attempt { points, job, .. } = attempt;
+        let ((host, _), mut files) = (points.host()?, Vec::new());
         for volume in &volumes {
             files.push((info.session.given_name(volume).to_owned(), host.open(volume).await?));
         }

@@ -132,32 +132,39 @@ impl Points {
             let expired_ms = info.now.0.checked_sub(until.0);
             expired_ms.is_some_and(|ms| ms <= up_ms || up_ms >= self.timings.grace.as_millis() as u64)
         };
-        let is_undoing = session
-            .job
-            .as_ref()
-            .is_some_and(|job| matches!(job.step, Step::Verify) || job.task == Task::Undo);
-        for old in session
-            .retained
-            .iter()
-            .filter(|old| old.node == me && old.until.is_some_and(is_over) && !is_undoing)
-        {
-            let (host, _) = self.host()?;
-            match host.remove(&old.volume).await {
-                Ok(()) => {
-                    tracing::info!(volume = old.volume, session = %session.name, "removed a retained volume")
-                }
-                // A container that is about to be removed; or one of a user, who then owns it.
-                Err(VolumeError::InUse(_)) => {
-                    let grace_ms = self.timings.grace.as_millis() as u64;
-                    if old.until.is_some_and(|until| info.now.0 < until.0 + grace_ms) {
-                        continue;
-                    }
-                }
-                Err(error) => return Err(error.into()),
+        let may_need_them =
+            |job: &Job| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
+        let is_due = |old: &&Retained| old.node == me && old.until.is_some_and(is_over);
+        let expired = Vec::from_iter(session.retained.iter().filter(is_due));
+        if expired.is_empty() || session.job.as_ref().is_some_and(may_need_them) {
+            return Ok(());
+        }
+
+        let projects = self.router.projects().await?;
+        for old in expired {
+            let is_external = projects.iter().any(|it| it.project.needs_external(session, old));
+            if is_external || self.remove_volume(info, old).await? {
+                self.change(&session.name, SessionChange::Forget { node: me, volume: old.volume.clone() })
+                    .await?;
             }
-            self.change(&session.name, SessionChange::Forget { node: me, volume: old.volume.clone() })
-                .await?;
         }
         Ok(())
+    }
+
+    /// Returns whether the session is done with the volume.
+    async fn remove_volume(&self, info: &SessionInfo, old: &Retained) -> Result<bool, Failure> {
+        let (host, _) = self.host()?;
+        match host.remove(&old.volume).await {
+            Ok(()) => {
+                tracing::info!(volume = old.volume, session = %info.session.name, "removed a retained volume");
+                Ok(true)
+            }
+            // A container that is about to be removed; or one of a user, who then owns it.
+            Err(VolumeError::InUse(_)) => {
+                let grace_ms = self.timings.grace.as_millis() as u64;
+                Ok(old.until.is_none_or(|until| info.now.0 >= until.0 + grace_ms))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 }

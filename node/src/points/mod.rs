@@ -24,6 +24,7 @@ mod failover;
 mod failure;
 mod filling;
 mod gaps;
+mod generations;
 mod holders;
 mod keeper;
 mod loss;

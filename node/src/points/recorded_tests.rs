@@ -50,7 +50,8 @@ fn formats_of_points_match_the_records() {
     let mut records = Records::beside(file!());
     let (session, job) = (payload().session, "op-5-503-0".parse().unwrap());
     let pack = PackInfo { digest: [5; 32], bytes: 504 };
-    let restoration = Restoration { session: session.clone(), task: Task::Undo, point: None };
+    let restoration =
+        Restoration { session: session.clone(), task: Task::Undo, generation: None.into(), point: None };
     let age = (508, LogTime(509));
     let entry = CatalogEntry::of_session(Session::named(session.clone()), age);
     let only = CatalogNews::Only { group: GroupId(8), age, names: [session.clone()].into() };

@@ -37,7 +37,8 @@ impl Attempt {
     pub(super) async fn validate(&self) -> Result<Report, Failure> {
         self.progress.begin("checking the point, and pulling its images", 0);
         let (session, task) = (self.info.session.name.clone(), self.job.task.clone());
-        let restoration = Restoration { session, task, point: self.source_point().ok().cloned() };
+        let restoration =
+            Restoration { session, task, generation: None.into(), point: self.source_point().ok().cloned() };
         self.points.validate(&restoration, true).await.map(|()| Report::Done)
     }
 

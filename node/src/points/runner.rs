@@ -125,6 +125,7 @@ impl Attempt {
             Step::Capture => self.capture().await,
             Step::Stop if self.job.task == Task::Move => self.capture().await,
             Step::Spread if let Task::Fetch(wanted) = &self.job.task => Box::pin(self.fetch(wanted)).await,
+            Step::Spread if self.job.task == Task::Save => Box::pin(self.save_generation()).await,
             Step::Spread => self.spread(self.source_point()?).await,
             Step::Validate => self.validate().await,
             Step::Fill | Step::CatchUp => self.fill().await,

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use longshore_model::added::Added;
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::partition::CatalogEntry;
-use longshore_model::sessions::{Point, SPARE_BYTES, Session, SessionInfo, Task, Values};
+use longshore_model::sessions::{Point, SPARE_BYTES, Session, SessionError, SessionInfo, Task, Values};
 
 use super::Points;
 use super::failure::Failure;
@@ -25,7 +26,9 @@ use crate::docker::EngineError;
 pub(crate) struct Restoration {
     pub(crate) session: SessionId,
     pub(crate) task: Task,
-    /// `None`: the session's previous generation.
+    /// Of an undo that has not begun. Since release 0.26.0.
+    pub(crate) generation: Added<Option<u32>, 2>,
+    /// `None`: it is an undo.
     pub(crate) point: Option<Point>,
 }
 
@@ -73,8 +76,8 @@ impl Points {
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
         let Some(point) = &restoration.point else {
-            let previous = present.iter().flat_map(|info| &info.session.previous);
-            let runs: Vec<RunPlan> = previous.flat_map(|(generation, _)| generation.runs.clone()).collect();
+            let session = &present.as_ref().ok_or(SessionError::Unknown)?.session;
+            let runs = self.runs_of_undo(session, *restoration.generation).await?;
             for volume in runs.iter().flat_map(|run| run.spec.container.named_volumes()) {
                 host.open(volume).await.map_err(Failure::lasting)?;
             }

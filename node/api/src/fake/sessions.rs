@@ -88,6 +88,18 @@ impl SessionService for FakeFleet {
         })
     }
 
+    async fn list_generations(&self, name: String) -> Result<Vec<GenerationView>, ApiError> {
+        self.enter("list_generations", &name).await?;
+        let retained = GenerationView { number: 1, undo: true, ..GenerationView::default() };
+        Ok(vec![retained, GenerationView { number: 2, present: true, ..GenerationView::default() }])
+    }
+
+    async fn begin_generation_job(&self, name: String, job: GenerationJob) -> Result<JobPlan, ApiError> {
+        self.enter("begin_generation_job", &format!("{name} {job:?}")).await?;
+        let id = (!job.dry_run).then(|| JOB.to_owned());
+        Ok(JobPlan { job: id, session: name, kind: job.kind, ..JobPlan::default() })
+    }
+
     async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
         self.enter("cancel_job", &name).await.map(|()| self.session())
     }

@@ -20,7 +20,7 @@ use crate::sessions::{Backup, POINTS_MAX, Point, Session, SessionError, SessionI
 pub struct CatalogEntry {
     /// See [`PartitionState::age`].
     pub age: (u64, LogTime),
-    /// With version 0 if there is only a project. It has no jobs, and nothing to undo.
+    /// With version 0 if there is only a project. It has no jobs.
     pub session: Session,
     pub project: Option<Project>,
     /// Those of the project, and all with volumes.
@@ -130,7 +130,10 @@ impl PartitionState {
         longshore_core::mutant!("forget-the-catalog" => return);
         let last_taken = session.newest().map(|point| point.taken);
         let points = std::mem::take(&mut session.points).into_iter().map(timeless);
-        if self.sessions.get(&name).is_none() && session.version > 0 {
+        if self.sessions.get(&name).is_none() && session.is_stored() {
+            for generation in &mut session.generations.retained {
+                generation.until = LogTime(now.0 + generation.until.0.saturating_sub(then.0));
+            }
             for retained in &mut session.retained {
                 retained.until =
                     Some(LogTime(now.0 + retained.until.map_or(0, |until| until.0.saturating_sub(then.0))));

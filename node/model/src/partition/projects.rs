@@ -179,7 +179,8 @@ impl PartitionState {
         );
         let job = self.sessions.get(&name).filter(|_| switching).and_then(|session| session.job.clone());
         self.projects.note_completed(&command.session, &self.operations, (at.level, at.time));
-        let replied = self.sessions.apply(id, at, &mut self.operations, command);
+        let places = self.projects.get(&name).map(Project::volume_places).unwrap_or_default();
+        let replied = self.sessions.apply(id, at, &mut self.operations, &places, command);
         let has_switched = switches(&self.sessions).is_some_and(|after| after != before);
         if has_switched {
             self.projects.follow_session(&name, &mut self.operations, &self.sessions);

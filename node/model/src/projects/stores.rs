@@ -15,7 +15,7 @@ use super::service::{Copies, Pin, Service};
 use super::table::Surroundings;
 use crate::container::{ContainerSpec, Spot, Store, folder_volume};
 use crate::operations::{Kept, Operations};
-use crate::sessions::Session;
+use crate::sessions::{Retained, Session, VolumePlaces, is_external};
 
 /// Most bytes of a target, a path, or the name of a volume.
 const TEXT_BYTES_MAX: usize = 1_000;
@@ -110,6 +110,27 @@ impl Stores {
 }
 
 impl Project {
+    /// Whether its compose file marks this volume as `external`.
+    pub fn declares_external(&self, volume: &str) -> bool {
+        self.all_services().any(|service| is_external(&service.container, volume))
+    }
+
+    /// Whether a volume that `owner` has retained is an external one of this project. A volume that
+    /// a job has left half filled only has the same name.
+    pub fn needs_external(&self, owner: &Session, retained: &Retained) -> bool {
+        let is_there = self.data.get(&Pin::of_volume(&retained.volume)) == Some(&retained.node);
+        self.declares_external(&retained.volume) && (is_there || !owner.has_abandoned(retained))
+    }
+
+    /// [`Self::data`], by the names of volumes.
+    pub(crate) fn volume_places(&self) -> VolumePlaces {
+        let volume_of = |pin: &Pin| match pin {
+            Pin::Volume(name) => name.clone(),
+            Pin::Folder(path) => folder_volume(self.name.as_str(), path),
+        };
+        self.data.iter().map(|(pin, node)| (volume_of(pin), *node)).collect()
+    }
+
     /// What its host does with the containers of Compose. `None`: it waits.
     pub fn handover(&self) -> Option<Handover> {
         match (self.phase, self.stores.take_over) {

@@ -82,6 +82,11 @@ pub enum SessionChange {
         settings: Vec<BackupSetting>,
     },
     Backup(BackupChange),
+    /// Begins [`Task::Undo`] or [`Task::Save`] with this retained generation.
+    BeginWith {
+        generation: u32,
+        request: Box<JobRequest>,
+    },
 }
 
 impl SessionChange {
@@ -90,6 +95,7 @@ impl SessionChange {
         let clones =
             |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
+            Self::BeginWith { .. } => FormatLevel::V0_26,
             Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,
             Self::Update(update) | Self::UpdateWithFailover { update, .. } if clones(update) => {
                 FormatLevel::V0_21
@@ -226,6 +232,11 @@ pub enum SessionRead {
     },
     /// The session of this run, if that has named volumes. Since release 0.11.0.
     OfRun(OperationId),
+    /// The session with the runs, volumes and state of a retained generation. Since release 0.26.0.
+    Generation {
+        name: SessionId,
+        number: u32,
+    },
 }
 
 /// A session with its stateful runs.

@@ -19,6 +19,7 @@ impl Encode for Session {
         (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
         (&self.retained, &self.previous, &self.points, &self.covered, &self.backup).encode(encoder)?;
+        self.generations.encode(encoder)?;
         (&self.last_attempt, &self.job, &self.ended).encode(encoder)
     }
 }
@@ -45,6 +46,7 @@ impl<Context> Decode<Context> for Session {
             points: Decode::decode(decoder)?,
             covered: Decode::decode(decoder)?,
             backup: Decode::decode(decoder)?,
+            generations: Decode::decode(decoder)?,
             last_attempt: Decode::decode(decoder)?,
             job: Decode::decode(decoder)?,
             ended: Decode::decode(decoder)?,

@@ -37,7 +37,7 @@ pub enum Task {
     Failover {
         is_off: bool,
     },
-    /// Returns to what the last switch has replaced.
+    /// Returns to a generation that a switch has replaced.
     Undo,
     /// A failover that switches once this epoch of the home's lease is closed. Since release
     /// 0.11.0.
@@ -46,6 +46,8 @@ pub enum Task {
     },
     /// Imports a point from a target. Since release 0.21.0.
     Fetch(FetchedPoint),
+    /// Imports a retained generation as a point. Since release 0.26.0.
+    Save,
 }
 
 /// A point in a target.
@@ -141,7 +143,7 @@ impl Task {
         use Step::*;
         match self {
             Self::Point { .. } => &[Capture],
-            Self::Import | Self::Fetch(_) => &[Spread],
+            Self::Import | Self::Fetch(_) | Self::Save => &[Spread],
             Self::Restore | Self::Copy | Self::Test | Self::Failover { .. } => {
                 &[Validate, Fill, Stop, Switch, Verify]
             }
@@ -172,7 +174,7 @@ impl Task {
     /// A word for people.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Point { .. } => "point",
+            Self::Point { .. } | Self::Save => "point",
             Self::Import | Self::Fetch(_) => "import",
             Self::Restore | Self::Copy => "restore",
             Self::Test => "test",

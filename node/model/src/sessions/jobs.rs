@@ -28,7 +28,13 @@ pub(super) fn clipped(mut text: String) -> String {
 }
 
 impl Stored {
-    pub(super) fn begin(&mut self, context: &Context<'_>, request: JobRequest) -> Replied {
+    /// `generation`: the retained one that the request names.
+    pub(super) fn begin(
+        &mut self,
+        context: &Context<'_>,
+        request: JobRequest,
+        generation: Option<u32>,
+    ) -> Replied {
         let (session, now) = (&self.session, context.now);
         let name = session.name.clone();
         let runs: Vec<_> = context.operations.stateful(&name).collect();
@@ -45,7 +51,9 @@ impl Stored {
         }
         session.check_epoch(&request.task, home)?;
         let version = session.version.max(1);
-        let (source, target) = self.source_and_target(&request, home, context)?;
+        let chosen = self.choose(&request.task, generation, now);
+        let (source, target) = self.source_and_target(&request, home, chosen, context)?;
+        self.session.generations.chosen = chosen.map(|it| Chosen { number: it.number, switch: it.switch });
         if matches!(request.task, Task::Point { .. }) {
             let error = self.session.last_attempt.take().and_then(|attempt| attempt.error);
             self.session.last_attempt = Some(PointAttempt { began: now, error });
@@ -80,6 +88,7 @@ impl Stored {
         &self,
         request: &JobRequest,
         home: Option<NodeId>,
+        chosen: Option<&RetainedGeneration>,
         &Context { now, level, .. }: &Context<'_>,
     ) -> Result<(Option<Point>, NodeId), SessionError> {
         // A project whose only data is in a cache has no runs that would tell its host.
@@ -114,9 +123,12 @@ impl Stored {
             Task::Copy | Task::Test if session.version > 0 || home.is_some() => Err(SessionError::Changed),
             Task::Import | Task::Copy | Task::Test => Ok((given()?, named()?)),
             Task::Restore => Ok((given()?, home.map_or_else(named, Ok)?)),
+            Task::Save => Ok((None, chosen.and_then(|it| it.home).ok_or(SessionError::NothingToUndo)?)),
             Task::Undo => {
                 let previous = session.previous.as_ref().filter(|(_, until)| now < *until);
-                let node = previous.and_then(|(generation, _)| generation.home.or(stand_in));
+                let former_home =
+                    chosen.map(|it| it.home).or(previous.map(|(generation, _)| generation.home));
+                let node = former_home.and_then(|node| node.or(stand_in));
                 Ok((None, node.ok_or(SessionError::NothingToUndo)?))
             }
         }

@@ -8,12 +8,14 @@
 //! Invariants: a session has at most one job; a listed point was complete on its holders; a volume
 //! that a run uses is not among the retained ones.
 
+mod archive;
 mod backup;
 mod choices;
 mod chores;
 mod command;
 mod encoding;
 mod failover;
+mod generations;
 mod job;
 mod jobs;
 mod leaving;
@@ -34,6 +36,7 @@ pub use command::{
     SessionReply, SessionUpdate,
 };
 pub use failover::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
+pub use generations::{VolumePlaces, is_external};
 pub use job::{EndedJob, FetchedPoint, Job, JobId, JobProgress, Step, Task};
 pub use leaving::{Vantage, common_home};
 pub use mounts::{rename_volume, volume_with, without_copying};

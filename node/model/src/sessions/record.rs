@@ -7,7 +7,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{Blob, NodeId};
 
 use super::backup::Backup;
-use super::job::{EndedJob, Job, JobId};
+use super::job::{EndedJob, Job, JobId, Task};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use crate::added::Added;
 use crate::operations::Kept;
@@ -38,6 +38,8 @@ pub const EVERY_MIN_MS: u64 = 10_000;
 /// have writes that no point has.
 pub const RETAINED_MS: u64 = 24 * 3_600_000;
 pub const RETAINED_AFTER_FAILOVER_MS: u64 = 7 * RETAINED_MS;
+/// How often the group checks whether the volume names of a removed session are still needed.
+const REMOVED_TTL_MS: u64 = 60_000;
 
 /// A session's state.
 pub type Values = BTreeMap<String, Blob>;
@@ -98,6 +100,55 @@ pub struct Generation {
     pub volumes: BTreeMap<String, String>,
 }
 
+/// The switch that has created a generation. The times are wall clocks, for people.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Start {
+    pub task: Task,
+    pub unix_ms: u64,
+    /// The time of the point from which the volumes were filled.
+    pub point_ms: u64,
+}
+
+/// A generation that a switch has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RetainedGeneration {
+    /// From 1. A generation keeps its number when an undo returns to it.
+    pub number: u32,
+    /// [`Session::switches`] before the switch that has replaced it.
+    pub switch: u32,
+    /// `None`: it has no volumes.
+    pub home: Option<NodeId>,
+    /// For each volume: the name that users gave it, and its name on the engine.
+    pub volumes: BTreeMap<String, String>,
+    /// `None`: it is the first one, or from before release 0.26.0.
+    pub start: Option<Start>,
+    /// The wall clock when it was replaced. `None`: before release 0.26.0.
+    pub replaced_ms: Option<u64>,
+    pub until: LogTime,
+}
+
+/// The generation that a job returns to, or reads. The fields are those of [`RetainedGeneration`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Chosen {
+    pub number: u32,
+    pub switch: u32,
+}
+
+/// The generations of a session's volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Generations {
+    /// Read it with [`Session::generation`].
+    pub(super) present: Option<u32>,
+    /// Of the present generation.
+    pub start: Option<Start>,
+    /// In the order in which they were replaced.
+    pub retained: Vec<RetainedGeneration>,
+    /// Where an undo returns to unless it names a generation.
+    pub undo: Option<u32>,
+    /// By the job that has begun last.
+    pub chosen: Option<Chosen>,
+}
+
 /// The last attempt at a point.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PointAttempt {
@@ -124,7 +175,8 @@ pub struct AutoFailover {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub name: SessionId,
-    /// Rises with every change of the state. 0: the session has no record, only runs.
+    /// Rises with every change of the state. 0: the session has no record, only runs; or its record
+    /// was removed, and only tells which volumes have the data.
     pub version: u64,
     pub labels: BTreeMap<String, String>,
     pub policy: Option<PointPolicy>,
@@ -142,7 +194,8 @@ pub struct Session {
     /// Docker cannot rename volumes.
     pub volumes: BTreeMap<String, String>,
     pub retained: Vec<Retained>,
-    /// What the last switch has replaced, and until when it can be undone.
+    /// What the last switch has replaced, and until when it can be undone. From release 0.26.0 on,
+    /// `generations` has that.
     pub previous: Option<(Generation, LogTime)>,
     /// Oldest first.
     pub points: Vec<Point>,
@@ -150,6 +203,8 @@ pub struct Session {
     pub covered: Added<BTreeMap<String, LogTime>, 2>,
     /// Since release 0.21.0.
     pub backup: Added<Box<Backup>, 3>,
+    /// Since release 0.26.0.
+    pub generations: Added<Box<Generations>, 11>,
     pub last_attempt: Option<PointAttempt>,
     pub job: Option<Job>,
     /// The last few, oldest first.
@@ -177,6 +232,7 @@ impl Session {
             points: Vec::new(),
             covered: Added::default(),
             backup: Added::default(),
+            generations: Added::default(),
             last_attempt: None,
             job: None,
             ended: Vec::new(),
@@ -251,6 +307,7 @@ impl Session {
     /// Whether the record may go, unless the session has runs.
     pub fn has_expired(&self, now: LogTime) -> bool {
         let is_empty = self.points.is_empty() && self.retained.is_empty() && self.job.is_none();
-        is_empty && self.ttl_ms.is_some_and(|ttl| now.0 >= self.changed.0.saturating_add(ttl))
+        let ttl_ms = if self.version == 0 { Some(REMOVED_TTL_MS) } else { self.ttl_ms };
+        is_empty && ttl_ms.is_some_and(|ttl| now.0 >= self.changed.0.saturating_add(ttl))
     }
 }

@@ -109,6 +109,7 @@ fn session() -> Session {
         points: vec![point()],
         covered: Default::default(),
         backup: Default::default(),
+        generations: Default::default(),
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
         ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
@@ -134,6 +135,7 @@ fn check_commands(records: &mut Records) {
             "update-with-failover",
             SessionChange::UpdateWithFailover { update: SessionUpdate::default(), max_loss_ms: Some(457) }
         ),
+        ("begin-with", SessionChange::BeginWith { generation: 470, request: Box::new(request.clone()) }),
         ("begin", SessionChange::Begin(Box::new(request))),
         ("cancel", SessionChange::Cancel { job: JOB, why: "why".into() }),
         ("retarget", SessionChange::Retarget { job: JOB, node: NODE }),
@@ -177,10 +179,29 @@ fn check_commands(records: &mut Records) {
     ]);
     records.check_standard(each![
         ("read-one", SessionRead::One { name: session().name, with_values: true }),
+        ("read-generation", SessionRead::Generation { name: session().name, number: 471 }),
         ("read-of-run", SessionRead::OfRun(JOB)),
         ("read-of-point", SessionRead::OfPoint(PointId(JOB))),
         ("read-page", SessionRead::Page { after: Some(session().name), concerning: Some(NODE) }),
     ]);
+}
+
+/// Since release 0.26.0.
+fn check_generations(records: &mut Records) {
+    let start = Some(Start { task: Task::Restore, unix_ms: 472, point_ms: 473 });
+    let retained = vec![RetainedGeneration {
+        number: 474,
+        switch: 475,
+        home: Some(NODE),
+        volumes: session().volumes,
+        start: start.clone(),
+        replaced_ms: Some(476),
+        until: LogTime(477),
+    }];
+    let chosen = Some(Chosen { number: 478, switch: 479 });
+    let generations = Box::new(Generations { present: Some(480), start, retained, undo: Some(481), chosen });
+    records.check_stored(vec![("generations", Session { generations: generations.into(), ..session() })]);
+    records.check_standard(vec![("save", Task::Save)]);
 }
 
 /// Since release 0.11.0.
@@ -202,6 +223,7 @@ fn formats_of_sessions_match_the_records() {
     let mut records = Records::beside(file!());
     check_commands(&mut records);
     check_failover(&mut records);
+    check_generations(&mut records);
     let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };
     records.check_stored(vec![("info", info)]);
     let taken = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };

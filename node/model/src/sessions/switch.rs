@@ -3,21 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::command::*;
-use super::job::Task;
+use super::generations::volumes_of;
+use super::job::{Job, Task};
 use super::record::*;
-use super::table::{Context, Replied, Stored};
+use super::table::{Archived, Context, Replied, Stored};
 use crate::operations::RunPlan;
 
 /// A volume's name is that of a folder, and the generation is appended.
 const VOLUME_NAME_BYTES_MAX: usize = 200;
-
-fn volumes_of(runs: &[RunPlan]) -> BTreeSet<&str> {
-    runs.iter().flat_map(|run| run.spec.container.named_volumes()).collect()
-}
 
 /// The names on the engine for the next generation of these volumes.
 pub(super) fn generation_of(
@@ -33,7 +30,7 @@ pub(super) fn generation_of(
     }
     // Sessions of other groups, and other commands of this entry, have the same index.
     let (generation, id) = (session.switches + 2, context.id);
-    let suffix = match context.level >= longshore_core::FormatLevel::V0_12 {
+    let suffix = match context.level >= FormatLevel::V0_12 {
         true => format!(".g{generation}-{}-{}-{}", id.partition.0, id.index, id.position),
         false => format!(".g{generation}-{}", id.index),
     };
@@ -66,54 +63,85 @@ impl Stored {
             return Err(SessionError::Changed);
         }
         session.check_epoch(&job.task, job.home)?;
-        let staged: BTreeSet<&str> = job.staged.values().map(String::as_str).collect();
-        let (mut generation, values) = match (&job.task, &session.previous) {
-            (Task::Undo, Some((previous, _))) => (previous.clone(), self.previous.clone()),
-            (Task::Undo, None) => return Err(SessionError::NothingToUndo),
-            _ if volumes_of(&runs) != staged => return Err(invalid("the runs do not use the new volumes")),
-            (task, _) => {
-                // Volumes that no run uses at present stay on their node.
-                let stay = session.volumes.clone().into_iter().filter(|_| session.home == Some(job.target));
-                let volumes: BTreeMap<_, _> = stay.chain(job.staged.clone()).collect();
-                let values = (*task != Task::Move).then(|| self.staged.clone());
-                (Generation { home: Some(job.target), runs, volumes }, values)
-            }
+
+        let retained = if job.task == Task::Undo { Some(self.undo_target()) } else { None };
+        let mut new = match retained {
+            Some(number) => self.earlier(number, context)?,
+            None => self.staged_generation(job, runs, context.level)?,
         };
         let is_failover = job.task.is_failover();
         if is_failover || job.task == Task::Move {
             let stopped =
                 context.operations.stateful(&session.name).map(RunPlan::of).filter(|run| run.stopped);
             let stopped: Vec<RunPlan> = stopped.collect();
-            for run in &mut generation.runs {
+            for run in &mut new.generation.runs {
                 // The hook is lost with its host, so a run from before it starts.
                 let stays =
                     |old: &RunPlan| old.spec.name == run.spec.name && (!old.is_shelved() || run.is_shelved());
                 run.stopped = stopped.iter().any(stays);
             }
         }
-        self.swap(
-            context,
-            generation,
-            values,
-            if is_failover { RETAINED_AFTER_FAILOVER_MS } else { RETAINED_MS },
-        )
+        let retained_ms = if is_failover { RETAINED_AFTER_FAILOVER_MS } else { RETAINED_MS };
+        self.swap(context, new, retained, retained_ms)
+    }
+
+    /// The volumes that the job has filled, with these runs.
+    fn staged_generation(
+        &self,
+        job: &Job,
+        runs: Vec<RunPlan>,
+        level: FormatLevel,
+    ) -> Result<Archived, SessionError> {
+        let staged: BTreeSet<&str> = job.staged.values().map(String::as_str).collect();
+        let used = volumes_of(&runs);
+        // The point of a generation can have volumes that none of its runs use.
+        let fits = if level >= FormatLevel::V0_26 { used.is_subset(&staged) } else { used == staged };
+        if !fits {
+            return Err(invalid("the runs do not use the new volumes"));
+        }
+
+        // Volumes that no run uses at present stay on their node.
+        let stays = self.session.home == Some(job.target);
+        let mut volumes = if stays { self.session.volumes.clone() } else { BTreeMap::new() };
+        volumes.extend(job.staged.clone());
+        let values = (job.task != Task::Move).then(|| self.staged.clone());
+        Ok(Archived { generation: Generation { home: Some(job.target), runs, volumes }, values })
+    }
+
+    /// The number of the generation to which the present undo returns.
+    fn undo_target(&self) -> u32 {
+        self.session.generations.chosen.map_or(self.session.switches, |chosen| chosen.number)
+    }
+
+    /// A generation that a switch has replaced. Before release 0.26.0, there is only the last one.
+    fn earlier(&self, number: u32, context: &Context<'_>) -> Result<Archived, SessionError> {
+        match self.session.previous.clone() {
+            Some((generation, _)) => Ok(Archived { generation, values: self.previous.clone() }),
+            None => self.archived(number, context.operations),
+        }
     }
 
     /// Undoes the job's own switch. The new containers may have accepted writes, so their volumes
     /// are retained too.
     pub(super) fn switch_back(&mut self, context: &mut Context<'_>) -> Result<(), SessionError> {
         let is_test = self.session.job.as_ref().is_some_and(|job| job.task == Task::Test);
-        let (previous, _) = self.session.previous.clone().ok_or(SessionError::NothingToUndo)?;
-        self.swap(context, previous, self.previous.clone(), if is_test { 0 } else { RETAINED_MS })?;
-        (self.session.previous, self.previous) = (None, None);
+        let number = self.session.generations.undo.unwrap_or(self.session.switches);
+        let previous = self.earlier(number, context)?;
+        self.swap(context, previous, Some(number), if is_test { 0 } else { RETAINED_MS })?;
+
+        // The job has had no effect that an undo could take back.
+        self.session.generations.undo = None;
+        self.session.previous = None;
+        self.previous = None;
         Ok(())
     }
 
+    /// `retained`: the number of the new generation, if it has been in use before.
     fn swap(
         &mut self,
         context: &mut Context<'_>,
-        new: Generation,
-        values: Option<Values>,
+        Archived { generation: new, values }: Archived,
+        retained: Option<u32>,
         retained_ms: u64,
     ) -> Result<(), SessionError> {
         let (session, operations) = (&mut self.session, &mut *context.operations);
@@ -127,23 +155,43 @@ impl Stored {
             operations.replace_runs(&session.name, placed, context.id, (context.now, context.unix_ms));
         replaced.map_err(|error| SessionError::Invalid(error.to_string()))?;
 
-        let (until, used) = (LogTime(context.now.0 + retained_ms), volumes_of(&new.runs));
-        if let Some(node) = home {
-            let retained = |volume: &str| Retained { node, volume: volume.to_owned(), until: Some(until) };
-            session.retained.extend(volumes_of(&runs).into_iter().map(retained));
-        }
-        session.retained.retain(|old| Some(old.node) != new.home || !used.contains(&*old.volume));
-        let volumes = std::mem::replace(&mut session.volumes, new.volumes.clone());
-        session.previous = Some((Generation { home, runs, volumes }, until));
-        (session.home, session.switches) = (new.home, session.switches + 1);
         session.version += u64::from(values.as_ref().is_some_and(|values| *values != self.values));
-        self.previous = values.map(|values| std::mem::replace(&mut self.values, values));
+        let old = Archived {
+            generation: Generation { home, runs, volumes: session.volumes.clone() },
+            values: values.map(|values| std::mem::replace(&mut self.values, values)),
+        };
+        let until = LogTime(context.now.0 + retained_ms);
+        let mut in_use = volumes_of(&new.runs);
+        if context.level >= FormatLevel::V0_26 {
+            self.adopt_previous();
+            self.set_aside(context, old, &new, until);
+            self.take_up(context, retained);
+            in_use.extend(new.volumes.values().map(String::as_str));
+        } else {
+            self.keep_as_previous(old, until);
+        }
+
+        let session = &mut self.session;
+        session.retained.retain(|old| Some(old.node) != new.home || !in_use.contains(&*old.volume));
+        session.volumes = new.volumes;
+        session.home = new.home;
+        session.switches += 1;
         if let Some(job) = &mut session.job {
-            job.runs = operations.stateful(&session.name).map(|run| run.run).collect();
+            job.runs = context.operations.stateful(&session.name).map(|run| run.run).collect();
             (job.home, job.holds_runs) = (new.home, false);
         }
         session.disarm_after_switch(context);
         Ok(())
+    }
+
+    /// What a switch does with the old generation before release 0.26.0.
+    fn keep_as_previous(&mut self, Archived { generation, values }: Archived, until: LogTime) {
+        if let Some(node) = generation.home {
+            let retained = |volume: &str| Retained { node, volume: volume.to_owned(), until: Some(until) };
+            self.session.retained.extend(volumes_of(&generation.runs).into_iter().map(retained));
+        }
+        self.session.previous = Some((generation, until));
+        self.previous = values;
     }
 
     pub(super) fn forget(&mut self, node: NodeId, volume: &str) -> SessionReply {
@@ -155,6 +203,7 @@ impl Stored {
         if session.previous.take_if(needs_it).is_some() {
             self.previous = None;
         }
+        self.unlist(|generation| generation.has(node, volume));
         SessionReply::Done
     }
 }

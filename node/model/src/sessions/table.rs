@@ -9,6 +9,7 @@ use longshore_core::ring::PartitionRange;
 
 use super::backup::Backup;
 use super::command::*;
+use super::generations::VolumePlaces;
 use super::job::JobId;
 use super::point::{PointChange, PointId};
 use super::record::*;
@@ -27,6 +28,16 @@ pub(super) struct Stored {
     pub(super) staged: Values,
     /// The state that the last switch has replaced. `None`: it has left the state alone.
     pub(super) previous: Option<Values>,
+    /// By the number of their generation.
+    pub(super) archive: BTreeMap<u32, Archived>,
+}
+
+/// The runs and the state of a generation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Archived {
+    pub(super) generation: Generation,
+    /// `None`: it shares the session's present state.
+    pub(super) values: Option<Values>,
 }
 
 /// What a command may use besides its session.
@@ -37,6 +48,7 @@ pub(super) struct Context<'a> {
     pub(super) level: FormatLevel,
     pub(super) unix_ms: u64,
     pub(super) operations: &'a mut Operations,
+    pub(super) places: &'a VolumePlaces,
 }
 
 pub(super) type Replied = Result<SessionReply, SessionError>;
@@ -84,6 +96,7 @@ impl Sessions {
         id: JobId,
         ApplyContext { time: now, level, .. }: ApplyContext,
         operations: &mut Operations,
+        places: &VolumePlaces,
         command: SessionCommand,
     ) -> Replied {
         let SessionCommand { session: name, change, unix_ms } = command;
@@ -106,23 +119,34 @@ impl Sessions {
             None => Stored::new(name.clone()),
         };
         let others = || self.0.values().map(|other| bytes_of(&other.values)).sum::<usize>();
-        let context = &mut Context { id, now, level, unix_ms, operations };
+        let context = &mut Context { id, now, level, unix_ms, operations, places };
+        // An undo that has begun before the upgrade has chosen no generation.
+        if level >= FormatLevel::V0_26 && stored.session.job.is_none() {
+            stored.adopt_previous();
+        }
         let replied = match change {
             SessionChange::Update(update) => stored.update(update, others(), now),
             SessionChange::Remove { .. } if stored.session.job.is_some() => Err(SessionError::Busy),
             SessionChange::Remove { force: false } if !stored.session.points.is_empty() => {
                 Err(SessionError::HasPoints)
             }
+            SessionChange::Remove { .. } if stored.names_are_needed(context) => {
+                self.0.insert(name, stored.into_names(now));
+                return Ok(SessionReply::Done);
+            }
             SessionChange::Remove { .. } => return Ok(SessionReply::Done),
             SessionChange::Expire => {
                 let has_runs = context.operations.kept().any(|run| run.session == name);
-                if stored.session.has_expired(now) && !has_runs {
+                if stored.session.has_expired(now) && !has_runs && !stored.names_are_needed(context) {
                     return Ok(SessionReply::Done);
                 }
                 stored.session.changed = now;
                 Err(SessionError::Changed)
             }
-            SessionChange::Begin(request) => stored.begin(context, *request),
+            SessionChange::Begin(request) => stored.begin(context, *request, None),
+            SessionChange::BeginWith { generation, request } => {
+                stored.begin(context, *request, Some(generation))
+            }
             SessionChange::Cancel { job, why } => stored.cancel(context, job, why),
             SessionChange::Retarget { job, node } => stored.retarget(now, job, node),
             SessionChange::Claim { node } => stored.claim(now, node),
@@ -151,7 +175,7 @@ impl Sessions {
         if replied.is_ok() {
             stored.session.version = stored.session.version.max(1);
         }
-        if stored.session.version > 0 {
+        if stored.session.is_stored() {
             self.0.insert(name, stored);
         }
         replied
@@ -222,6 +246,7 @@ impl Sessions {
             ..Session::named(name)
         };
         stored.previous = None;
+        stored.archive.clear();
     }
 
     /// Sessions that have stateful runs and no record are answered too.
@@ -247,6 +272,9 @@ impl Sessions {
             SessionRead::OfRun(id) => {
                 let run = operations.kept_run(id).filter(|run| !run.volumes().is_empty());
                 run.and_then(|run| info(&run.session, false)).into_iter().collect()
+            }
+            SessionRead::Generation { name, number } => {
+                Vec::from_iter(self.0.get(&name).and_then(|stored| stored.info_of(number, operations, now)))
             }
             SessionRead::Page { after, concerning } => {
                 let recorded =
@@ -275,12 +303,17 @@ impl Sessions {
 
     pub(crate) fn write(&self, out: &mut BlockWriter) {
         out.record(&(self.0.len() as u32));
-        for Stored { session, values, staged, previous } in self.0.values() {
+        for Stored { session, values, staged, previous, archive } in self.0.values() {
             // Each can have half of what a record holds.
             out.record(session);
             out.record(values);
             out.record(staged);
             out.record(previous);
+            for listed in &session.generations.retained {
+                let archived = archive.get(&listed.number);
+                out.record(&archived.map(|it| &it.generation));
+                out.record(&archived.and_then(|it| it.values.as_ref()));
+            }
         }
     }
 
@@ -290,12 +323,20 @@ impl Sessions {
         }
         let mut all = BTreeMap::new();
         for _ in 0..next::<u32>(from)? {
-            let stored = Stored {
+            let mut stored = Stored {
                 session: next(from)?,
                 values: next(from)?,
                 staged: next(from)?,
                 previous: next(from)?,
+                archive: BTreeMap::new(),
             };
+            for listed in &stored.session.generations.retained {
+                let generation: Option<Generation> = next(from)?;
+                let values = next(from)?;
+                stored
+                    .archive
+                    .extend(generation.map(|generation| (listed.number, Archived { generation, values })));
+            }
             let name = stored.session.name.clone();
             if !range.contains(name.partition()) || all.insert(name.clone(), stored).is_some() {
                 return Err(BlockError::Invalid(format!("session {name} is in the wrong group, or twice")));
@@ -310,13 +351,20 @@ impl SessionInfo {
         let previous = self.session.previous.iter().flat_map(|(generation, _)| &generation.runs);
         let previous: usize = previous.map(|run| run.spec.container.text_bytes()).sum();
         let lists = self.session.points.len() + self.session.retained.len() + self.session.labels.len();
-        8_192 + 256 * lists + previous + self.runs.iter().map(Kept::bytes_about).sum::<usize>()
+        let listed: usize = self.session.generations.retained.iter().map(|it| 1 + it.volumes.len()).sum();
+        8_192 + 256 * (lists + listed) + previous + self.runs.iter().map(Kept::bytes_about).sum::<usize>()
     }
 }
 
 impl Stored {
-    fn new(name: SessionId) -> Self {
-        Self { session: Session::named(name), values: Values::new(), staged: Values::new(), previous: None }
+    pub(super) fn new(name: SessionId) -> Self {
+        Self {
+            session: Session::named(name),
+            values: Values::new(),
+            staged: Values::new(),
+            previous: None,
+            archive: BTreeMap::new(),
+        }
     }
 
     /// `others`: bytes of the states of the group's other sessions.

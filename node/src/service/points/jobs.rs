@@ -1,7 +1,7 @@
 //! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
 
 use longshore_api::types::*;
-use longshore_core::NodeId;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::{Permission, Target};
 use longshore_model::control::LeaseState;
 use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SessionId};
@@ -9,9 +9,10 @@ use longshore_model::sessions::*;
 
 use super::sessions::session_error;
 use super::views::{consistency_of, job_name, kind_of};
+use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Duty, Failure, Restoration, test_session};
-use crate::service::Service;
 use crate::service::keys::router_error;
+use crate::service::{Service, group_error};
 
 /// Most nodes that are asked whether they can take a session.
 const TARGETS_TRIED: usize = 3;
@@ -27,6 +28,8 @@ struct Draft {
     targets: Vec<NodeId>,
     runs: Vec<RunPlan>,
     discards: Vec<String>,
+    /// The retained generation that it works on.
+    generation: Option<u32>,
 }
 
 pub(in crate::service) fn failed(failure: Failure) -> ApiError {
@@ -44,7 +47,7 @@ fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
 impl Draft {
     fn new(info: SessionInfo, task: Task) -> Self {
         let runs = info.runs.iter().map(RunPlan::of).collect();
-        Self { info, task, source: None, targets: Vec::new(), runs, discards: Vec::new() }
+        Self { info, task, source: None, targets: Vec::new(), runs, discards: Vec::new(), generation: None }
     }
 
     fn name(&self) -> &SessionId {
@@ -77,14 +80,40 @@ impl Service {
         if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {
             self.tend_project(&name).await;
         }
-        let mut draft = match asked.kind {
+        let draft = match asked.kind {
             JobKind::Point => self.draft_point(self.known_session(&name, false).await?, &asked).await?,
             JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,
             JobKind::Move => self.draft_move(self.known_session(&name, false).await?, &asked)?,
             JobKind::Failover => self.draft_failover(self.known_session(&name, true).await?, &asked).await?,
-            JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?).await?,
+            JobKind::Undo => self.draft_undo(self.known_session(&name, false).await?, None).await?,
             JobKind::Import => return Err(ApiError::new(ErrorCode::Invalid, "imports go to /v1/points")),
         };
+        self.submit_draft(draft, need, asked).await
+    }
+
+    pub(super) async fn submit_generation_job(
+        &self,
+        name: SessionId,
+        job: GenerationJob,
+    ) -> Result<JobPlan, ApiError> {
+        self.permit_in(Permission::Restore, &name).await?;
+        self.linearize().await?;
+        let info = self.known_session(&name, false).await?;
+        let draft = match job.kind {
+            JobKind::Undo => self.draft_undo(info, Some(job.generation)).await?,
+            JobKind::Point => self.draft_save(info, job.generation).await?,
+            _ => return Err(ApiError::new(ErrorCode::Invalid, "`kind` must be `undo` or `point`")),
+        };
+        let asked = JobSubmission { kind: job.kind, dry_run: job.dry_run, ..JobSubmission::default() };
+        self.submit_draft(draft, Permission::Restore, asked).await
+    }
+
+    async fn submit_draft(
+        &self,
+        mut draft: Draft,
+        need: Permission,
+        asked: JobSubmission,
+    ) -> Result<JobPlan, ApiError> {
         self.check_project(&draft).await?;
         self.permit_draft(need, &mut draft).await?;
         if let Some(job) = self.hasten(&draft.info, &asked).await? {
@@ -115,7 +144,7 @@ impl Service {
             source: draft.source.map(|(point, _)| point),
             target: Some(target),
         };
-        plan.job = Some(self.begin(&draft.info.session.name, request).await?);
+        plan.job = Some(self.begin_with(&draft.info.session.name, request, draft.generation).await?);
         Ok(plan)
     }
 
@@ -174,12 +203,25 @@ impl Service {
         name: &SessionId,
         request: JobRequest,
     ) -> Result<String, ApiError> {
+        self.begin_with(name, request, None).await
+    }
+
+    async fn begin_with(
+        &self,
+        name: &SessionId,
+        request: JobRequest,
+        generation: Option<u32>,
+    ) -> Result<String, ApiError> {
         let verb = request.task.name();
         let first = match request.task.steps()[0] {
             Step::Capture => request.checked.and_then(|(home, _)| home).or(request.target),
             _ => request.target,
         };
-        match self.change_session(name, verb, SessionChange::Begin(Box::new(request))).await? {
+        let change = match generation {
+            Some(generation) => SessionChange::BeginWith { generation, request: Box::new(request) },
+            None => SessionChange::Begin(Box::new(request)),
+        };
+        match self.change_session(name, verb, change).await? {
             SessionReply::Begun(job) => {
                 first.into_iter().for_each(|node| self.work.points.remind(node, name, Duty::Job));
                 Ok(job_name(job))
@@ -210,11 +252,16 @@ impl Service {
     async fn first_able(&self, draft: &Draft) -> Result<NodeId, ApiError> {
         let mut refusals = Vec::new();
         for node in draft.targets.iter().take(TARGETS_TRIED) {
-            if matches!(draft.task, Task::Point { .. } | Task::Move) {
+            if matches!(draft.task, Task::Point { .. } | Task::Move | Task::Save) {
                 return Ok(*node);
             }
             let point = draft.source.as_ref().map(|(point, _)| point.clone());
-            let restoration = Restoration { session: draft.name().clone(), task: draft.task.clone(), point };
+            let restoration = Restoration {
+                session: draft.name().clone(),
+                task: draft.task.clone(),
+                generation: draft.generation.into(),
+                point,
+            };
             match self.work.points.validate_at(*node, restoration).await {
                 Ok(()) => return Ok(*node),
                 Err(failure) => refusals.push(failure.text),
@@ -291,18 +338,28 @@ impl Service {
         Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
     }
 
-    async fn draft_undo(&self, info: SessionInfo) -> Result<Draft, ApiError> {
+    /// `number`: `None` for the generation that the last switch has replaced.
+    async fn draft_undo(&self, info: SessionInfo, number: Option<u32>) -> Result<Draft, ApiError> {
         let draft = Draft::new(info, Task::Undo);
+        let name = draft.name();
         draft.home()?.map(|home| self.check_responds(&draft, home)).transpose()?;
-        let previous = draft.info.session.previous.clone().filter(|(_, until)| draft.info.now < *until);
+        let chosen = self.reachable_generation(&draft.info, number)?;
         let stand_in = self.host_of_cache(&draft).await?;
-        match previous {
-            Some((Generation { home: Some(node), runs, .. }, _)) => {
-                Ok(Draft { targets: vec![node], runs, ..draft })
-            }
-            Some(_) if let Some(node) = stand_in => Ok(Draft { targets: vec![node], ..draft }),
-            _ => Err(session_error(draft.name(), SessionError::NothingToUndo)),
-        }
+        let node =
+            chosen.home.or(stand_in).ok_or_else(|| session_error(name, SessionError::NothingToUndo))?;
+
+        let runs =
+            self.work.points.runs_of_undo(&draft.info.session, Some(chosen.number)).await.map_err(failed)?;
+        let discards = self.losses_of_undo(&draft.info, &chosen).await?;
+        let generation = self.router.knows(FormatLevel::V0_26).then_some(chosen.number);
+        Ok(Draft { targets: vec![node], runs, discards, generation, ..draft })
+    }
+
+    async fn draft_save(&self, info: SessionInfo, number: u32) -> Result<Draft, ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
+        let node = self.reachable_generation(&info, Some(number))?.home;
+        let node = node.ok_or_else(|| conflict(format!("generation {number} has no volumes")))?;
+        Ok(Draft { targets: vec![node], generation: Some(number), ..Draft::new(info, Task::Save) })
     }
 
     /// The named point or else the session's newest, with the session that has it.

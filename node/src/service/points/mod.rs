@@ -1,6 +1,7 @@
 //! Recovery points that exist: listings, changes, exports and imports.
 
 mod failover;
+mod generations;
 pub(super) mod jobs;
 pub(super) mod sessions;
 mod settings;

@@ -105,6 +105,17 @@ impl SessionService for Service {
         }
     }
 
+    async fn list_generations(&self, name: String) -> Result<Vec<GenerationView>, ApiError> {
+        self.generation_views(self.known_session(&parse_session(&name)?, false).await?).await
+    }
+
+    async fn begin_generation_job(&self, name: String, job: GenerationJob) -> Result<JobPlan, ApiError> {
+        match self.confirmed().await? {
+            Some(confirmed) => confirmed.begin_generation_job(name, job).await,
+            None => self.submit_generation_job(parse_session(&name)?, job).await,
+        }
+    }
+
     async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.cancel_job(name).await;
@@ -161,6 +172,9 @@ pub(in crate::service) fn session_error(name: &SessionId, error: SessionError) -
                 "start one with `longshore run --session {name} -v NAME:PATH --restart-on-failure IMAGE`"
             ),
         ),
+        SessionError::NothingToUndo => {
+            (ErrorCode::Conflict, format!("see `longshore project generations {name}`"))
+        }
         SessionError::HasPoints => (ErrorCode::Conflict, "use --force to remove them too".to_owned()),
         SessionError::PointInUse(id) => (
             ErrorCode::Conflict,
@@ -266,7 +280,7 @@ impl Service {
         if run.container.named_volumes().is_empty() || self.core.formats.agreed() < FormatLevel::V0_10 {
             return Ok(None);
         }
-        let Some(info) = self.session(name, false).await?.filter(|info| info.session.version > 0) else {
+        let Some(info) = self.session(name, false).await?.filter(|info| info.session.is_stored()) else {
             return Ok(None);
         };
         if run.copies > 1 && run.upkeep == Upkeep::Keep {

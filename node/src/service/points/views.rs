@@ -19,7 +19,7 @@ pub(super) fn job_name(job: JobId) -> String {
 
 pub(super) fn kind_of(task: &Task) -> JobKind {
     match task {
-        Task::Point { .. } => JobKind::Point,
+        Task::Point { .. } | Task::Save => JobKind::Point,
         Task::Import | Task::Fetch(_) => JobKind::Import,
         Task::Restore | Task::Copy => JobKind::Restore,
         Task::Test => JobKind::Test,
@@ -54,6 +54,7 @@ pub(in crate::service) fn unprotected(Gap { session, what, hint, is_failure }: G
 fn job_view(id: JobId, task: &Task, step: Step) -> JobView {
     let name = |step: &Step| match step {
         Step::Capture => "copy",
+        Step::Spread if *task == Task::Save => "copy",
         Step::Spread => "spread",
         Step::Validate => "validate",
         Step::Fill => "fill",

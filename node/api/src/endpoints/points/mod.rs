@@ -36,6 +36,14 @@ endpoints! {
         POST "/v1/sessions/{session}/job", RUN;
         fn begin_job(name: Path, submission: Json<JobSubmission>) -> Json<JobPlan>;
 
+        /// Lists the retained generations of a session's volumes, and then the present one.
+        GET "/v1/sessions/{session}/generations", READ;
+        fn list_generations(name: Path) -> Vec<GenerationView>;
+
+        /// Begins a job that returns to a retained generation, or makes a point of it.
+        POST "/v1/sessions/{session}/generations/job", RESTORE;
+        fn begin_generation_job(name: Path, job: Json<GenerationJob>) -> Json<JobPlan>;
+
         /// Ends the job of a session where it is.
         DELETE "/v1/sessions/{session}/job", RESTORE;
         fn cancel_job(name: Path) -> Json<SessionView>;

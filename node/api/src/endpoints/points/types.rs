@@ -324,3 +324,63 @@ pub struct JobView {
     /// Why it has failed, or why its last attempt has if it is running.
     pub error: Option<String>,
 }
+
+/// The volumes that a session has used between two switches.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct GenerationView {
+    /// From 1. A generation keeps its number when an undo returns to it.
+    pub number: u32,
+    /// The session uses it.
+    pub present: bool,
+    /// An undo returns to it, unless that names another one.
+    pub undo: bool,
+    /// Name of the node that has its volumes.
+    pub node: Option<String>,
+    pub responds: bool,
+    /// The job that has created it, when, and the time of that job's point. `null` for the first.
+    pub origin: Option<JobKind>,
+    pub began_at_ms: Option<u64>,
+    pub point_at_ms: Option<u64>,
+    pub replaced_at_ms: Option<u64>,
+    /// A return to it sets aside the writes since this time.
+    pub lacks_since_at_ms: Option<u64>,
+    pub expires_in_ms: Option<u64>,
+    pub volumes: Vec<GenerationVolume>,
+    /// The caches whose keys belong to it. Caches keep only what the last restore or undo replaced.
+    pub caches: Vec<String>,
+}
+
+/// A volume of a generation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct GenerationVolume {
+    /// The name that users gave it.
+    pub name: String,
+    pub on_engine: String,
+    /// The fleet does not delete it when the generation expires.
+    pub kept: bool,
+    /// A compose file declares it as `external`.
+    pub external: bool,
+    /// The other projects that mount it.
+    pub also_used_by: Vec<String>,
+}
+
+/// Begins a job with a retained generation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct GenerationJob {
+    pub generation: u32,
+    /// `undo` returns to the generation. `point` makes a pinned recovery point of it.
+    pub kind: JobKind,
+    /// Checks everything, and begins nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl GenerationJob {
+    pub fn new(generation: u32, kind: JobKind, dry_run: bool) -> Self {
+        Self { generation, kind, dry_run }
+    }
+}

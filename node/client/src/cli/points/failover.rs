@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::jobs::{self, JobArgs};
-use super::render;
+use super::{render, replacing};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
 use longshore_api::types::*;
@@ -52,6 +52,7 @@ pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> R
     let (kind, confirmed_off) = (JobKind::Failover, how.confirmed_off);
     let asked = JobSubmission { kind, to, point, confirmed_off, dry_run: true, ..JobSubmission::default() };
     let plan = jobs::begin(session, &name, &asked).await?;
+    replacing::announce(session, &name).await;
     if how.dry_run {
         return jobs::finish(session, &plan, how.job).await;
     }

@@ -42,14 +42,29 @@ pub(super) async fn begin(
     name: &str,
     asked: &JobSubmission,
 ) -> Result<JobPlan, CliError> {
+    begin_with(session, name, asked, None).await
+}
+
+/// The same for a job that may name a retained generation.
+pub(super) async fn begin_with(
+    session: &mut Session<'_>,
+    name: &str,
+    asked: &JobSubmission,
+    generation: Option<u32>,
+) -> Result<JobPlan, CliError> {
     let (client, mut has_waited) = (session.client.clone().with_reply_timeout(BEGIN_TIMEOUT), false);
     loop {
-        match client.begin_job(name, asked).await {
+        let begun = match generation.map(|number| GenerationJob::new(number, asked.kind, asked.dry_run)) {
+            Some(job) => client.begin_generation_job(name, &job).await,
+            None => client.begin_job(name, asked).await,
+        };
+        match begun {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::Busy => {
                 if !std::mem::replace(&mut has_waited, true) {
                     session.terminal.report(&format!("waiting: {}\n", output::one_line(&error.message)));
                 }
-                pause(session, 5 * POLL).await.ok_or_else(|| CliError::quiet(Exit::Interrupted))?;
+                let interrupted = || CliError::new(Exit::Interrupted, "interrupted; nothing was changed");
+                pause(session, 5 * POLL).await.ok_or_else(interrupted)?;
             }
             begun => return Ok(begun?),
         }
@@ -96,7 +111,8 @@ pub(in crate::cli) async fn until_done(
         render::kind(job.kind),
         output::one_line(error)
     );
-    Err(CliError::new(Exit::Failed, message).hint(format!("see `longshore project inspect {about}`")))
+    let data = render::data_at(name, &job).map(|data| data + "; ").unwrap_or_default();
+    Err(CliError::new(Exit::Failed, message).hint(format!("{data}see `longshore project inspect {about}`")))
 }
 
 /// Follows the job of a plan, and prints the result.
@@ -140,12 +156,14 @@ async fn follow(
         error.hint(format!("the fleet goes on with it: see `longshore project inspect {name}`"))
     };
     let mut heard = Instant::now();
+    let mut last_seen = None;
     loop {
         match session.client.inspect_session(name).await {
             Ok(view) => match view.jobs.iter().find(|job| job.id == id).cloned() {
                 Some(job) if job.running => {
                     heard = Instant::now();
                     progress.show(session, &job);
+                    last_seen = Some(job);
                 }
                 Some(job) => return Ok((view, job)),
                 None => {
@@ -158,8 +176,27 @@ async fn follow(
             Err(error) if error.is_transient() && heard.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(goes_on(error.into())),
         }
-        pause(session, POLL).await.ok_or_else(|| goes_on(CliError::new(Exit::Interrupted, "interrupted")))?;
+        pause(session, POLL).await.ok_or_else(|| goes_on(interrupted(name, last_seen.as_ref())))?;
     }
+}
+
+/// Ctrl-C ends only the command.
+fn interrupted(name: &str, job: Option<&JobView>) -> CliError {
+    let kind = job.map_or("job".to_owned(), |job| render::kind(job.kind));
+    let data =
+        job.and_then(|job| render::data_at(name, job)).map(|data| format!("; {data}")).unwrap_or_default();
+    let message = format!("interrupted, but only `longshore project cancel {name}` ends the {kind}{data}");
+    CliError::new(Exit::Interrupted, message)
+}
+
+/// Ends the job of a session, and says which data that leaves it with.
+pub(super) async fn cancel(session: &mut Session<'_>, name: &str) -> Result<SessionView, CliError> {
+    let view = session.client.cancel_job(name).await?;
+    if let Some(job) = view.jobs.iter().rfind(|job| !job.running) {
+        let data = render::data_at(name, job).map(|data| format!("; {data}")).unwrap_or_default();
+        session.terminal.report(&format!("the {} was cancelled{data}\n", render::kind(job.kind)));
+    }
+    Ok(view)
 }
 
 /// One line for each step. On a terminal, that of the present step changes in place.

@@ -2,8 +2,10 @@
 
 mod failover;
 mod files;
+mod generations;
 mod jobs;
 mod render;
+mod replacing;
 mod schedule;
 mod sessions;
 
@@ -32,7 +34,8 @@ pub(super) enum PointCommand {
     #[command(after_help = "\
 Examples:
   longshore point create shop
-  longshore point create shop --label before-migration --consistency stop")]
+  longshore point create shop --label before-migration --consistency stop
+  longshore point create shop --generation 1")]
     Create(CreateArgs),
     /// List recovery points: age, size, holders, and when they were last verified
     #[command(
@@ -139,6 +142,9 @@ pub(super) struct CreateArgs {
     /// How the containers are kept from writing [default: as in the project's schedule, or pause]
     #[arg(long, value_enum)]
     consistency: Option<PointConsistency>,
+    /// Back up this retained generation instead; see `longshore project generations`
+    #[arg(long, value_name = "N", conflicts_with_all = ["label", "consistency"])]
+    generation: Option<u32>,
     #[command(flatten)]
     job: JobArgs,
 }
@@ -177,6 +183,9 @@ pub(super) struct RestoreArgs {
     /// Also discard changes of the project's state and services since the recovery point
     #[arg(long)]
     force: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
     /// Download the recovery point from this target first
     #[arg(long, conflicts_with = "dry_run")]
     target: Option<String>,
@@ -184,7 +193,10 @@ pub(super) struct RestoreArgs {
 
 pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
     match command {
-        PointCommand::Create(CreateArgs { session: name, label, consistency, job }) => {
+        PointCommand::Create(CreateArgs { session: name, generation: Some(number), job, .. }) => {
+            generations::save(session, &name, number, job).await
+        }
+        PointCommand::Create(CreateArgs { session: name, label, consistency, job, .. }) => {
             let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
             jobs::run(session, &name, &submission, job).await
         }
@@ -194,16 +206,22 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
         PointCommand::Ls { session: name, list, .. } => ls(session, name, list).await,
         PointCommand::Files(args) => files::list(session, args).await,
         PointCommand::Get(args) => files::get(session, args).await,
-        PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, target }) => {
+        PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, yes, target }) => {
             if let Some(target) = target {
                 source.point = offsite::fetch_named(session, &target, &source.point).await?;
             }
             let asked = JobSubmission { kind: JobKind::Restore, force, dry_run, ..JobSubmission::default() };
-            restore(session, source, copy, asked).await
+            restore(session, source, copy, asked, yes).await
         }
         PointCommand::Test(source) => {
-            restore(session, source, None, JobSubmission { kind: JobKind::Test, ..JobSubmission::default() })
-                .await
+            restore(
+                session,
+                source,
+                None,
+                JobSubmission { kind: JobKind::Test, ..JobSubmission::default() },
+                true,
+            )
+            .await
         }
         PointCommand::Verify(args) => verify(session, args).await,
         PointCommand::Export(args) => files::export(session, args).await,
@@ -265,13 +283,14 @@ async fn restore(
     source: SourceArgs,
     copy: Option<String>,
     asked: JobSubmission,
+    yes: bool,
 ) -> Result<(), CliError> {
     let point = find(session, &source.point).await?;
     if copy.as_ref() == Some(&point.session) {
         return Err(CliError::new(Exit::Usage, "a copy needs another name than its original"));
     }
     let submission = JobSubmission { point: Some(point.id), to: source.on, ..asked };
-    jobs::run(session, &copy.unwrap_or(point.session), &submission, source.job).await
+    replacing::restore(session, &copy.unwrap_or(point.session), &submission, yes, source.job).await
 }
 
 async fn verify(session: &mut Session<'_>, args: PointArgs) -> Result<(), CliError> {

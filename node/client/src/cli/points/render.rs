@@ -59,6 +59,9 @@ pub(super) fn points(points: &[PointView], colour: bool) -> String {
 
 pub(super) fn new_point(point: &PointView) -> String {
     let paused = match point.reason.as_str() {
+        "import" if let Some(label) = &point.label => {
+            format!("of {} ({}), pinned", point.session, one_line(label))
+        }
         "import" | "deploy" => format!("of {}, pinned", point.session),
         _ => format!("paused {:.2} s", f64::from(point.paused_ms) / 1e3),
     };
@@ -102,6 +105,26 @@ pub(super) fn step(job: &JobView) -> String {
     one_line(&line)
 }
 
+/// A project that is down has data too. A new copy has none.
+pub(super) fn replaces_data(plan: &JobPlan) -> bool {
+    plan.from.is_some() || plan.point.as_ref().is_some_and(|point| point.session == plan.session)
+}
+
+/// Which data a project has while its job is at this step, or after the job has ended there.
+/// `None`: the job replaces no data.
+pub(super) fn data_at(name: &str, job: &JobView) -> Option<String> {
+    let switch = job.steps.iter().position(|step| step == "switch").filter(|_| job.kind != JobKind::Test)?;
+    Some(if job.step as usize > switch {
+        format!(
+            "{name} has switched its volumes, and `longshore project generations {name}` lists the old and the new ones"
+        )
+    } else if job.running {
+        format!("{name} keeps its present volumes until the step `switch`")
+    } else {
+        format!("{name} keeps its present volumes")
+    })
+}
+
 pub(super) fn plan(plan: &JobPlan) -> String {
     let place = match plan.from.as_ref().filter(|from| **from != plan.to) {
         Some(from) => format!("from {from} to {}", plan.to),
@@ -113,7 +136,7 @@ pub(super) fn plan(plan: &JobPlan) -> String {
     if let Some(point) = &plan.point {
         let taken = output::time(point.taken_at_ms);
         text += &format!("  point {} of {taken}, {}\n", point.id, bytes(point.bytes));
-        if plan.from.is_some() {
+        if replaces_data(plan) {
             let minutes = output::count(point.age_ms.div_ceil(60_000).max(1) as usize, "minute");
             text += &format!("  writes of up to {minutes} are lost; the present volumes are retained\n");
         }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::failover::{FailoverArgs, failover};
+use super::generations::{self, UndoArgs};
 use super::jobs::{self, JobArgs};
-use super::render;
 use super::schedule::{BackupArgs, ScheduleArgs};
+use super::{render, replacing};
 use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
@@ -101,19 +102,22 @@ Examples:
   longshore project failover shop --dry-run
   longshore project failover shop --confirmed-off --to birch")]
     Failover(FailoverArgs),
-    /// Return to the volumes that the last restore, move or failover has replaced
+    /// List the volumes that restores, moves and failovers have replaced, with their times
     #[command(after_help = "\
-Writes since then stay in the present volumes, to which another undo returns.
+`longshore project undo --to N` returns to a generation. To read or copy one, make a
+recovery point of it with `longshore point create --generation N`.
 
 Examples:
-  longshore project undo shop")]
-    Undo {
-        /// Name of the project
-        #[arg(value_name = "PROJECT")]
-        session: String,
-        #[command(flatten)]
-        job: JobArgs,
-    },
+  longshore project generations shop")]
+    Generations(NameArgs),
+    /// Return to the volumes that a restore, move or failover has replaced
+    #[command(after_help = "\
+Writes since then stay in the present volumes for 24 hours, and another undo returns to them.
+
+Examples:
+  longshore project undo shop
+  longshore project undo shop --to 1 --dry-run")]
+    Undo(UndoArgs),
     /// Cancel the backup, restore or move in progress
     #[command(after_help = "\
 Examples:
@@ -232,14 +236,16 @@ pub(in crate::cli) async fn project(
     noun: &str,
     command: ProjectCommand,
 ) -> Result<(), CliError> {
-    let job_of = |kind, to| JobSubmission { kind, to, ..JobSubmission::default() };
     let (view, format) = match command {
         ProjectCommand::Move { session: name, to, job } => {
-            return jobs::run(session, &name, &job_of(JobKind::Move, to), job).await;
+            replacing::announce(session, &name).await;
+            let asked = JobSubmission { kind: JobKind::Move, to, ..JobSubmission::default() };
+            return jobs::run(session, &name, &asked, job).await;
         }
-        ProjectCommand::Undo { session: name, job } => {
-            return jobs::run(session, &name, &job_of(JobKind::Undo, None), job).await;
+        ProjectCommand::Generations(name) => {
+            return generations::list(session, &name.session, name.format.format).await;
         }
+        ProjectCommand::Undo(args) => return generations::undo(session, args).await,
         ProjectCommand::Failover(args) => return failover(session, args).await,
         ProjectCommand::Set(args) => {
             // A mistyped name must not look as if the session were protected now.
@@ -250,7 +256,7 @@ pub(in crate::cli) async fn project(
             (session.client.edit_session(&args.name.session, &args.edit()?).await?, args.name.format)
         }
         ProjectCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
-        ProjectCommand::Cancel(name) => (session.client.cancel_job(&name.session).await?, name.format),
+        ProjectCommand::Cancel(name) => (jobs::cancel(session, &name.session).await?, name.format),
     };
     session.show(format.format, &view, |view, _| render::session(noun, view))
 }
@@ -292,10 +298,13 @@ async fn remove(session: &mut Session<'_>, name: &str, force: bool, yes: bool) -
         let points = output::count(points as usize, "recovery point");
         session.terminal.confirm(&format!("Remove {name} and its {points} for good?"), yes)?;
     }
+    let present = replacing::known_generations(session, name).await.pop().unwrap_or_default();
     let view = session.client.remove_session(name, force).await?;
     let stays = |old: &RetainedVolume| format!("  the volume {} stays on {}\n", old.name, old.node);
     let runs = view.runs.iter().map(|run| format!("  {run} goes on running, without points\n"));
-    let left: String = runs.chain(view.retained.iter().map(stays)).collect();
+    let renamed = present.volumes.iter().filter(|volume| volume.name != volume.on_engine);
+    let renamed = renamed.map(|it| format!("  the data of {} is in the volume {}\n", it.name, it.on_engine));
+    let left: String = runs.chain(renamed).chain(view.retained.iter().map(stays)).collect();
     session.print(&format!("{name} was removed\n{left}"))
 }
 

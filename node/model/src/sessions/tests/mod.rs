@@ -1,6 +1,7 @@
 //! Jobs and their effect on runs, through the commands of a group.
 
 mod backups;
+mod generations;
 
 use longshore_core::machine::{ApplyContext, LogTime, Queries, StateMachine};
 use longshore_core::{FormatLevel, NodeId};
@@ -70,7 +71,7 @@ impl Log {
     }
 
     fn change(&mut self, change: SessionChange) -> Result<SessionReply, SessionError> {
-        let command = SessionCommand { session: self.name.clone(), change, unix_ms: 0 };
+        let command = SessionCommand { session: self.name.clone(), change, unix_ms: self.at.time.0 };
         match self.apply(PartitionCommand::Session(Box::new(command))) {
             partition::Reply::Session(replied) => replied,
             other => panic!("{other:?}"),
@@ -283,7 +284,10 @@ fn former_target_and_former_attempts_have_no_say() {
     }
     log.until(None);
     assert_eq!(log.place().0, NodeId(3));
-    assert_eq!(log.info().session.previous.unwrap().1, LogTime(32_000 + RETAINED_AFTER_FAILOVER_MS));
+    assert_eq!(
+        log.info().session.generations.retained[0].until,
+        LogTime(32_000 + RETAINED_AFTER_FAILOVER_MS)
+    );
 }
 
 #[test]
@@ -337,11 +341,16 @@ proptest! {
                 5 => log.change(SessionChange::Cancel { job, why: String::new() }),
                 6 => log.change(SessionChange::Retarget { job, node: NodeId(3) }),
                 7 => log.report(Report::Hold(true)).and_then(|_| log.report(Report::SwitchBack { error: None })),
+                8 => log.begin_with(Task::Undo, (log.at.index % 4) as u32),
                 _ => log.step(),
             };
             let ((node, volumes, _), session) = (log.place(), log.info().session);
             prop_assert!(!session.retained.iter().any(|old| old.node == node && volumes.contains(&old.volume)));
             prop_assert!(session.job.is_some() || session.retained.iter().all(|old| old.until.is_some()));
+            for listed in &session.generations.retained {
+                let keeps = |old: &Retained| listed.has(old.node, &old.volume) && old.until >= Some(listed.until);
+                prop_assert!(session.retained.iter().any(keeps));
+            }
             prop_assert_eq!(session.given_name(&volumes[0]), "data");
         }
         prop_assert_eq!(PartitionState::restore(&log.state.snapshot(FormatLevel::LATEST)).unwrap(), log.state);

@@ -1,0 +1,103 @@
+//! `longshore project generations`, `project undo` and `point create --generation`.
+
+use clap::Args;
+use longshore_api::types::*;
+
+use super::jobs::{self, JobArgs};
+use super::{render, replacing};
+use crate::cli::args::Format;
+use crate::cli::error::CliError;
+use crate::cli::output::{self, Text, one_line};
+use crate::cli::session::Session;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct UndoArgs {
+    /// Name of the project
+    #[arg(value_name = "PROJECT")]
+    session: String,
+    /// Generation to return to [default: the one that was replaced last]
+    #[arg(long, value_name = "N")]
+    to: Option<u32>,
+    /// Check everything and show what would be set aside, without a change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn row(view: &GenerationView) -> Vec<Text> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let time = |unix_ms: Option<u64>| or_dash(unix_ms.map(output::time));
+    let role = match (view.present, view.undo) {
+        (true, _) => " (present)",
+        (false, true) => " (undo)",
+        (false, false) => "",
+    };
+    let away = if view.responds { "" } else { " (away)" };
+    let origin = view.origin.map(|kind| format!("{} ({})", time(view.began_at_ms), render::kind(kind)));
+    let cells = [
+        format!("{}{role}", view.number),
+        or_dash(view.node.clone()) + away,
+        or_dash(origin),
+        time(view.replaced_at_ms),
+        time(view.lacks_since_at_ms),
+        or_dash(view.expires_in_ms.map(output::span)),
+    ];
+    cells.map(Text::from).into()
+}
+
+fn table(all: &[GenerationView], colour: bool) -> String {
+    let head = ["GENERATION", "NODE", "CREATED", "REPLACED", "LACKS WRITES SINCE", "EXPIRES IN"];
+    let mut text = output::table(&head, all.iter().map(row).collect(), colour);
+    for view in all.iter().filter(|view| !view.present) {
+        let kept = Vec::from_iter(view.volumes.iter().filter(|it| it.kept).map(|it| it.on_engine.as_str()));
+        if !kept.is_empty() {
+            text += &format!("not deleted with generation {}: {}\n", view.number, one_line(&kept.join(", ")));
+        }
+    }
+    text
+}
+
+pub(super) async fn list(session: &mut Session<'_>, name: &str, format: Format) -> Result<(), CliError> {
+    let all = session.client.list_generations(name).await?;
+    session.show(format, &all, |all, colour| table(all, colour))
+}
+
+/// Makes a recovery point of a retained generation.
+pub(super) async fn save(
+    session: &mut Session<'_>,
+    name: &str,
+    number: u32,
+    args: JobArgs,
+) -> Result<(), CliError> {
+    let asked = JobSubmission { kind: JobKind::Point, ..JobSubmission::default() };
+    let plan = jobs::begin_with(session, name, &asked, Some(number)).await?;
+    jobs::finish(session, &plan, args).await
+}
+
+/// Shows what the undo sets aside before it begins.
+pub(super) async fn undo(session: &mut Session<'_>, args: UndoArgs) -> Result<(), CliError> {
+    let name = &args.session;
+    let mut all = replacing::known_generations(session, name).await;
+    if args.to.is_none() && all.len() > 2 {
+        session.terminal.report(&table(&all, session.terminal.stderr_colour));
+        session.terminal.report("note: --to N returns to another of these generations\n");
+    }
+    // A switch while the question is open must not change where the undo goes.
+    let number = args.to.or(all.iter().find(|view| view.undo).map(|view| view.number));
+    let trial = JobSubmission { kind: JobKind::Undo, dry_run: true, ..JobSubmission::default() };
+    let plan = jobs::begin_with(session, name, &trial, number).await?;
+    all.retain(|view| view.present);
+    replacing::report_notes(session, name, &all);
+    if args.dry_run {
+        return jobs::finish(session, &plan, args.job).await;
+    }
+
+    session.terminal.report(&render::plan(&plan));
+    session.terminal.confirm("Undo, and set these writes aside?", args.yes)?;
+    let plan = jobs::begin_with(session, name, &JobSubmission { dry_run: false, ..trial }, number).await?;
+    jobs::finish(session, &plan, args.job).await
+}

@@ -1,0 +1,139 @@
+//! The list of a session's generations: the volumes that each switch has replaced, with their
+//! times. Since release 0.26.0.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::job::Step;
+use super::record::{Generation, Generations, Retained, RetainedGeneration, Session, Start};
+use crate::container::ContainerSpec;
+use crate::operations::RunPlan;
+
+/// The node of each volume that a project has ever used, by the name that users gave it.
+pub type VolumePlaces = BTreeMap<String, NodeId>;
+
+/// Whether the container's compose file declares this volume as `external`.
+pub fn is_external(container: &ContainerSpec, volume: &str) -> bool {
+    let mut declared = container.service.iter().flat_map(|setup| &setup.volumes);
+    declared.any(|spec| spec.is_external && spec.name == volume)
+}
+
+pub(super) fn volumes_of(runs: &[RunPlan]) -> BTreeSet<&str> {
+    runs.iter().flat_map(|run| run.spec.container.named_volumes()).collect()
+}
+
+impl Generation {
+    /// The volumes that its runs use: their names on the engine, by the names that users gave them.
+    pub(super) fn used_volumes(&self) -> BTreeMap<String, String> {
+        let with_given_name = |on_engine: &str| {
+            let renamed = self.volumes.iter().find(|(_, name)| *name == on_engine);
+            let given = renamed.map_or(on_engine, |(given, _)| given);
+            (given.to_owned(), on_engine.to_owned())
+        };
+        volumes_of(&self.runs).into_iter().map(with_given_name).collect()
+    }
+
+    /// Whether a container that mounts `given` on `node` gets the volume `on_engine`.
+    pub(super) fn resolves(&self, node: Option<NodeId>, given: &str, on_engine: &str) -> bool {
+        self.home == node && self.volumes.get(given).map_or(given, String::as_str) == on_engine
+    }
+}
+
+impl RetainedGeneration {
+    pub(super) fn has(&self, node: NodeId, volume: &str) -> bool {
+        self.home == Some(node) && self.volumes.values().any(|name| name == volume)
+    }
+}
+
+impl Generations {
+    /// Also one that has expired, since a job may have chosen it in time.
+    pub fn get(&self, number: u32) -> Option<&RetainedGeneration> {
+        self.retained.iter().find(|generation| generation.number == number)
+    }
+
+    /// Those that a job can begin with.
+    pub fn available(&self, now: LogTime) -> impl Iterator<Item = &RetainedGeneration> {
+        self.retained.iter().filter(move |generation| now < generation.until)
+    }
+}
+
+impl Session {
+    /// The number of the generation that is in use.
+    pub fn generation(&self) -> u32 {
+        self.generations.present.unwrap_or(self.switches + 1)
+    }
+
+    /// Whether its group stores it: it has a record, or the volume names of a removed one.
+    pub fn is_stored(&self) -> bool {
+        self.version > 0 || !self.volumes.is_empty()
+    }
+
+    /// The name on the engine of the volume that users know as `given`.
+    pub fn engine_name<'a>(&'a self, given: &'a str) -> &'a str {
+        self.volumes.get(given).map_or(given, String::as_str)
+    }
+
+    /// Lists what a release before 0.26.0 has kept for an undo, and returns it with its number.
+    pub fn adopt_previous(&mut self) -> Option<(u32, Generation)> {
+        let (previous, until) = self.previous.take()?;
+        let number = self.switches;
+        self.generations.undo = Some(number);
+        self.generations.retained.push(RetainedGeneration {
+            number,
+            switch: number.saturating_sub(1),
+            home: previous.home,
+            volumes: previous.used_volumes(),
+            start: None,
+            replaced_ms: None,
+            until,
+        });
+        Some((number, previous))
+    }
+
+    /// The wall clock from which on the present generation may have writes that `other` lacks.
+    /// `None`: an earlier release has not recorded it.
+    pub fn diverged_ms(&self, other: &RetainedGeneration) -> Option<u64> {
+        let present = self.generation();
+        let present_start = self.generations.start.as_ref();
+        let retained = self.generations.retained.iter().map(|it| (it.number, it.start.as_ref()));
+        let starts: BTreeMap<u32, Option<&Start>> = retained.chain([(present, present_start)]).collect();
+
+        let mut since_ms = other.replaced_ms?;
+        for (&number, start) in starts.iter().rev() {
+            let Some(start) = start else { continue };
+            if number > other.number {
+                since_ms = since_ms.min(start.unix_ms);
+                continue;
+            }
+            let is_ancestor =
+                number < present && present_start.is_some_and(|own| own.point_ms >= start.unix_ms);
+            if number == present || is_ancestor {
+                break;
+            }
+            // `other` may stem from this generation, which lacks the writes after its point.
+            since_ms = since_ms.min(start.point_ms);
+        }
+        Some(since_ms)
+    }
+
+    /// Whether a job has begun to fill this volume, and has given it up. It then expires at once.
+    pub fn has_abandoned(&self, volume: &Retained) -> bool {
+        let running = self.job.iter().map(|job| (&job.task, job.began.0..=u64::MAX));
+        let ended =
+            self.ended.iter().map(|job| (&job.task, job.ended.0.saturating_sub(job.took_ms)..=job.ended.0));
+        let mut filling = running.chain(ended).filter(|(task, _)| task.steps().contains(&Step::Fill));
+        filling.any(|(_, times)| volume.until.is_some_and(|until| times.contains(&until.0)))
+    }
+
+    /// Lets these volumes expire at `until`, or with the last generation that has them.
+    pub(super) fn retain_volumes(&mut self, node: NodeId, volumes: Vec<String>, until: LogTime) {
+        for volume in volumes {
+            let sharing = self.generations.retained.iter().filter(|it| it.has(node, &volume));
+            let until = sharing.map(|it| it.until).fold(until, LogTime::max);
+            self.retained.retain(|old| old.node != node || old.volume != volume);
+            self.retained.push(Retained { node, volume, until: Some(until) });
+        }
+    }
+}

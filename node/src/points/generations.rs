@@ -1,0 +1,72 @@
+//! Reads retained generations: the runs to which an undo returns, and their volumes as a point.
+
+use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::sessions::*;
+
+use super::Points;
+use super::failure::Failure;
+use super::runner::Attempt;
+use crate::ports::VolumeError;
+
+impl Points {
+    /// The session as it would be after a return to a retained generation.
+    async fn read_generation(&self, name: &SessionId, number: u32) -> Result<SessionInfo, Failure> {
+        let read = SessionRead::Generation { name: name.clone(), number };
+        Ok(self.router.sessions(name.partition(), read).await?.pop().ok_or(SessionError::NothingToUndo)?)
+    }
+
+    /// The runs to which an undo returns. `number`: `None` for those of the session's job.
+    pub(crate) async fn runs_of_undo(
+        &self,
+        session: &Session,
+        number: Option<u32>,
+    ) -> Result<Vec<RunPlan>, Failure> {
+        if let Some((previous, _)) = &session.previous {
+            return Ok(previous.runs.clone());
+        }
+        let chosen = session.job.as_ref().and(session.generations.chosen).map(|chosen| chosen.number);
+        let number = number.or(chosen).or(session.generations.undo).ok_or(SessionError::NothingToUndo)?;
+        Ok(self.read_generation(&session.name, number).await?.runs.iter().map(RunPlan::of).collect())
+    }
+}
+
+impl Attempt {
+    /// Makes a point of the job's generation. As an import, it never counts as the newest point.
+    pub(super) async fn save_generation(&self) -> Result<Report, Failure> {
+        let Session { name, generations, .. } = &self.info.session;
+        let listed = generations.chosen.and_then(|chosen| generations.get(chosen.number));
+        let listed = listed.ok_or(SessionError::NothingToUndo)?;
+        let volumes = self.remaining_volumes(listed).await?;
+        let mut info = self.points.read_generation(name, listed.number).await?;
+        info.runs.retain(|run| run.volumes().iter().all(|used| volumes.iter().any(|it| it == used)));
+
+        let label = match (volumes.len(), listed.volumes.len()) {
+            (found, all) if found < all => {
+                format!("generation {}, only {found} of {all} volumes", listed.number)
+            }
+            _ => format!("generation {}", listed.number),
+        };
+        let point = self.capture_retained(info, volumes, listed.replaced_ms).await?;
+        Ok(Report::Captured(Box::new(Point { label: Some(label), is_pinned: true, ..point })))
+    }
+
+    /// The loss of one volume must not put the others out of reach.
+    async fn remaining_volumes(&self, generation: &RetainedGeneration) -> Result<Vec<String>, Failure> {
+        let (host, _) = self.points.host()?;
+        let mut volumes = Vec::new();
+        for volume in generation.volumes.values() {
+            match host.open(volume).await {
+                Ok(_) => volumes.push(volume.clone()),
+                Err(VolumeError::Missing(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if volumes.is_empty() {
+            return Err(Failure::lasting(format!(
+                "the volumes of generation {} were removed",
+                generation.number
+            )));
+        }
+        Ok(volumes)
+    }
+}
