@@ -36,6 +36,14 @@ def service(replicas: int = 1, **keys: object) -> dict[str, object]:
     return {"network_mode": "none", "restart": "always", "deploy": deploy, **keys}
 
 
+def get_json(server: Path, path: str) -> Any:
+    with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.connect(str(server))
+        connection.request("GET", path)
+        return json.load(connection.getresponse())
+
+
 class Uplink(socketserver.ThreadingUnixStreamServer):
     """A socket that leads to a node's, and counts what clients send."""
 
@@ -110,11 +118,11 @@ class ImageHosts(Hosts):
 
     def ask_engine(self, engine: int, path: str) -> Any:
         """For polling: a start of `docker` costs far more than the request."""
-        with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
-            connection.sock = socket.socket(socket.AF_UNIX)
-            connection.sock.connect(str(self.host_folder(engine) / "docker.sock"))
-            connection.request("GET", path)
-            return json.load(connection.getresponse())
+        return get_json(self.host_folder(engine) / "docker.sock", path)
+
+    def ask_node(self, path: str) -> Any:
+        """The same for the API of the first node that is alive."""
+        return get_json(self.folder / str(self.alive()[0]) / "longshore.sock", path)
 
     # Images.
 

@@ -10,7 +10,7 @@ import struct
 import tarfile
 import zlib
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 MIB = 1 << 20
@@ -121,6 +121,8 @@ class Image:
     name: str
     layers: list[Layer]
     architecture: str = ARCHITECTURE
+    # As `docker inspect` shows them under Config.
+    settings: dict[str, object] = field(default_factory=dict)
 
     @property
     def size(self) -> int:
@@ -129,7 +131,7 @@ class Image:
     def config(self) -> bytes:
         root = {"type": "layers", "diff_ids": [layer.diff_id for layer in self.layers]}
         created = {"created": "2020-01-01T00:00:00Z"}
-        config = {"architecture": self.architecture, "os": "linux", "config": {"Cmd": COMMAND}, "rootfs": root}
+        config = {"architecture": self.architecture, "os": "linux", "config": {"Cmd": COMMAND, **self.settings}, "rootfs": root}
         return json.dumps({**config, **created, "history": [created] * len(self.layers)}).encode()
 
     def entries(self, paths: list[str] | None = None) -> dict[str, Entry]:

@@ -67,6 +67,7 @@ mod redis_clients;
 mod redis_hostile;
 mod redis_namespaces;
 mod redis_projects;
+mod restores;
 mod rights;
 mod ring;
 mod ring_bad_input;
