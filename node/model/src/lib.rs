@@ -13,6 +13,7 @@ pub mod build;
 pub mod codec;
 pub mod container;
 pub mod control;
+pub mod copies;
 pub mod elsewhere;
 pub mod image;
 pub mod ingress;

@@ -16,6 +16,7 @@ use longshore_model::sessions::{PAUSE_USUAL_MS, Point, Task};
 use super::Points;
 use super::blobs::CHUNKS;
 use super::failure::Failure;
+use super::payload::Payload;
 use super::reading::{FEED_BYTES, Reading};
 use super::runner::Attempt;
 use crate::cache::{WholeError, WholeRequest};
@@ -98,13 +99,13 @@ impl Attempt {
         Ok(lacks)
     }
 
-    /// Lets the caches follow the job's switch, or go back with it.
-    pub(super) async fn switch_caches(&self, goes_back: bool) -> Result<(), Failure> {
+    /// Lets the caches follow the job's switch.
+    pub(super) async fn switch_caches(&self) -> Result<(), Failure> {
         let (session, job) =
             (&self.info.session, lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]));
-        let switch = u64::from(session.switches) + u64::from(goes_back);
+        let switch = u64::from(session.switches);
         match self.job.task {
-            Task::Restore if !goes_back => {
+            Task::Restore | Task::Copy => {
                 self.progress.begin("restoring the caches", 0);
                 self.points.restore_caches(&session.name, self.source_point()?, (job, switch)).await
             }
@@ -112,7 +113,7 @@ impl Attempt {
             Task::Undo if session.generations.chosen.is_some_and(|it| it.switch + 2 != session.switches) => {
                 Ok(())
             }
-            Task::Restore | Task::Undo => {
+            Task::Undo => {
                 for namespace in self.caches().await? {
                     self.points.change_cache(&namespace, WholeRequest::Undo { job, switch }).await?;
                 }
@@ -152,7 +153,10 @@ impl Points {
         for namespace in self.caches_of(name).await? {
             let source = self.source(point).await?;
             let (_, tree) = source.root.split_trees(source.trees().await?);
-            let Some(entry) = tree.find(file_of(&namespace).as_bytes()) else { continue };
+            // A copy has another name than its original.
+            let service = &namespace[cache_name(name.as_str(), "").len()..];
+            let original = cache_name(Payload::of(&source.root)?.session.as_str(), service);
+            let Some(entry) = tree.find(file_of(&original).as_bytes()) else { continue };
             let mut dump = Vec::with_capacity(entry.stat.size as usize);
             for parts in Vec::from_iter(longshore_volumes::archive::contents(entry)).chunks(CHUNKS) {
                 dump.extend_from_slice(&source.read_parts(parts.to_vec()).await?);

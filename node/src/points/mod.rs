@@ -2,7 +2,8 @@
 //! restores them. `docs/design/points.md` explains the whole.
 //!
 //! - [`scheduler`] runs on leaders: it begins jobs that are due, and reminds nodes of their work.
-//! - [`runner`] does this node's steps of jobs: [`capture`], [`validate`] and [`restore`].
+//! - [`runner`] does this node's steps of jobs: [`capture`], [`validate`], [`restore`] and
+//!   [`verify`].
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
 //! - [`chores`] copy points to a target, and [`warm`] applies them to a standby's volumes.
@@ -20,6 +21,7 @@ mod capture;
 mod catalog;
 mod chores;
 mod collector;
+mod contents;
 mod failover;
 mod failure;
 mod filling;
@@ -44,6 +46,7 @@ mod targets;
 mod transfer;
 mod uncovered;
 mod validate;
+mod verify;
 mod warm;
 mod way_back;
 
@@ -65,9 +68,9 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use calls::Duty;
 pub(crate) use catalog::CatalogPublisher;
 pub(crate) use chores::test_session;
+pub(crate) use contents::Preview;
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
-pub(crate) use payload::copy_name;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use validate::Restoration;
 

@@ -3,22 +3,16 @@
 use bincode::{Decode, Encode};
 use longshore_model::added::Added;
 use longshore_model::codec;
-use longshore_model::container::{MountSource, NAME_BYTES_MAX, SESSION_LABEL};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::partition::CatalogEntry;
-use longshore_model::sessions::{SessionInfo, Task, Values, rename_volume};
+use longshore_model::sessions::{SessionInfo, Values, rename_volume};
 use longshore_volumes::Root;
 
 use super::failure::Failure;
 use crate::containers::layers::SavedImage;
 use crate::docker::LocalImage;
-
-/// Options of `docker run` that a copy must not share with its original; and those that need a
-/// network.
-const OF_THE_ORIGINAL: [&str; 5] = ["ip", "ip6", "mac-address", "network-alias", "volumes-from"];
-const OF_A_NETWORK: [&str; 4] = ["link", "link-local-ip", "publish-all", "expose"];
 
 /// A run, with the names that users gave its volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -110,22 +104,6 @@ impl Payload {
         });
         keys.map(|key| format!("state key {key:?} was changed")).chain(runs).collect()
     }
-
-    /// The runs as a job creates them in a session.
-    pub(super) fn runs_for(&self, task: &Task, session: &SessionId) -> Vec<SavedRun> {
-        let mut runs = self.runs.clone();
-        for SavedRun { plan, .. } in &mut runs {
-            plan.spec
-                .container
-                .labels
-                .entry(SESSION_LABEL.to_owned())
-                .and_modify(|name| *name = session.to_string());
-            if matches!(task, Task::Copy | Task::Test) {
-                make_copy(plan, session, *task == Task::Test);
-            }
-        }
-        runs
-    }
 }
 
 /// The runs of a session, with the names that users gave their volumes.
@@ -137,51 +115,6 @@ pub(super) fn plans_of(info: &SessionInfo) -> impl Iterator<Item = RunPlan> {
         }
         plan
     })
-}
-
-/// The name of a container's copy in another session.
-pub(crate) fn copy_name(container: &str, session: &SessionId) -> String {
-    let suffix: String = session.as_str().chars().map(|c| if ":~".contains(c) { '-' } else { c }).collect();
-    let suffix = &suffix[suffix.len().saturating_sub(NAME_BYTES_MAX / 2)..];
-    format!("{container}.{suffix}")
-}
-
-/// Lets a run exist beside its original, without touching what that uses.
-fn make_copy(plan: &mut RunPlan, session: &SessionId, is_test: bool) {
-    plan.spec.name = Some(copy_name(plan.name(), session));
-    plan.stopped = false;
-    let container = &mut plan.spec.container;
-    container.ports.iter_mut().for_each(|port| port.host_port = None);
-    for mount in container.mounts.iter_mut().filter(|mount| matches!(mount.source, MountSource::Host(_))) {
-        mount.read_only = true;
-    }
-    let options = &mut container.more.options;
-    for text in options.get_mut("volume").into_iter().flatten().filter(|text| text.starts_with('/')) {
-        if let Some((paths, modes)) = text.rsplit_once(':') {
-            let others = modes.split(',').filter(|mode| !["ro", "rw"].contains(mode));
-            *text = format!("{paths}:{}", others.chain(["ro"]).collect::<Vec<_>>().join(","));
-        }
-    }
-    let is_bind = |text: &&mut String| text.to_ascii_lowercase().contains("type=bind");
-    options
-        .get_mut("mount")
-        .into_iter()
-        .flatten()
-        .filter(is_bind)
-        .for_each(|text| text.push_str(",readonly=true"));
-    options.retain(|name, _| {
-        !(OF_THE_ORIGINAL.contains(&&**name) || is_test && OF_A_NETWORK.contains(&&**name))
-    });
-    if let Some(setup) = &mut container.service {
-        // In the project's networks, it would answer to the name of its original.
-        setup.project = copy_name(&setup.project, session);
-        container.network.take_if(|_| !setup.networks.is_empty());
-        (setup.networks, setup.uses_names) = (Vec::new(), false);
-        setup.data.sources.iter_mut().for_each(|source| source.in_place = None);
-    }
-    if is_test {
-        (container.ports, container.network) = (Vec::new(), Some("none".to_owned()));
-    }
 }
 
 #[cfg(test)]
@@ -202,23 +135,5 @@ mod tests {
         assert!(!run.has_image(&image(None)));
         run.image_content = Some([1; 32]).into();
         assert!(run.has_image(&image(Some([1; 32]))) && !run.has_image(&image(Some([2; 32]))));
-    }
-
-    #[test]
-    fn copies_keep_away_from_the_ports_and_folders_of_their_original() {
-        let mut payload = payload();
-        let container = &mut payload.runs[0].plan.spec.container;
-        container.ports = vec!["5432:5432".parse().unwrap()];
-        container.mounts.push("/srv/wal:/wal".parse().unwrap());
-        container.more.options.insert("volume".into(), vec!["/a:/a:rw,z".into(), "data:/b:z".into()]);
-        container.more.options.insert("ip".into(), vec!["10.0.0.9".into()]);
-        let of = |task| payload.runs_for(&task, &"shop:test".parse().unwrap()).remove(0).plan;
-        let (copy, test) = (of(Task::Copy), of(Task::Test).spec.container);
-        let container = &copy.spec.container;
-        assert_eq!((copy.name(), container.ports[0].host_port), ("db.shop-test", None));
-        assert_eq!(container.mounts.iter().map(|mount| mount.read_only).collect::<Vec<_>>(), [false, true]);
-        assert_eq!(Vec::from_iter(container.more.options.values()), [&["/a:/a:z,ro", "data:/b:z"]]);
-        assert_eq!((test.ports, test.network.as_deref()), (Vec::new(), Some("none")));
-        assert_eq!(of(Task::Restore), payload.runs[0].plan);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_model::added::Added;
-use longshore_model::container::ContainerSpec;
+use longshore_model::container::{ContainerSpec, PROJECT_LABEL};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
@@ -44,17 +44,6 @@ pub(super) fn check_quota(session: &Session, bytes: u64) -> Result<(), Failure> 
 }
 
 impl Points {
-    /// The runs of a point, and what restoring it would discard of the `present` session.
-    pub(crate) async fn preview(
-        self: &Arc<Self>,
-        point: &Point,
-        present: &SessionInfo,
-    ) -> Result<(Vec<RunPlan>, Vec<String>), Failure> {
-        let payload = Payload::of(&self.source(point).await?.root)?;
-        let discards = payload.discards(present);
-        Ok((payload.runs.into_iter().map(|run| run.plan).collect(), discards))
-    }
-
     /// The records and the state that a point has of its application. Older points have no records.
     pub(crate) async fn application_in(
         self: &Arc<Self>,
@@ -96,7 +85,11 @@ impl Points {
             )));
         }
         source.check_presence().await?;
-        let runs = Payload::of(&source.root)?.runs_for(&restoration.task, &restoration.session);
+        let contents = self.contents(&source.root, &restoration.task, &restoration.session).await?;
+        if pulls {
+            Box::pin(self.provide_project(&source, &contents)).await?;
+        }
+        let runs = contents.runs;
         for run in &runs {
             // The fleet keeps only the files of recent deploys.
             if self.lifecycle.hosting.provide_for_a_restore(&run.plan.spec.container, None).await.is_err() {
@@ -117,10 +110,14 @@ impl Points {
         let (_, engine) = self.host()?;
         let own: Vec<RunPlan> = present.iter().flat_map(|info| &info.runs).map(RunPlan::of).collect();
         let (mut others, fleet) = (engine.list_containers().await?, self.core.fleet.to_string());
+        let project = runs.iter().find_map(|run| Some(run.spec.container.service.as_ref()?.project.as_str()));
         others.retain(|other| {
             let is_ours =
                 longshore_model::operations::Origin::of(&other.labels, &other.name, &fleet).is_some();
-            !(is_ours && own.iter().any(|run| run.name() == other.name))
+            let is_of_the_project = other.labels.get(PROJECT_LABEL).map(String::as_str) == project;
+            let is_replaced =
+                project.is_some() && is_of_the_project || own.iter().any(|run| run.name() == other.name);
+            !(is_ours && is_replaced)
         });
         for (run, other) in runs.iter().flat_map(|run| others.iter().map(move |other| (run, other))) {
             if other.name == run.name() {

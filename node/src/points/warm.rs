@@ -91,11 +91,21 @@ impl Points {
     /// What the warm volumes have. `None`: they are half written, gone, or were changed.
     async fn warm_trees(self: &Arc<Self>, warm: Option<&WarmStandby>) -> Option<Trees> {
         let is_whole = |warm: &&WarmStandby| warm.applying.is_none();
-        let (warm, (host, _)) = (warm.filter(is_whole)?, self.host().ok()?);
-        let source = self.source(warm.at.as_ref()?).await.ok()?;
+        let warm = warm.filter(is_whole)?;
+        self.unchanged_trees(warm.at.as_ref()?, &warm.volumes).await
+    }
+
+    /// The trees of a point, if these volumes have exactly its files.
+    pub(super) async fn unchanged_trees(
+        self: &Arc<Self>,
+        point: &Point,
+        volumes: &BTreeMap<String, String>,
+    ) -> Option<Trees> {
+        let (host, _) = self.host().ok()?;
+        let source = self.source(point).await.ok()?;
         let mut trees = Trees::new();
         for (name, tree) in source.data_trees().await.ok()? {
-            let (files, keys) = (host.open(warm.volumes.get(&name)?).await.ok()?, source.keys.clone());
+            let (files, keys) = (host.open(volumes.get(&name)?).await.ok()?, source.keys.clone());
             // Nothing differs, so it only compares the files with their list.
             let check = move || Filler::new(keys, files, &tree, tree.clone())?.finish().map(|()| tree);
             trees.insert(name, blocking(check).await.ok()?);

@@ -102,7 +102,7 @@ impl Projects {
         down.retain(|node| !self.parts.core.is_alive(*node));
         self.short.of(group).get((state.work_version(), down.clone()), || {
             let mut names = Vec::new();
-            for project in state.projects().all() {
+            for project in state.projects().all().filter(|it| !it.is_test()) {
                 let short = project.short_services(state.operations(), |node| !down.contains(&node));
                 let outdated =
                     project.outdated_services(&Vec::from_iter(state.operations().of_project(&project.name)));

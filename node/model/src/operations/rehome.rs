@@ -11,9 +11,10 @@ use super::id::{OperationId, SessionId, SubOperationId};
 use super::kept::{CopyState, KEPT_COPIES_MAX, KEPT_MAX, Kept, KeptCopy};
 use super::kind::{RunSpec, Upkeep};
 use super::placement::PlacementConstraints;
-use super::services::Occasion;
+use super::services::{Occasion, START_TIMEOUT_MS};
 use super::table::{Operations, SubmitError, TIMEOUT_MAX_MS};
 use super::upkeep::UpkeepChange;
+use crate::container::ContainerSpec;
 
 /// One command may create several runs. Their ids differ in bits of the position that no entry of
 /// the log reaches.
@@ -45,6 +46,12 @@ impl RunPlan {
         // Work that has completed must not be done again elsewhere.
         let stopped = run.stopped || run.copies.iter().all(|copy| copy.state.has_exited());
         Self { spec, places: run.places.clone(), timeout_ms: run.timeout_ms, stopped }
+    }
+
+    /// A run of a service that has no container.
+    pub(crate) fn stopped(name: &str, container: ContainerSpec, places: PlacementConstraints) -> Self {
+        let spec = RunSpec { container, name: Some(name.to_owned()), copies: 1, upkeep: Upkeep::Keep };
+        Self { spec, places, timeout_ms: START_TIMEOUT_MS, stopped: true }
     }
 
     /// The name of its container.

@@ -16,7 +16,7 @@ use super::upkeep::Replaced;
 use crate::container::{ContainerSpec, ServiceSetup};
 
 /// Time limit for the start of a container. It may include a pull or a build.
-const START_TIMEOUT_MS: u64 = 3_600_000;
+pub(super) const START_TIMEOUT_MS: u64 = 3_600_000;
 
 /// When a command is applied, and who has proposed it.
 #[derive(Debug, Clone, Copy)]

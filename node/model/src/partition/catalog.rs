@@ -64,7 +64,8 @@ impl PartitionState {
     /// The names of the sessions with points, and of the projects.
     pub fn applications(&self) -> BTreeSet<&SessionId> {
         let sessions = self.sessions.all().filter(|it| it.policy.is_some() || !it.points.is_empty());
-        sessions.map(|it| &it.name).chain(self.projects.all().map(|it| &it.name)).collect()
+        let projects = self.projects.all().filter(|it| !it.is_test());
+        sessions.map(|it| &it.name).chain(projects.map(|it| &it.name)).collect()
     }
 
     /// The copy of one of [`Self::applications`].

@@ -464,6 +464,9 @@ impl StateMachine for PartitionState {
         if level >= FormatLevel::V0_22 {
             self.wholes.write(&mut blocks);
         }
+        if level >= FormatLevel::V0_26 {
+            self.projects.write_saved(&mut blocks);
+        }
         blocks.finish()
     }
 
@@ -518,6 +521,9 @@ impl StateMachine for PartitionState {
         }
         if level >= FormatLevel::V0_22 {
             state.wholes = WholeKeys::read(range, &mut blocks).map_err(|e| e.to_string())?;
+        }
+        if level >= FormatLevel::V0_26 {
+            state.projects.read_saved(&mut blocks).map_err(|e| e.to_string())?;
         }
         match blocks.record::<u8>() {
             Ok(None) => Ok(state),

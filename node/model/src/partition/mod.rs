@@ -16,6 +16,7 @@ pub mod projects;
 mod query;
 mod rehearsed;
 mod split;
+mod switches;
 
 #[cfg(test)]
 mod events_tests;

@@ -9,12 +9,11 @@ use crate::audit::Subject;
 use crate::image::ImageReference;
 use crate::operations::{CopyState, Kept, SessionId};
 use crate::operations::{Occasion, OperationId};
-use crate::projects::{Cause, DailyChange, Phase, Switched};
+use crate::projects::{Cause, DailyChange, Phase};
 use crate::projects::{
     Project, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
 };
-use crate::sessions::{Job, Report, Step};
-use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Sessions, Task};
+use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Task};
 
 /// Follows the name of a project in its audit event.
 fn action_of(change: &ProjectChange) -> &'static str {
@@ -119,33 +118,6 @@ impl PartitionState {
         }
     }
 
-    /// Lets the project follow a command that may have switched the runs of its session, or ended
-    /// its job. `job`: from before the command, if that has switched.
-    fn follow_job(
-        &mut self,
-        name: &SessionId,
-        job: Option<Job>,
-        occasion: (OperationId, LogTime, u64),
-        level: FormatLevel,
-    ) {
-        let Some((project, session)) = self.projects.get_mut(name).zip(self.sessions.get_mut(name)) else {
-            return;
-        };
-        if let Some(Job { task, step, source, .. }) = job {
-            if matches!(task, Task::Restore | Task::Undo) && level >= FormatLevel::V0_19 {
-                let restored = source.as_ref().filter(|_| task == Task::Restore && step == Step::Switch);
-                project.set_hooks_back(restored.map(|point| point.taken));
-            }
-            let switched = match (step, source) {
-                (Step::Switch, Some(point)) if task.is_failover() => Switched::FailedOver(point.taken),
-                _ if task == Task::Move || task.is_failover() => Switched::Moved,
-                _ => Switched::Restored,
-            };
-            project.follow_switch(switched, (&mut self.operations, session), occasion);
-        }
-        project.resume_deploy(&mut self.operations, session, occasion.1);
-    }
-
     pub(super) fn change_session(
         &mut self,
         at: ApplyContext,
@@ -169,26 +141,6 @@ impl PartitionState {
             );
             return Err(SessionError::Invalid(why));
         }
-        let (id, unix_ms) =
-            (OperationId { index: at.index, position: at.position, partition }, command.unix_ms);
-        let switches = |sessions: &Sessions| sessions.get(&name).map(|session| session.switches);
-        let before = switches(&self.sessions).unwrap_or(0);
-        let switching = matches!(
-            command.change,
-            SessionChange::Report { report: Report::Switch(_) | Report::SwitchBack { .. }, .. }
-        );
-        let job = self.sessions.get(&name).filter(|_| switching).and_then(|session| session.job.clone());
-        self.projects.note_completed(&command.session, &self.operations, (at.level, at.time));
-        let places = self.projects.get(&name).map(Project::volume_places).unwrap_or_default();
-        let replied = self.sessions.apply(id, at, &mut self.operations, &places, command);
-        let has_switched = switches(&self.sessions).is_some_and(|after| after != before);
-        if has_switched {
-            self.projects.follow_session(&name, &mut self.operations, &self.sessions);
-        }
-        if at.level >= FormatLevel::V0_16 {
-            self.follow_job(&name, job.filter(|_| has_switched), (id, at.time, unix_ms), at.level);
-        }
-        self.record_ended(at.time, unix_ms);
-        replied
+        self.apply_to_session(at, partition, command)
     }
 }

@@ -267,7 +267,7 @@ impl Project {
         automation.tags =
             scheduled.map(|it| (it.name.clone(), known.remove(&it.name).unwrap_or(fresh.clone()))).collect();
         match (&from.cause, &mut automation.git) {
-            (Cause::Restart | Cause::Secret, _) => return,
+            (Cause::Restart | Cause::Secret | Cause::Restore, _) => return,
             (Cause::Update { .. }, _) => {
                 for (service, digest) in order.into_iter().flat_map(|order| order.digests) {
                     automation.tags.entry(service).and_modify(|tag| tag.tried = Some(digest));

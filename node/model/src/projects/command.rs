@@ -10,10 +10,12 @@ use super::history::Provenance;
 use super::one_offs::OneOffStep;
 use super::record::{Failure, Project, Standby, Trial};
 use super::restoring::Patience;
+use super::saved::SavedProject;
 use super::service::{Pin, Service, Walls};
 use super::stores::SpotReport;
 use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
+use crate::sessions::JobId;
 
 /// Most steps of one command. The operations that they create differ in eight bits of their ids.
 pub const STEPS_MAX: usize = 128;
@@ -48,6 +50,11 @@ pub enum ProjectChange {
     },
     /// Since release 0.18.0.
     Daily(Box<DailyChange>),
+    /// What the switch of this job will deploy. Since release 0.26.0.
+    Stage {
+        job: JobId,
+        project: Box<SavedProject>,
+    },
 }
 
 /// What a project should become.
@@ -118,6 +125,8 @@ pub enum Step {
     Canary(String, super::Canary),
     /// A container gets connections while its trial goes on. Since release 0.23.0.
     Open(CopyId),
+    /// The start after a switch has ended. Since release 0.26.0.
+    Started,
 }
 
 impl ProjectChange {
@@ -127,6 +136,7 @@ impl ProjectChange {
             Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
             Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,
             Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,
+            Self::Stage { .. } => FormatLevel::V0_26,
             Self::Daily(_) => FormatLevel::V0_18,
             Self::Deploy(new) if new.provenance.is_some() => FormatLevel::V0_18,
             Self::Deploy(new) if new.services.iter().any(is_of_0_17) => FormatLevel::V0_17,
@@ -162,6 +172,7 @@ impl Step {
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
             Self::Canary(..) => FormatLevel::V0_19,
             Self::Open(_) => FormatLevel::V0_23,
+            Self::Started => FormatLevel::V0_26,
         }
     }
 }

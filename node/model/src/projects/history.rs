@@ -39,6 +39,8 @@ pub enum Cause {
         order: u64,
         point: Option<String>,
     },
+    /// A restore or an undo has brought back services with their data. Since release 0.26.0.
+    Restore,
 }
 
 /// Where a deploy comes from.
@@ -116,6 +118,11 @@ impl Project {
         self.daily.deploys.iter().find(|entry| entry.revision == revision)
     }
 
+    /// Whether a restore has set the services. Before release 0.26.0 that left no entry.
+    pub fn is_from_a_restore(&self) -> bool {
+        self.deploy_entry(self.revision).is_none_or(|entry| entry.cause == Cause::Restore)
+    }
+
     /// Whether a deploy was good, and its services are kept.
     pub fn can_return_to(&self, entry: &DeployEntry) -> bool {
         let is_kept =
@@ -128,8 +135,9 @@ impl Project {
     pub fn deploy_before(&self) -> Option<&DeployEntry> {
         let present = content_of(&self.services);
         let mut earlier = &self.daily.deploys[..];
-        if self.deploy_entry(self.revision).is_none() {
-            earlier = &earlier[..earlier.iter().rposition(|entry| entry.content == present)?];
+        if self.is_from_a_restore() {
+            let is_original = |entry: &DeployEntry| entry.content == present && entry.cause != Cause::Restore;
+            earlier = &earlier[..earlier.iter().rposition(is_original)?];
         }
         earlier.iter().rfind(|entry| entry.content != present && self.can_return_to(entry))
     }

@@ -27,7 +27,7 @@ impl Project {
 
     /// Whether exit code 0 means that the service has done its work. A server has it too, if
     /// somebody stops it.
-    fn can_complete(&self, service: &Service) -> bool {
+    pub(super) fn can_complete(&self, service: &Service) -> bool {
         self.is_job(&service.name) || service.setup().restart != Restart::Always && !service.has_ports()
     }
 

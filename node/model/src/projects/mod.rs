@@ -21,19 +21,25 @@ mod record;
 mod recorded_tests;
 mod restoring;
 mod routes;
+mod saved;
 mod scaling;
 mod schedule;
 mod service;
+mod startup;
 mod steps;
 mod stores;
+mod switching;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod web;
 
 pub(crate) use self::restoring::Switched;
 pub use self::restoring::{Continuity, Patience};
+pub use self::saved::SavedProject;
 pub use self::scaling::*;
+pub use self::startup::Startup;
+pub(crate) use self::switching::BeforeSwitch;
 pub use self::web::*;
 pub use automation::*;
 pub use command::*;
@@ -42,7 +48,8 @@ pub use history::*;
 pub use neighbours::{Hold, Neighbour, Neighbourhood, Site};
 pub use one_offs::*;
 pub use plan::{
-    Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, plan,
+    Gate, Health, HostState, Hosts, Plan, Preparation, Renewal, Seen, SeenContainer, handover_key, judge_run,
+    plan,
 };
 pub use record::*;
 pub use routes::{CacheRoute, ProjectRoutes, ServiceRoutes};

@@ -154,6 +154,12 @@ impl Kept {
 }
 
 impl RunPlan {
+    /// Lets it only hold its volumes, until the planner replaces it.
+    pub(crate) fn shelve(&mut self) {
+        self.stopped = true;
+        self.spec.container.service.iter_mut().for_each(|setup| setup.version = SHELVED);
+    }
+
     /// Whether it is stopped only because a hook has its place.
     pub fn is_shelved(&self) -> bool {
         self.spec.container.service.as_ref().is_some_and(|setup| setup.version == SHELVED)

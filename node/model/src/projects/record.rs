@@ -136,6 +136,8 @@ pub struct Project {
     /// Since release 0.19.0.
     pub canaries: Added<super::Canaries, 8>,
     pub scaled: Added<super::ScaledServices, 9>,
+    /// `None`: no job has switched its volumes. Since release 0.26.0.
+    pub startup: Added<Option<super::Startup>, 21>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -175,6 +177,7 @@ impl Project {
             daily: Added::default(),
             canaries: Added::default(),
             scaled: Added::default(),
+            startup: Added::default(),
             refusal: None,
             home: None,
             standby: None,

@@ -126,6 +126,7 @@ fn failure() -> Failure {
 
 fn project() -> Project {
     Project {
+        startup: Default::default(),
         origin: "host:/shop".into(),
         revision: 717,
         edits: 718,
@@ -330,6 +331,11 @@ fn projects_are_encoded_as_recorded() {
     let from_git =
         Deployment { provenance: Some(daily_values::provenance()).into(), ..Deployment::default() };
     records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
+    let startup = Startup { is_test: true, has_ended: false, failures: [("db".into(), "ill".into())].into() };
+    records.check_stored(vec![("project.startup", Project { startup: Some(startup).into(), ..project() })]);
+    let saved = Box::new(SavedProject::of(&Project { stores: stores().into(), ..project() }, &[]).unwrap());
+    let stage = ProjectChange::Stage { job: COPY.run, project: saved };
+    records.check_standard(vec![("restore.commands", (stage, Step::Started, Cause::Restore))]);
     records.check_standard(vec![("daily.shelve", OneOffStep::Shelve(COPY))]);
     records.finish();
 }

@@ -3,7 +3,7 @@
 //! The project's record says what runs; a job of the session brings data, with the runs that had
 //! it. The entry of the log that switches these runs also settles which of the two counts:
 //!
-//! - After a restore or an undo, the record takes over the restored services.
+//! - After a restore or an undo, the restored services count: see [`switching`](super::switching).
 //! - After a failover, the record stays, and its deploy goes on from the restored services.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use longshore_core::machine::LogTime;
 
 use super::record::{Phase, Project};
 use super::service::{Pin, Service};
+use crate::container::folder_volume;
 use crate::operations::{Kept, OperationId, Operations, UpkeepChange};
 use crate::sessions::{Session, rename_volume};
 
@@ -52,7 +53,7 @@ pub(crate) enum Switched {
 }
 
 /// The services as these runs have them.
-fn as_restored<'a>(
+pub(super) fn as_restored<'a>(
     services: &[Service],
     runs: impl Iterator<Item = &'a Kept> + Clone,
     session: &Session,
@@ -95,15 +96,20 @@ impl Project {
             Switched::FailedOver(taken) => Some((taken, now)),
             Switched::Moved | Switched::Restored => None,
         };
+        // Since release 0.26.0 a restore has begun a deploy by now.
+        if switched == Switched::Restored && !self.phase.is_rolling() {
+            self.take_restored_services(operations, session, unix_ms);
+        }
+    }
+
+    fn take_restored_services(&mut self, operations: &Operations, session: &Session, unix_ms: u64) {
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
-        if switched == Switched::Restored && !self.phase.is_rolling() && restored != self.services {
+        if restored != self.services {
             self.previous.iter_mut().for_each(|previous| previous.clone_from(&restored));
             (self.services, self.revision, self.unix_ms) = (restored, self.revision + 1, unix_ms);
         }
-        if switched == Switched::Restored && !self.phase.is_rolling() {
-            self.forget_other_hooks();
-        }
+        self.forget_other_hooks();
     }
 
     /// Deals with the volumes that the services have, and the point had not. They never expire
@@ -116,7 +122,13 @@ impl Project {
     ) {
         let restored: BTreeSet<&str> = operations.stateful(&self.name).flat_map(Kept::volumes).collect();
         for (pin, node) in self.pins() {
-            let Pin::Volume(given) = &pin else { continue };
+            let given = &match &pin {
+                Pin::Volume(name) => name.clone(),
+                Pin::Folder(path) if self.is_starting() && !path.starts_with('/') => {
+                    folder_volume(self.name.as_str(), path)
+                }
+                Pin::Folder(_) => continue,
+            };
             let name = session.volumes.get(given).unwrap_or(given).clone();
             if restored.contains(&*name) {
                 continue;
@@ -138,9 +150,10 @@ impl Project {
         }
     }
 
-    /// Goes on with the last deploy once a failover has ended, if its point was from before that.
+    /// Goes on with the last deploy after a failover, if its point was from before that.
     pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
-        let Some((taken, switched)) = self.continuity.lost_between.take_if(|_| session.job.is_none()) else {
+        let may_replace_runs = self.is_starting() || session.job.is_none();
+        let Some((taken, switched)) = self.continuity.lost_between.take_if(|_| may_replace_runs) else {
             return;
         };
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return);

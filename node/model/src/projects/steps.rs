@@ -53,6 +53,7 @@ impl Project {
                 if is_same && !around.sessions.holds(run) {
                     service.iter().try_for_each(|service| self.claim_data(service, node))?;
                     around.operations.place_copy(copy, (node, why), around.occasion)?;
+                    self.try_restarted(copy);
                 }
             }
             Step::Release(copy) => self.release(around, copy)?,
@@ -74,6 +75,7 @@ impl Project {
                 self.canaries.extend(is_known.then_some((service, canary)));
             }
             Step::Standby(standby) => self.standby = Some(standby),
+            Step::Started => self.end_startup(),
             Step::Finish => self.finish(),
         }
         Ok(())
@@ -159,8 +161,12 @@ impl Project {
                 self.take_policies(&previous, id);
                 (self.phase, self.services, self.failure) = (Phase::RollingBack, previous, Some(failure));
                 self.unready.clear();
+                self.forget_startup_failures();
             }
+            // A move or a failover does not change how the last deploy has ended.
+            None if self.is_starting() && !self.phase.is_rolling() => self.note_startup_failure(&failure),
             None if self.service(&failure.service).is_some() => {
+                self.note_startup_failure(&failure);
                 self.unready.insert(failure.service.clone());
                 if self.failure.as_ref().is_none_or(|first| self.is_optional(&first.service)) {
                     self.failure = Some(failure);

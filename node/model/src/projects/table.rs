@@ -16,6 +16,7 @@ use super::record::*;
 use super::restoring::Continuity;
 use super::scaling::keep_replicas;
 use super::service::{Pin, Service};
+use super::switching::SavedProjects;
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::container::ContainerSpec;
 use crate::operations::{
@@ -39,8 +40,10 @@ pub(crate) struct Surroundings<'a> {
 }
 
 impl Surroundings<'_> {
+    /// Whether a job works on the runs with volumes.
     pub(super) fn has_job(&self, name: &SessionId) -> bool {
-        self.sessions.get(name).is_some_and(|session| session.job.is_some())
+        let job = self.sessions.get(name).and_then(|session| session.job.as_ref());
+        job.is_some_and(|job| self.level < FormatLevel::V0_26 || !job.awaits_start())
     }
 
     /// A container with the names that restores have given to the project's volumes.
@@ -58,11 +61,13 @@ impl Surroundings<'_> {
 /// The records of a group's projects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Projects {
-    records: BTreeMap<SessionId, CowBox<Project>>,
+    pub(super) records: BTreeMap<SessionId, CowBox<Project>>,
     /// The group has had a project, so that nodes may have routes of it.
-    was_used: bool,
+    pub(super) was_used: bool,
     /// Encoded since release 0.18.0. None is empty.
     releases: BTreeMap<SessionId, Releases>,
+    /// Encoded since release 0.26.0.
+    pub(super) saved: SavedProjects,
 }
 
 impl Projects {
@@ -105,6 +110,7 @@ impl Projects {
                 (project.revision, ends && project.can_be_forgotten())
             }
             ProjectChange::Daily(change) => (self.change_daily(around, &name, *change)?, false),
+            ProjectChange::Stage { job, project } => (self.stage(around, &name, job, *project)?, false),
             ProjectChange::Spots { node, reports } => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
                 project.note_reports(around, node, reports)?;
@@ -204,7 +210,7 @@ impl Projects {
         Ok(revision)
     }
 
-    fn begin_with_history(
+    pub(super) fn begin_with_history(
         &mut self,
         project: &mut Project,
         around: &Surroundings<'_>,
@@ -252,7 +258,7 @@ impl Projects {
         }
     }
 
-    fn check_room(
+    pub(super) fn check_room(
         &self,
         operations: &Operations,
         project: &Project,
@@ -282,7 +288,7 @@ impl Projects {
     }
 
     /// A service keeps its address for as long as it exists.
-    fn addresses_for(
+    pub(super) fn addresses_for(
         &self,
         project: &Project,
         services: &[Service],
@@ -422,7 +428,7 @@ impl Projects {
             project: project.clone(),
             runs: operations.of_project(&project.name).cloned().collect(),
             holders: newest.iter().flat_map(|point| point.complete()).collect::<Vec<_>>().into(),
-            has_job: job.is_some(),
+            has_job: job.is_some_and(|job| project.startup.is_none() || !job.awaits_start()),
             one_offs: operations.one_offs_of(&project.name).cloned().collect::<Vec<_>>().into(),
             is_held: job.is_some_and(|job| job.holds_runs),
             now,
@@ -434,6 +440,7 @@ impl Projects {
         let mut part = self.clone();
         part.records.retain(|name, _| range.contains(name.partition()));
         part.releases.retain(|name, _| range.contains(name.partition()));
+        part.saved.retain(|name, _| range.contains(name.partition()));
         part
     }
 
@@ -459,7 +466,7 @@ impl Projects {
                 )));
             }
         }
-        Ok(Self { records, was_used, releases: BTreeMap::new() })
+        Ok(Self { records, was_used, ..Self::default() })
     }
 
     pub(crate) fn write_releases(&self, out: &mut BlockWriter) {
@@ -490,6 +497,7 @@ impl Project {
         (self.failure, self.refusal) = (None, None);
         self.unready.clear();
         self.canaries.clear();
+        self.forget_startup_failures();
     }
 
     /// A deploy by another user leaves the containers as they are. Its limits hold for the next

@@ -19,6 +19,7 @@ use crate::sessions::{SessionChange, SessionCommand};
 
 mod images;
 mod neighbours;
+mod startups;
 mod stores;
 mod web;
 
@@ -27,7 +28,7 @@ const STEP_MS: u64 = 1_000;
 const LISTENED: u16 = 4_711;
 
 /// A container of the image `bad` exits at once; the image `missing` cannot be pulled.
-pub(super) fn service(name: &str, image: &str, replicas: u32) -> Service {
+pub(crate) fn service(name: &str, image: &str, replicas: u32) -> Service {
     let mut container = ContainerSpec::of(image.parse().unwrap());
     container.service =
         Some(Box::new(ServiceSetup { project: "shop".into(), service: name.into(), ..Default::default() }));

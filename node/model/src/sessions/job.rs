@@ -28,7 +28,7 @@ pub enum Task {
     Restore,
     /// Makes a new session from the point of another one.
     Copy,
-    /// The same without a network, and removes it once it is healthy.
+    /// The same without a way out, and removes it once it is healthy.
     Test,
     /// Brings the session to another node, and loses nothing.
     Move,
@@ -76,7 +76,7 @@ pub enum Step {
     CatchUp,
     /// One entry of the log replaces runs, volumes and state.
     Switch,
-    /// The target waits until the containers are healthy, and otherwise switches back.
+    /// The target waits until the containers have passed the health gate.
     Verify,
     /// The target waits until the home's lease is closed. Since release 0.11.0.
     Fence,
@@ -192,6 +192,11 @@ impl Job {
             Step::Capture | Step::Stop => self.home.unwrap_or(self.target),
             _ => self.target,
         }
+    }
+
+    /// Whether it only waits for the containers, and has left the runs to the planner.
+    pub fn awaits_start(&self) -> bool {
+        self.step == Step::Verify && !self.holds_runs
     }
 
     /// Whether it can still begin again on another target.

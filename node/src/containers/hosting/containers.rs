@@ -65,6 +65,11 @@ impl Local {
 }
 
 impl Hosted {
+    pub(super) fn just_read(mut container: Container, origin: Origin, details: ContainerDetails) -> Self {
+        container.state = details.state;
+        Self { container, origin, details, read: Instant::now(), start_ms: 0 }
+    }
+
     pub(super) fn label(&self, name: &str) -> &str {
         self.container.labels.get(name).map_or("", String::as_str)
     }
@@ -114,7 +119,7 @@ impl Hosted {
     }
 
     /// `knows_0_18`: all nodes can read the fields of that release.
-    fn seen(
+    pub(super) fn seen(
         &self,
         ExitCounts { restarts, last_code: last_exit, .. }: ExitCounts,
         requests: Requests,

@@ -33,6 +33,7 @@ mod ingress;
 mod logs;
 mod namespaces;
 mod options;
+mod plain;
 mod preparation;
 mod remarks;
 mod routes;

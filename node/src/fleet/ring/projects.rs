@@ -93,7 +93,7 @@ impl PartitionRouter {
         self.projects_of(&Vec::from_iter(self.groups()?.groups())).await
     }
 
-    /// Those of some groups.
+    /// Those of some groups, without the copies that tests of recovery points run.
     pub(crate) async fn projects_of(
         &self,
         groups: &[GroupId],
@@ -103,6 +103,7 @@ impl PartitionRouter {
         partitions.retain(|partition| groups.contains(&count.group_of(*partition)));
         let groups = stream::iter(partitions).map(|partition| self.projects_at(partition));
         let mut all: Vec<ProjectInfo> = groups.buffered(GROUPS_AT_ONCE).try_concat().await?;
+        all.retain(|info| !info.project.is_test());
         all.sort_by(|a, b| a.project.name.cmp(&b.project.name));
         Ok(all)
     }

@@ -14,11 +14,19 @@ use super::Copy;
 use crate::containers::layers::{Duty, DutyKind, PointImages, Sharing};
 use crate::points::Points;
 use crate::points::calls::Digest;
+use crate::points::contents::project_in;
 use crate::points::failure::Failure;
 use crate::points::payload::Payload;
 
 /// Only a new point is read from the disk.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+struct ImagesOfPoint {
+    /// Of all its services: a restore brings them back, also after `down`.
+    needed: Vec<ImageKey>,
+    /// Of its runs with volumes, which a failover starts.
+    loads: Vec<Duty>,
+}
 
 impl Points {
     /// After a failure, the next change of the session lets it try again.
@@ -43,7 +51,7 @@ impl Points {
 
     /// Says which images the points of this holder need. Runs until the node stops.
     pub(crate) async fn report_images(self: Arc<Self>) {
-        let mut by_root: BTreeMap<Digest, Vec<Duty>> = BTreeMap::new();
+        let mut by_root: BTreeMap<Digest, ImagesOfPoint> = BTreeMap::new();
         loop {
             Runtime::sleep(REPORT_EVERY).await;
             drop(self.catalog.turn().await);
@@ -52,20 +60,20 @@ impl Points {
             for copy in self.catalog.all() {
                 let session = &copy.entry.session;
                 for point in session.points.iter().filter(|it| it.holder(self.core.me).is_some()) {
-                    let duties = match known.remove(&point.root.0) {
-                        Some(duties) => Some(duties),
+                    let of_point = match known.remove(&point.root.0) {
+                        Some(known) => Some(known),
                         None => Box::pin(self.images_of(point)).await,
                     };
-                    let Some(duties) = duties else {
+                    let Some(of_point) = of_point else {
                         images.is_complete &= point.is_damaged;
                         continue;
                     };
-                    images.needed.extend(duties.iter().map(|duty| ImageKey::of(&duty.image)));
+                    images.needed.extend(of_point.needed.clone());
                     // A session that was removed does not fail over.
                     if session.newest().is_some_and(|it| it.id == point.id) && !copy.entry.runs.is_empty() {
-                        images.duties.extend(duties.iter().cloned());
+                        images.duties.extend(of_point.loads.iter().cloned());
                     }
-                    by_root.insert(point.root.0, duties);
+                    by_root.insert(point.root.0, of_point);
                 }
             }
             self.lifecycle.hosting.layers().keep_for_points(images);
@@ -73,14 +81,20 @@ impl Points {
     }
 
     /// `None`: this node has no complete copy of the point, or cannot read it.
-    async fn images_of(self: &Arc<Self>, point: &Point) -> Option<Vec<Duty>> {
+    async fn images_of(self: &Arc<Self>, point: &Point) -> Option<ImagesOfPoint> {
         point.complete().find(|node| *node == self.core.me)?;
-        let runs = Payload::of(&self.source(point).await.ok()?.root).ok()?.runs;
+        let root = &self.source(point).await.ok()?.root;
+        let runs = Payload::of(root).ok()?.runs;
         let duties = runs.iter().map(|run| {
             let (image, origin) = run.stored_image();
             Duty { kind: DutyKind::Load, image, origin, platform: run.plan.spec.container.platform() }
         });
-        Some(duties.filter(|duty| duty.origin.is_some()).collect())
+        let loads = Vec::from_iter(duties.filter(|duty| duty.origin.is_some()));
+
+        let services = project_in(root).ok()?.unwrap_or_default().services;
+        let of_services = services.iter().flat_map(|it| it.container.stored_images()).map(|(image, _)| image);
+        let all = loads.iter().map(|duty| duty.image.clone()).chain(of_services);
+        Some(ImagesOfPoint { needed: all.map(|image| ImageKey::of(&image)).collect(), loads })
     }
 
     /// The archives that the points of this holder need.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_api::snapshot::{SnapshotReader, open};
 use longshore_core::Runtime;
-use longshore_model::container::ContainerSpec;
+use longshore_model::copies::reaches_its_host;
 use longshore_model::operations::{SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
 use longshore_volumes::PackInfo;
@@ -28,17 +28,6 @@ pub(crate) fn test_session(of: &SessionId) -> SessionId {
     let name = of.as_str().trim_start_matches('~');
     let name = format!("{}{suffix}", &name[..name.len().min(SESSION_BYTES_MAX - suffix.len())]);
     name.parse().expect("it has the characters of a session's name")
-}
-
-/// Whether a copy could act beside its original although it has no network, and only reads paths.
-fn reaches_its_host(container: &ContainerSpec) -> bool {
-    let options = &container.more.options;
-    let paths = container.mounts.iter().map(ToString::to_string);
-    let mut mounts =
-        paths.chain(["volume", "mount"].iter().filter_map(|it| options.get(*it)).flatten().cloned());
-    let is_socket =
-        |text: String| text.contains(".sock") || ["/run:", "/var/run:"].iter().any(|it| text.starts_with(it));
-    mounts.any(is_socket) || ["privileged", "device", "pid"].iter().any(|it| options.contains_key(*it))
 }
 
 /// The parts are checked against their digests, and the key must open the first.
@@ -119,7 +108,7 @@ impl Points {
         point: &Point,
         (payload, progress): (&Payload, &Progress),
     ) -> Result<(), Failure> {
-        progress.begin("starting a copy without a network", 0);
+        progress.begin("starting an isolated copy", 0);
         let (name, runs) =
             (test_session(of), Vec::from_iter(payload.runs.iter().map(|run| run.plan.clone())));
         let node = self.targets(&runs, Some(point), None).map_err(Failure::lasting)?.first().copied();
@@ -143,20 +132,5 @@ impl Points {
                     .map_or(Ok(()), |why| Err(Failure::lasting(format!("its copy does not start: {why}"))));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn copy_with_the_engines_socket_or_privileges_is_not_started() {
-        let mut spec = ContainerSpec::of("busybox".parse().unwrap());
-        spec.mounts = ["data:/run", "/srv:/srv"].map(|it| it.parse().unwrap()).into();
-        let [mut socket, mut privileged] = [spec.clone(), spec.clone()];
-        socket.mounts.push("/var/run/docker.sock:/s:ro".parse().unwrap());
-        privileged.more.options.insert("privileged".into(), Vec::new());
-        assert_eq!([spec, socket, privileged].each_ref().map(reaches_its_host), [false, true, true]);
     }
 }

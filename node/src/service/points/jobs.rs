@@ -1,16 +1,20 @@
 //! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
 
+use std::collections::BTreeMap;
+
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::{Permission, Target};
+use longshore_model::container::ContainerSpec;
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SessionId};
+use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SessionId, Upkeep};
+use longshore_model::projects::SavedProject;
 use longshore_model::sessions::*;
 
 use super::sessions::session_error;
 use super::views::{consistency_of, job_name, kind_of};
 use crate::fleet::membership::formats::until_agreed;
-use crate::points::{Duty, Failure, Restoration, test_session};
+use crate::points::{Duty, Failure, Preview, Restoration, test_session};
 use crate::service::keys::router_error;
 use crate::service::{Service, group_error};
 
@@ -27,7 +31,11 @@ struct Draft {
     /// The nodes that it may go to, the best first.
     targets: Vec<NodeId>,
     runs: Vec<RunPlan>,
+    /// The services that it deploys.
+    project: Option<SavedProject>,
     discards: Vec<String>,
+    /// Such discards as need no `--force`.
+    remarks: Vec<String>,
     /// The retained generation that it works on.
     generation: Option<u32>,
 }
@@ -47,7 +55,17 @@ fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
 impl Draft {
     fn new(info: SessionInfo, task: Task) -> Self {
         let runs = info.runs.iter().map(RunPlan::of).collect();
-        Self { info, task, source: None, targets: Vec::new(), runs, discards: Vec::new(), generation: None }
+        Self {
+            info,
+            task,
+            source: None,
+            targets: Vec::new(),
+            runs,
+            project: None,
+            discards: Vec::new(),
+            remarks: Vec::new(),
+            generation: None,
+        }
     }
 
     fn name(&self) -> &SessionId {
@@ -56,6 +74,18 @@ impl Draft {
 
     fn home(&self) -> Result<Option<NodeId>, ApiError> {
         self.info.home().map_err(|error| session_error(self.name(), error))
+    }
+
+    /// Whether its point is that of another session.
+    fn is_copy(&self) -> bool {
+        self.source.as_ref().is_some_and(|(_, view)| view.session != self.name().as_str())
+    }
+
+    /// The containers that it starts, by their names.
+    fn containers(&self) -> BTreeMap<&str, &ContainerSpec> {
+        let services = self.project.iter().flat_map(|it| &it.services).filter(|it| it.needs_image());
+        let services = services.map(|service| (service.container_name.as_str(), &service.container));
+        services.chain(self.runs.iter().map(|run| (run.name(), &run.spec.container))).collect()
     }
 
     fn needed_home(&self) -> Result<NodeId, ApiError> {
@@ -126,6 +156,9 @@ impl Service {
             return Err(session_error(draft.name(), SessionError::Busy));
         }
         let target = self.first_able(&draft).await?;
+        if let Some(project) = draft.project.as_ref().filter(|_| draft.task != Task::Test) {
+            Box::pin(self.admit_restored(draft.name(), project, asked.dry_run)).await?;
+        }
         let mut plan = self.plan_of(&draft, target)?;
         if asked.dry_run {
             return Ok(plan);
@@ -151,8 +184,8 @@ impl Service {
     /// Leaves the targets that the client may use. A copy is checked as a new run is; other jobs
     /// bring back what the fleet has run already.
     async fn permit_draft(&self, need: Permission, draft: &mut Draft) -> Result<(), ApiError> {
-        let is_copy = matches!(draft.task, Task::Copy | Task::Test);
-        let reaches_host = is_copy && draft.runs.iter().any(|run| !run.spec.container.is_confined());
+        let is_copy = draft.is_copy();
+        let reaches_host = is_copy && draft.containers().values().any(|it| !it.is_confined());
         let need = if reaches_host { Permission::Host } else { need };
         // The name of a test's session is not the client's choice.
         let name =
@@ -170,18 +203,22 @@ impl Service {
         }
         draft.targets = allowed;
         if is_copy {
-            for run in &draft.runs {
-                let spec = RunSpec { container: run.spec.container.unpinned(), ..run.spec.clone() };
+            for container in draft.containers().into_values() {
+                let spec =
+                    RunSpec { container: container.unpinned(), name: None, copies: 1, upkeep: Upkeep::Keep };
                 self.authorize(&OperationKind::Run(Box::new(spec)), draft.name()).await?;
             }
         }
         Ok(())
     }
 
-    /// Containers of a project only run while the project is deployed.
+    /// Containers of a project only run with its record, which old points and switches do not have.
     async fn check_project(&self, draft: &Draft) -> Result<(), ApiError> {
         let is_of_a_project =
             draft.runs.is_empty() || draft.runs.iter().any(|run| run.spec.container.service.is_some());
+        if draft.project.is_some() {
+            return Ok(());
+        }
         if !is_of_a_project || !matches!(draft.task, Task::Restore | Task::Undo) {
             return Ok(());
         }
@@ -231,10 +268,6 @@ impl Service {
     }
 
     fn plan_of(&self, draft: &Draft, target: NodeId) -> Result<JobPlan, ApiError> {
-        let name = |run: &RunPlan| match draft.task {
-            Task::Copy | Task::Test => crate::points::copy_name(run.name(), draft.name()),
-            _ => run.name().to_owned(),
-        };
         Ok(JobPlan {
             job: None,
             session: draft.name().to_string(),
@@ -242,8 +275,8 @@ impl Service {
             from: draft.home()?.map(|node| self.node_name(node)),
             to: self.node_name(target),
             point: draft.source.as_ref().map(|(_, view)| view.clone()),
-            runs: draft.runs.iter().map(name).collect(),
-            discards: draft.discards.clone(),
+            runs: draft.containers().into_keys().map(str::to_owned).collect(),
+            discards: [&draft.discards[..], &draft.remarks].concat(),
             along: Vec::new(),
         })
     }
@@ -373,7 +406,8 @@ impl Service {
             None => {
                 let info = self.known_session(name, false).await?;
                 let none = || conflict(format!("{name} has no intact recovery point"));
-                let newest = self.work.points.usual_point(&info.session).cloned();
+                let newest =
+                    self.work.points.usual_point(&info.session).or(info.session.last_deploy()).cloned();
                 let hint = match info.session.points.is_empty() {
                     true => "it has none at all: only the disk of its host has its data".to_owned(),
                     false => format!("see `longshore point ls {name}`"),
@@ -382,21 +416,48 @@ impl Service {
             }
         };
         self.permit_in(Permission::Restore, &info.session.name).await?;
-        match point.reason.has_data() {
+        match point.reason.has_data() || self.work.points.deployed(name).await.map_err(failed)?.is_none() {
             true => Ok((info, point)),
-            false => Err(conflict(format!("{} has no data; only a rebuild has a use for it", point.id))
-                .hint(format!(
+            false => {
+                Err(conflict(format!("{} has no data, and {name} is deployed", point.id)).hint(format!(
                     "`longshore history -p {}` lists the deploys to which you can return",
                     info.session.name
-                ))),
+                )))
+            }
         }
     }
 
     async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
-        let (runs, discards) = self.work.points.preview(&point, &draft.info).await.map_err(failed)?;
-        let discards = if matches!(draft.task, Task::Copy | Task::Test) { Vec::new() } else { discards };
+        let preview = Box::pin(self.work.points.preview(&point, &draft.task, &draft.info)).await;
+        let Preview { runs, project, discards, remarks } = preview.map_err(failed)?;
         let view = self.point_view(owner, &point);
-        Ok(Draft { source: Some((point, view)), runs, discards, ..draft })
+        Ok(Draft { source: Some((point, view)), runs, project, discards, remarks, ..draft })
+    }
+
+    /// A point goes to another session: a new one, or a project that gives up its own data.
+    async fn draft_copy(
+        &self,
+        info: SessionInfo,
+        point: &Point,
+        asked: &JobSubmission,
+    ) -> Result<Draft, ApiError> {
+        let name = &info.session.name;
+        let knows_copies = self.router.knows(FormatLevel::V0_26);
+        let is_project = knows_copies && self.router.project(name).await.map_err(router_error)?.is_some();
+        if !is_project && info.session.version == 0 && info.runs.is_empty() {
+            return Ok(Draft::new(info, Task::Copy));
+        }
+
+        let is_unused = knows_copies && info.runs.is_empty();
+        if !is_project && !is_unused {
+            return Err(conflict(format!("the session {name} exists")).hint("choose a new name for the copy"));
+        }
+        if !asked.force && !asked.dry_run {
+            let command = format!("longshore point restore {} --as {name} --force", point.id);
+            return Err(conflict(format!("the session {name} exists"))
+                .hint(format!("choose a new name for the copy, or replace its data with `{command}`")));
+        }
+        Ok(Draft::new(info, Task::Restore))
     }
 
     async fn draft_restore(&self, name: SessionId, asked: &JobSubmission) -> Result<Draft, ApiError> {
@@ -404,11 +465,9 @@ impl Service {
         let draft = match (asked.kind, self.session(&name, true).await?) {
             (JobKind::Test, _) => Draft::new(without_record(test_session(&name), &owner), Task::Test),
             (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
-            (_, None) => Draft::new(without_record(name, &owner), Task::Copy),
-            (_, Some(_)) => {
-                return Err(
-                    conflict(format!("the session {name} exists")).hint("choose a new name for the copy")
-                );
+            (_, present) => {
+                self.draft_copy(present.unwrap_or_else(|| without_record(name, &owner)), &point, asked)
+                    .await?
             }
         };
         let draft = self.with_source(draft, &owner, point).await?;
@@ -418,13 +477,18 @@ impl Service {
                 .hint("use --force to discard that, or --as NAME to restore a copy"));
         }
         let targets = match (draft.home()?, &asked.to) {
-            (None, _) if draft.runs.is_empty() && draft.task != Task::Restore => {
+            (None, _) if draft.runs.is_empty() && draft.task != Task::Restore && draft.project.is_none() => {
                 return Err(conflict("the point has only a cache, and a copy has none".to_owned()));
             }
             (None, _) if draft.runs.is_empty() => {
                 vec![self.host_of_cache(&draft).await?.unwrap_or(self.core.me)]
             }
-            (None, to) => self.targets_for(&draft, to.as_deref(), None)?,
+            (None, to) => {
+                let mut targets = self.targets_for(&draft, to.as_deref(), None)?;
+                // Its former host has its paths, and the volumes that the restore replaces.
+                targets.sort_by_key(|node| Some(*node) != draft.info.session.home);
+                targets
+            }
             (Some(home), Some(to)) if self.resolve(to)? != self.check_responds(&draft, home)? => {
                 return Err(conflict(format!(
                     "{} is restored where it runs, on {}",

@@ -94,6 +94,7 @@ impl Service {
                 Cause::File => "deploy".to_owned(),
                 Cause::Restart => "restart".to_owned(),
                 Cause::Rollback { to } => format!("rollback to {to}"),
+                Cause::Restore => "restore".to_owned(),
                 Cause::Secret => "secret".to_owned(),
                 Cause::Git { .. } => "git".to_owned(),
                 Cause::Update { .. } => "update".to_owned(),

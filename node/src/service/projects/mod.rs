@@ -19,6 +19,7 @@ mod networks;
 mod ports;
 mod problems;
 mod redeploying;
+mod restoring;
 mod routines;
 mod saved_logs;
 mod secrets;

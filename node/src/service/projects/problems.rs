@@ -164,7 +164,7 @@ impl Service {
         for (_, replica) in replicas {
             let now = replica.log_time();
             replica.with_state(|state| {
-                let projects = state.projects().all();
+                let projects = state.projects().all().filter(|it| !it.is_test());
                 all.extend(projects.flat_map(|it| failures_of(it, it.is_stuck(state.operations(), now))));
                 let failed = state
                     .sessions()

@@ -46,7 +46,7 @@ fn target_of(project: &Project, to: Option<u64>) -> Result<&DeployEntry, ApiErro
     let why = match to.map(|number| (number, project.deploy_entry(number))) {
         None => match project.deploy_before() {
             Some(entry) => return Ok(entry),
-            None if project.deploy_entry(project.revision).is_none() && !project.daily.deploys.is_empty() => {
+            None if project.is_from_a_restore() && !project.daily.deploys.is_empty() => {
                 format!("the services of {name} are from a restore; say to which deploy they should return")
             }
             None => format!("{name} has no earlier good deploy that differs from the present one"),

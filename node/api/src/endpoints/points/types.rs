@@ -238,7 +238,7 @@ pub enum JobKind {
     Point,
     /// Restores a point. With that of another session, it makes this one as a copy.
     Restore,
-    /// Restores a copy without a network, waits until it is healthy, and removes it.
+    /// Restores an isolated copy, waits until it is healthy, and removes it.
     Test,
     /// Brings the session to another node, and loses nothing.
     Move,

@@ -79,7 +79,7 @@ Examples:
   longshore point get shop pgdata:/conf/a.conf -o a.conf
   longshore point get pt-171-4211 ./uploads:/2026 | tar -x")]
     Get(files::GetArgs),
-    /// Restore a copy without a network, wait until it is healthy, and remove it
+    /// Restore an isolated copy, wait until it is healthy, and remove it
     #[command(after_help = "\
 Examples:
   longshore point test shop
@@ -174,7 +174,7 @@ pub(super) struct SourceArgs {
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Make a copy with this name, with other ports, and leave the original alone
+    /// Make a project with this name and other ports; with --force, give a deployed one the data
     #[arg(long = "as", value_name = "NAME")]
     copy: Option<String>,
     /// Check everything and show what would happen, without a change

@@ -20,7 +20,7 @@ const STARTS_MAX: u32 = 3;
 
 /// The state of a trial. The texts continue the name of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Gate {
+pub enum Gate {
     Passed,
     Pending(String),
     Failed(String),

@@ -176,7 +176,7 @@ impl<'a> Planner<'a> {
             },
         };
         match project.standby.filter(is_fit) {
-            _ if needed.is_empty() => true,
+            _ if needed.is_empty() || project.is_test() => true,
             Some(Standby { is_ready: true, .. }) => true,
             Some(Standby { node, .. }) => {
                 let mut is_ready = true;

@@ -7,8 +7,10 @@ mod gate;
 mod handover;
 mod home;
 mod one_offs;
+mod plain;
 mod renewal;
 mod rollout;
+mod startup;
 mod stopping;
 mod upkeep;
 mod world;
@@ -17,7 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_core::NodeId;
 
+pub use self::gate::Gate;
 pub use self::handover::handover_key;
+pub use self::plain::judge_run;
 pub use self::renewal::Renewal;
 pub use self::world::{Health, HostState, Hosts, Preparation, Seen, SeenContainer};
 use super::Patience;
@@ -94,7 +98,7 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
     let mut planner =
         Planner { info, project, hosts, seen, home, settled: BTreeSet::new(), plan: Plan::default() };
     let is_waiting = patient.is_some() && project.continuity.patience != Patience::Endless;
-    planner.plan.is_idle = !project.phase.is_rolling() && !is_waiting;
+    planner.plan.is_idle = !project.is_rolling_out() && !is_waiting;
     planner.choose_home();
     planner.plan_one_offs();
     let is_prepared = planner.prepare_changes();
@@ -111,7 +115,9 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
     }
     // The first host to ask becomes the source of an image. The home has the build cache.
     let is_standby_ready = is_prepared && planner.prepare_standby();
-    if planner.settled.len() == project.services.len() && !planner.has_failed() {
+    if project.is_starting() {
+        planner.plan_startup();
+    } else if planner.settled.len() == project.services.len() && !planner.has_failed() {
         planner.finish(is_standby_ready);
     }
     let mut plan = planner.plan;

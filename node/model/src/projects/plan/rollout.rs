@@ -17,8 +17,8 @@ type Vacancy<'a> = (NodeId, Option<Placed<'a>>);
 impl<'a> Planner<'a> {
     /// `may_change`: containers may be added.
     pub(super) fn roll(&mut self, lineup: &mut Lineup<'a>, may_change: bool) {
-        let (service, phase) = (lineup.service, self.project.phase);
-        if phase.is_rolling() && self.project.unready.contains(&service.name) {
+        let service = lineup.service;
+        if self.project.has_given_up(&service.name) {
             self.settled.insert(&service.name);
             return;
         }
@@ -259,7 +259,7 @@ impl<'a> Planner<'a> {
             Phase::RollingBack => format!("deploy {} of {} is rolled back", project.revision, project.name),
             _ => format!("{service} of {} lacks a container", project.name),
         };
-        let trial = project.phase.is_rolling().then_some(Trial { kind, is_hidden });
+        let trial = project.is_rolling_out().then_some(Trial { kind, is_hidden });
         self.plan.steps.push(Step::Add { service, node, trial, why });
         lineup.added.push(node);
     }

@@ -209,7 +209,7 @@ impl<'a> Planner<'a> {
             };
             match is_met {
                 true => continue,
-                false if project.phase.is_rolling() && project.unready.contains(name) => {
+                false if project.has_given_up(name) => {
                     let why = format!("{} needs {name}, which is not ready", service.name);
                     self.fail(service, why, project.phase == Phase::Deploying);
                 }

@@ -9,7 +9,7 @@ use crate::sessions::{
     rename_volume,
 };
 
-const FAILOVER: Task = Task::Failover { is_off: true };
+pub(super) const FAILOVER: Task = Task::Failover { is_off: true };
 
 impl Fleet {
     fn session(&self) -> Session {
@@ -30,7 +30,24 @@ impl Fleet {
     }
 
     /// Does all steps of a job. `runs`: those of its point.
-    fn run_job(&mut self, task: Task, target: NodeId, runs: &[RunPlan]) {
+    pub(super) fn run_job(&mut self, task: Task, target: NodeId, runs: &[RunPlan]) {
+        self.run_job_with(task, target, runs, None);
+    }
+
+    fn until_started(&mut self) {
+        for _ in 0..300 {
+            self.rounds(usize::from(self.info().project.is_starting()));
+        }
+    }
+
+    /// `project`: that of its point.
+    pub(super) fn run_job_with(
+        &mut self,
+        task: Task,
+        target: NodeId,
+        runs: &[RunPlan],
+        project: Option<SavedProject>,
+    ) {
         let source = self.state.sessions().get(&self.name).and_then(|it| it.newest().cloned());
         let (target, is_bounded) = (Some(target), false.into());
         let request = JobRequest { task, source, target, is_bounded, may_retarget: false, checked: None };
@@ -45,12 +62,15 @@ impl Fleet {
                 sessions::Step::Fill => self.report_step(Report::Stage(vec!["data".into()])),
                 sessions::Step::Stop => self.report_step(Report::Hold(true)),
                 sessions::Step::Switch => {
+                    if let Some(project) = project.clone().map(Box::new) {
+                        self.change(ProjectChange::Stage { job: job.id, project }).unwrap();
+                    }
                     let mut runs = runs.to_vec();
                     runs.iter_mut()
                         .for_each(|run| rename_volume(&mut run.spec.container, "data", &job.staged["data"]));
                     last = Report::Switch(runs);
                 }
-                sessions::Step::Verify => self.rounds(5),
+                sessions::Step::Verify => self.until_started(),
                 _ => {}
             }
             self.report_step(last);

@@ -1,0 +1,94 @@
+//! A project as it was at one moment: what a restore or an undo deploys. Since release 0.26.0.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
+
+use super::daily::HookProgress;
+use super::record::{Phase, Project};
+use super::restoring::Patience;
+use super::service::Service;
+use super::stores::Stores;
+use crate::operations::Kept;
+
+/// The services of a project, and the work that its data has seen.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct SavedProject {
+    /// Without their stores, so they are as large as in a deploy.
+    pub services: Vec<Service>,
+    pub stores: Stores,
+    /// The services that had done their work, and when.
+    pub completed: BTreeMap<String, LogTime>,
+    /// By service.
+    pub hooks: BTreeMap<String, HookProgress>,
+    /// The services that must not start.
+    pub stopped: BTreeSet<String>,
+    pub patience: Patience,
+    /// These three count only if the project is not deployed.
+    pub origin: String,
+    pub repository: Option<String>,
+    pub owner: String,
+    /// See [`Project::secrets_revision`].
+    pub secrets_revision: u64,
+}
+
+impl SavedProject {
+    /// `runs`: those of the project. `None`: it is not deployed.
+    pub fn of(project: &Project, runs: &[&Kept]) -> Option<Self> {
+        let mut saved = Self {
+            services: project.services_of_its_data(runs).to_vec(),
+            stores: Stores { take_over: None, ..project.stores.0.clone() },
+            patience: project.continuity.patience,
+            origin: project.origin.clone(),
+            repository: project.daily.repository.clone(),
+            owner: project.owner.0.clone(),
+            secrets_revision: project.secrets_revision,
+            ..Self::default()
+        };
+
+        for service in &mut saved.services {
+            let version = service.version();
+            if project.completed.contains(&version) {
+                let at = project.continuity.completed_at.get(&version);
+                saved.completed.insert(service.name.clone(), at.copied().unwrap_or_default());
+            }
+            if let Some(progress) = project.daily.hooks.get(&version) {
+                saved.hooks.insert(service.name.clone(), *progress);
+            }
+            if project.is_stopped(service, runs.iter().copied()) {
+                saved.stopped.insert(service.name.clone());
+            }
+            Stores::default().give_to(service);
+        }
+        (!saved.services.is_empty()).then_some(saved)
+    }
+
+    /// The services as they run.
+    pub fn services_with_stores(&self) -> Vec<Service> {
+        let mut services = self.services.clone();
+        services.iter_mut().for_each(|service| self.stores.give_to(service));
+        services
+    }
+
+    /// The service with this name.
+    pub fn service(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|service| service.name == name)
+    }
+}
+
+impl Project {
+    /// During a deploy these are the last good services, until a new version can have changed the
+    /// data. A user who returns to the time before a bad migration must not get it again.
+    fn services_of_its_data(&self, runs: &[&Kept]) -> &[Service] {
+        let previous = self.previous.as_deref().unwrap_or_default();
+        if self.phase != Phase::Deploying || previous.is_empty() {
+            return &self.services;
+        }
+
+        let is_new = |version: u64| previous.iter().all(|old| old.version() != version);
+        let has_new_run = runs.iter().filter_map(|run| run.service()).any(|setup| is_new(setup.version));
+        let has_migrated = self.daily.hooks.iter().any(|(version, hook)| is_new(*version) && hook.passed > 0);
+        if has_new_run || has_migrated { &self.services } else { previous }
+    }
+}

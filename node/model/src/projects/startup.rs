@@ -1,0 +1,90 @@
+//! The start of a whole project after a job has switched its volumes. Since release 0.26.0.
+//!
+//! The job only brings data. From its switch on, the planner of deploys starts the services: in
+//! their order, with their jobs, and through the health gate. The job waits for the result.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use super::record::{Failure, Project, Trial, TrialKind};
+use crate::operations::CopyId;
+
+/// Most bytes of the reason why one service has failed.
+const REASON_BYTES_MAX: usize = 400;
+
+/// How far the start after the last switch is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Startup {
+    /// The project is a copy that is removed when its job ends.
+    pub is_test: bool,
+    /// Each service has passed the health gate, or has failed.
+    pub has_ended: bool,
+    /// Why services have failed, by their names.
+    pub failures: BTreeMap<String, String>,
+}
+
+impl Project {
+    /// Whether the planner is starting its services after a switch.
+    pub fn is_starting(&self) -> bool {
+        self.startup.as_ref().is_some_and(|startup| !startup.has_ended)
+    }
+
+    /// Whether it only exists to prove a recovery point.
+    pub fn is_test(&self) -> bool {
+        self.startup.as_ref().is_some_and(|startup| startup.is_test)
+    }
+
+    /// Whether a deploy or a start is under way, which new containers must prove themselves to.
+    pub(super) fn is_rolling_out(&self) -> bool {
+        self.phase.is_rolling() || self.is_starting()
+    }
+
+    /// Whether the present rollout no longer waits for this service.
+    pub(super) fn has_given_up(&self, service: &str) -> bool {
+        let has_failed = self.is_starting() && self.startup_failure(service).is_some();
+        has_failed || self.is_rolling_out() && self.unready.contains(service)
+    }
+
+    /// Why a service did not come up after the last switch.
+    pub fn startup_failure(&self, service: &str) -> Option<&str> {
+        self.startup.as_ref()?.failures.get(service).map(String::as_str)
+    }
+
+    fn open_startup(&mut self) -> Option<&mut Startup> {
+        self.startup.as_mut().filter(|startup| !startup.has_ended)
+    }
+
+    /// Puts a container that is created again on trial. Its version has run before, so its failure
+    /// rolls nothing back.
+    pub(super) fn try_restarted(&mut self, copy: CopyId) {
+        if self.is_starting() {
+            self.trials.entry(copy).or_insert(Trial { kind: TrialKind::Unchanged, is_hidden: false });
+        }
+    }
+
+    pub(super) fn note_startup_failure(&mut self, failure: &Failure) {
+        let Some(startup) = self.open_startup() else { return };
+        let mut reason = match failure.output.lines().next_back() {
+            Some(line) => format!("{} ({line})", failure.why),
+            None => failure.why.clone(),
+        };
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        startup.failures.insert(failure.service.clone(), reason);
+    }
+
+    /// The project has other services from now on, and the start waits for those.
+    pub(super) fn forget_startup_failures(&mut self) {
+        if let Some(startup) = self.open_startup() {
+            startup.failures.clear();
+        }
+    }
+
+    pub(super) fn end_startup(&mut self) {
+        let Some(startup) = self.open_startup() else { return };
+        startup.has_ended = true;
+        if !self.phase.is_rolling() {
+            self.trials.retain(|_, trial| trial.is_hidden);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! What a job makes of a point: its volumes, its runs, and the project that starts on them.
+//!
+//! The check of a request and each step of its job get this from one function.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use longshore_core::FormatLevel;
+use longshore_model::container::ContainerSpec;
+use longshore_model::copies::Copier;
+use longshore_model::image::ImageReference;
+use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::projects::{SavedProject, Service, content_of};
+use longshore_model::sessions::{Point, SessionInfo, Task};
+use longshore_volumes::Root;
+
+use super::Points;
+use super::failure::Failure;
+use super::payload::{Application, Payload, SavedRun};
+use super::progress::Progress;
+use super::source::Source;
+use crate::containers::layers::Sharing;
+
+/// A point, as it arrives in a session.
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) runs: Vec<SavedRun>,
+    /// For each volume of the point that is restored: the name under which `runs` have it.
+    pub(super) volumes: BTreeMap<String, String>,
+    /// `None`: the present services stay, or there are none.
+    pub(super) project: Option<SavedProject>,
+    /// As in [`ProjectCopy`](longshore_model::copies::ProjectCopy).
+    pub(super) left_out: BTreeSet<String>,
+    pub(super) excused: BTreeSet<String>,
+}
+
+/// What a job would do with a point.
+pub(crate) struct Preview {
+    pub(crate) runs: Vec<RunPlan>,
+    pub(crate) project: Option<SavedProject>,
+    /// The changes since the point that a user must agree to lose, in words.
+    pub(crate) discards: Vec<String>,
+    /// Lesser ones, and what a copy lacks.
+    pub(crate) remarks: Vec<String>,
+}
+
+impl Contents {
+    fn plans(&self) -> Vec<RunPlan> {
+        self.runs.iter().map(|run| run.plan.clone()).collect()
+    }
+
+    fn make_copy(&mut self, copier: Copier<'_>) {
+        let Some(original) = &self.project else {
+            return self.runs.iter_mut().for_each(|run| copier.plain_run(&mut run.plan));
+        };
+        let copy = copier.project(original, &self.plans());
+
+        self.runs.iter_mut().zip(copy.runs).for_each(|(run, plan)| run.plan = plan);
+        self.volumes.values_mut().for_each(|name| *name = copier.resource_name(name));
+        self.project = Some(copy.project);
+        self.left_out = copy.left_out;
+        self.excused = copy.excused;
+    }
+
+    fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
+        let original = self.project.take().unwrap_or_default();
+        let in_point = Vec::from_iter(self.volumes.keys().cloned());
+        let refresh = copier.refresh(&original, &in_point, present).map_err(Failure::lasting)?;
+
+        let unstarted = |plan| SavedRun { plan, image_content: None.into(), image_id: None, digest: None };
+        self.runs = refresh.runs.into_iter().map(unstarted).collect();
+        self.volumes = refresh.volumes;
+        self.project = Some(refresh.project);
+        Ok(())
+    }
+}
+
+impl Points {
+    /// `name`: the session of the job.
+    pub(super) async fn contents(
+        &self,
+        root: &Root,
+        task: &Task,
+        name: &SessionId,
+    ) -> Result<Contents, Failure> {
+        let Payload { session: original, runs, .. } = Payload::of(root)?;
+        let volumes = root.data_volumes().iter().map(|it| (it.name.clone(), it.name.clone())).collect();
+        let mut contents = Contents { runs, volumes, ..Contents::default() };
+        if !matches!(task, Task::Restore | Task::Copy | Task::Test) {
+            return Ok(contents);
+        }
+
+        if self.router.knows(FormatLevel::V0_26) {
+            contents.project = project_in(root)?;
+        }
+        let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
+        contents.project.iter_mut().for_each(|project| project.secrets_revision = secrets_revision);
+        if original == *name {
+            return Ok(contents);
+        }
+
+        let copier = Copier { original: &original, copy: name, is_test: *task == Task::Test };
+        match self.deployed(name).await? {
+            Some(present) if *task == Task::Restore => contents.give_to(present, copier)?,
+            _ => contents.make_copy(copier),
+        }
+        Ok(contents)
+    }
+
+    /// The project with this name, unless it is down.
+    pub(crate) async fn deployed(&self, name: &SessionId) -> Result<Option<SavedProject>, Failure> {
+        if !self.router.knows(FormatLevel::V0_14) {
+            return Ok(None);
+        }
+        let info = self.router.project(name).await?;
+        Ok(info.and_then(|info| SavedProject::of(&info.project, &Vec::from_iter(&info.runs))))
+    }
+
+    pub(crate) async fn preview(
+        self: &Arc<Self>,
+        point: &Point,
+        task: &Task,
+        present: &SessionInfo,
+    ) -> Result<Preview, Failure> {
+        let name = &present.session.name;
+        let root = &self.source(point).await?.root;
+        let payload = Payload::of(root)?;
+        let contents = self.contents(root, task, name).await?;
+
+        let stays_stopped = |service| format!("service {service} of the copy, which could act on its host");
+        let mut preview = Preview {
+            runs: contents.plans(),
+            project: None,
+            discards: Vec::new(),
+            remarks: contents.left_out.iter().map(stays_stopped).collect(),
+        };
+        if payload.session == *name {
+            preview.discards = payload.discards(present);
+            if let Some(saved) = &contents.project {
+                preview.compare(saved, &self.deployed(name).await?.unwrap_or_default());
+            }
+        }
+        Ok(Preview { project: contents.project, ..preview })
+    }
+
+    /// Gets the files and images of the services without volumes. They may be from a deploy that
+    /// only the point still has.
+    pub(super) async fn provide_project(&self, source: &Source, contents: &Contents) -> Result<(), Failure> {
+        let Some(project) = &contents.project else { return Ok(()) };
+        Box::pin(self.restore_blobs(source, &Progress::new())).await?;
+
+        let services = project.services_with_stores();
+        for service in &services {
+            let will_start =
+                !project.stopped.contains(&service.name) && !project.completed.contains_key(&service.name);
+            if !will_start || !service.has_replicas() || !service.container.named_volumes().is_empty() {
+                continue;
+            }
+            // A service with constraints may need another platform than this host's.
+            let images = (service.places == Default::default()).then_some(Sharing::Alone);
+            let provided = self.lifecycle.hosting.provide_for_a_restore(&service.container, images).await;
+            provided.map_err(|error| Failure::from(error).at(&format!("service {}", service.name)))?;
+        }
+        Ok(())
+    }
+}
+
+impl Preview {
+    /// Adds the differences between the services. [`Payload::discards`] has named the images of
+    /// those with volumes.
+    fn compare(&mut self, saved: &SavedProject, present: &SavedProject) {
+        let content = |service: &Service| content_of(std::slice::from_ref(service));
+        for now in &present.services_with_stores() {
+            let name = &now.name;
+            let has_volumes = !now.container.named_volumes().is_empty();
+            let then = saved.service(name);
+
+            let discard = match then {
+                None => Some(format!("service {name} was added")),
+                Some(then) if tagged(&then.container) == tagged(&now.container) => None,
+                Some(then) => {
+                    Some(format!("service {name} had the image {}", tagged(&then.container).familiar()))
+                }
+            };
+            match discard {
+                Some(_) if has_volumes => {}
+                Some(discard) => self.discards.push(discard),
+                None if then.map(content) == Some(content(now)) => {}
+                None => self.remarks.push(format!("the newer settings of service {name}")),
+            }
+        }
+    }
+}
+
+fn tagged(container: &ContainerSpec) -> ImageReference {
+    container.image.without_digest().unwrap_or_else(|| container.image.clone())
+}
+
+/// `None`: the point is of plain containers, or from before release 0.21.0.
+pub(super) fn project_in(root: &Root) -> Result<Option<SavedProject>, Failure> {
+    let Some(Application { entry, .. }) = Application::of(root)? else { return Ok(None) };
+    Ok(entry.project.and_then(|project| SavedProject::of(&project, &Vec::from_iter(&entry.runs))))
+}

@@ -1,0 +1,157 @@
+//! The last step of a restore or a move: waits until the application has passed the health gate.
+//!
+//! Must never: switch back from volumes that a container has written to.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use longshore_core::{FormatLevel, Instant, Runtime};
+use longshore_model::operations::Kept;
+use longshore_model::projects::{Gate, Phase, ProjectInfo, judge_run};
+use longshore_model::sessions::{Report, Task};
+
+use super::failure::Failure;
+use super::runner::Attempt;
+
+/// The pause between two looks is a twentieth of the wait so far, within these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How long a job waits for the end of its deploy once all services are up. That also prepares the
+/// standby, which may be slow or away.
+const DEPLOY_END_MS: u64 = 30_000;
+/// Most services that the progress names.
+const NAMED_MAX: usize = 5;
+
+impl Attempt {
+    pub(super) async fn verify(&self) -> Result<Report, Failure> {
+        let failure = if self.job.holds_runs {
+            Some("the node was interrupted while it stopped the new containers".to_owned())
+        } else if let Err(failure) = Box::pin(self.switch_caches()).await {
+            Some(failure.text)
+        } else {
+            self.until_started().await?
+        };
+
+        if self.job.task == Task::Test {
+            return self.end_test(failure).await;
+        }
+        let Some(why) = failure else { return Ok(Report::Done) };
+        if Box::pin(self.can_switch_back()).await.unwrap_or(false) {
+            return Ok(Report::SwitchBack {
+                error: Some(format!("{why}; nothing was written, so it has switched back")),
+            });
+        }
+        Err(Failure::lasting(format!("{why}; it stays on {}", self.points.name(self.job.target))))
+    }
+
+    /// Returns why the application has not come up. The gate has the time limits.
+    async fn until_started(&self) -> Result<Option<String>, Failure> {
+        let began = Instant::now();
+        loop {
+            match Box::pin(self.look()).await {
+                Ok(Gate::Passed) => return Ok(None),
+                Ok(Gate::Failed(why)) => return Ok(Some(why)),
+                Ok(Gate::Pending(why)) => self.progress.begin(format!("waiting: {why}"), 0),
+                // That says nothing about the containers.
+                Err(failure) if failure.may_pass => {}
+                Err(failure) => return Err(failure),
+            }
+            Runtime::sleep((began.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+
+    async fn look(&self) -> Result<Gate, Failure> {
+        let project = self.project_info().await?;
+        let planned = project.as_ref().filter(|info| info.project.startup.is_some());
+        if let Some(info) = planned.filter(|info| !info.project.services.is_empty()) {
+            let gate = self.judge_project(info).await?;
+            if gate != Gate::Passed {
+                return Ok(gate);
+            }
+        } else if planned.is_some() && self.info.is_project() {
+            return Ok(Gate::Failed("the project was taken down meanwhile".to_owned()));
+        }
+
+        // During an upgrade from a release before 0.26.0, the planner does not judge restored runs.
+        let is_unjudged = |run: &&Kept| match run.service().zip(project.as_ref()) {
+            Some((setup, info)) => planned.is_none() && info.project.service(&setup.service).is_some(),
+            None => true,
+        };
+        let info = self.reread(false).await?;
+        let mut result = Gate::Passed;
+        for run in Vec::from_iter(info.runs.iter().filter(|run| !run.stopped).filter(is_unjudged)) {
+            let seen = self.points.lifecycle.hosting.look_at_run(run).await?;
+            match judge_run(run, seen.as_ref(), info.now) {
+                Gate::Passed => {}
+                Gate::Pending(why) => result = Gate::Pending(format!("{} {why}", run.name())),
+                Gate::Failed(why) => return Ok(Gate::Failed(format!("{} {why}", run.name()))),
+            }
+        }
+        Ok(result)
+    }
+
+    async fn project_info(&self) -> Result<Option<ProjectInfo>, Failure> {
+        if !self.points.router.knows(FormatLevel::V0_14) {
+            return Ok(None);
+        }
+        Ok(self.points.router.project(&self.info.session.name).await?)
+    }
+
+    /// What the planner has found.
+    async fn judge_project(&self, info: &ProjectInfo) -> Result<Gate, Failure> {
+        let project = &info.project;
+        if project.is_starting() {
+            return Ok(Gate::Pending(on_trial(info)));
+        }
+        if project.phase.is_rolling() && info.now.0 < project.changed.0 + DEPLOY_END_MS {
+            return Ok(Gate::Pending("the deploy is ending".to_owned()));
+        }
+
+        let excused = self.excused().await?;
+        let names = project.services.iter().map(|service| &service.name);
+        let mut required = names.filter(|name| !project.is_optional(name) && !excused.contains(*name));
+        let failure = required.find_map(|name| project.startup_failure(name));
+        Ok(failure.map_or(Gate::Passed, |why| Gate::Failed(why.to_owned())))
+    }
+
+    async fn excused(&self) -> Result<BTreeSet<String>, Failure> {
+        if self.job.task != Task::Test {
+            return Ok(BTreeSet::new());
+        }
+        let source = self.points.source(self.source_point()?).await?;
+        Ok(self.contents(&source).await?.excused)
+    }
+
+    /// The log removes a project when its test ends. Plain containers go with a switch to nothing.
+    async fn end_test(&self, error: Option<String>) -> Result<Report, Failure> {
+        if self.project_info().await?.is_some() {
+            return error.map_or(Ok(Report::Done), |why| Err(Failure::lasting(why)));
+        }
+        let _stopped = self.stop_runs(true).await?;
+        Ok(Report::SwitchBack { error })
+    }
+
+    /// Whether a move or a failover has hit a host on which nothing starts. The old host, or another
+    /// one, then does better. The files prove that no client has written.
+    async fn can_switch_back(&self) -> Result<bool, Failure> {
+        let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
+        let is_deployed = self.project_info().await?.is_none_or(|it| it.project.phase == Phase::Deployed);
+        let has_no_container = self.reread(false).await?.runs.iter().all(|run| !run.is_up(0));
+        if !changes_the_host || !is_deployed || !has_no_container {
+            return Ok(false);
+        }
+
+        let _stopped = self.stop_runs(true).await?;
+        Ok(self.points.unchanged_trees(self.source_point()?, &self.job.staged).await.is_some())
+    }
+}
+
+/// The services that the health gate watches, as a sentence.
+fn on_trial(info: &ProjectInfo) -> String {
+    let is_tried = |run: &&Kept| info.project.trials.keys().any(|copy| copy.run == run.run);
+    let setups = info.runs.iter().filter(is_tried).filter_map(Kept::service);
+    match &Vec::from_iter(setups.map(|setup| setup.service.as_str()).take(NAMED_MAX))[..] {
+        [] => format!("see `longshore ls {}`", info.project.name),
+        names => format!("{} must pass the health gate", names.join(", ")),
+    }
+}

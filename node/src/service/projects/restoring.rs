@@ -1,0 +1,38 @@
+//! Checks the services that a restore brings back against the fleet of today.
+
+use longshore_api::types::ApiError;
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{Deployment, SavedProject};
+
+use super::deploying::check_unique;
+use super::{neighbours, networks, project_error, walls};
+use crate::service::Service;
+use crate::service::keys::router_error;
+
+impl Service {
+    /// Other projects may have taken its ports and names since the point. Unless it `is_dry`, the
+    /// project gets its host names and its caches.
+    pub(in crate::service) async fn admit_restored(
+        &self,
+        name: &SessionId,
+        saved: &SavedProject,
+        is_dry: bool,
+    ) -> Result<(), ApiError> {
+        let services = &saved.services;
+        let all = self.router.projects().await.map_err(router_error)?;
+        let present = all.iter().find(|info| info.project.name == *name);
+
+        let deployment = Deployment { services: services.clone(), ..Deployment::default() };
+        deployment.check(name).map_err(|error| project_error(name, error))?;
+        walls::check_names(name, services, &all)?;
+        check_unique(name, services, &all)
+            .map_err(|error| error.hint("change or remove that project, or restore a copy with --as NAME"))?;
+        networks::check_settings(services, present, &neighbours::others(name, &all))?;
+
+        Box::pin(self.claim_names(name, services, &all, is_dry)).await?;
+        if !is_dry {
+            self.reserve_caches(name, services).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+"""A restore is a deploy: the whole project comes back, in its order and through its health gate. Needs two hosts."""
+
+import json
+import re
+
+from checks import eventually, same, says
+from image_hosts import at_once
+
+SLOW_S = 75
+
+
+def busybox(hosts, script="exec sleep 99999", check="true", **keys):
+    health = {"test": check, "interval": "60s", "start_period": "5m"}
+    image = f"{hosts.registry}/library/busybox"
+    return {"image": image, "init": True, "restart": "always", "command": ["sh", "-c", script], "healthcheck": health, **keys}
+
+
+def shop(hosts, password="old"):
+    """A job, a database that needs it, and a site that is healthy only with the database's password."""
+    serve = "echo $$PASSWORD >/d/password; exec httpd -f -p 80 -h /d"
+    ask = "wget -qO- http://db/password | grep -x $$PASSWORD"
+    environment = {"PASSWORD": password}
+    after_init = {"init": {"condition": "service_completed_successfully"}}
+    return {
+        "init": busybox(hosts, "echo ran >>/d/jobs", restart="no", volumes=["data:/d"]),
+        "db": busybox(hosts, serve, volumes=["data:/d"], environment=environment, depends_on=after_init),
+        "web": busybox(hosts, check=ask, environment=environment, depends_on={"db": {"condition": "service_healthy"}}),
+    }
+
+
+def shell(hosts, project, script, service="db"):
+    return hosts.run_in(project, service, "sh", "-c", script).strip()
+
+
+def deploy(hosts, name, services, **sections):
+    file = hosts.compose_file(name, services)
+    file.write_text(json.dumps({**json.loads(file.read_text()), **sections}))
+    hosts.type(f"up -f {file} --on p1")
+
+
+def backed_up(hosts, name, services):
+    deploy(hosts, name, services)
+    shell(hosts, name, "echo saved >/d/row")
+    hosts.type(f"point create {name}")
+    shell(hosts, name, "echo later >/d/row")
+
+
+def row(hosts, project):
+    return shell(hosts, project, "wget -qO- http://db/row", "web")
+
+
+def follow(hosts, text):
+    return hosts.type(re.search(r"hint: [^`]*`longshore ([^`]*)`", text)[1])
+
+
+def check_restore_and_undo_are_of_the_whole_project(hosts):
+    backed_up(hosts, "whole", shop(hosts))
+    hosts.up("whole", shop(hosts, "new"))
+
+    says(hosts.type("point restore whole"), "the newer settings of service web")
+    same((row(hosts, "whole"), shell(hosts, "whole", "echo $PASSWORD", "web")), ("saved", "old"))
+    says(hosts.type("history whole"), "restore")
+
+    hosts.type("project undo whole")
+    same((row(hosts, "whole"), shell(hosts, "whole", "echo $PASSWORD", "web")), ("later", "new"))
+    same(shell(hosts, "whole", "cat /d/jobs"), "ran")
+
+
+def check_restore_needs_no_deploy(hosts):
+    backed_up(hosts, "gone", shop(hosts))
+    hosts.type("down gone --forget-data")
+    hosts.docker(1, "volume", "rm", "gone_data")
+
+    hosts.type("point restore gone")
+    same(row(hosts, "gone"), "saved")
+    before = hosts.running(1, "gone", "db") + hosts.running(1, "gone", "web")
+    hosts.up("gone", shop(hosts))
+    same(hosts.running(1, "gone", "db") + hosts.running(1, "gone", "web"), before)
+
+
+def check_copy_is_a_project_and_a_deployed_one_takes_the_point(hosts):
+    backed_up(hosts, "live", shop(hosts))
+    hosts.type("point restore live --as staging")
+    same((row(hosts, "staging"), row(hosts, "live")), ("saved", "later"))
+    hosts.up("staging", shop(hosts, "staging"), "--take-over")
+    same(row(hosts, "staging"), "saved")
+
+    hosts.type("point create live")
+    follow(hosts, hosts.type("point restore live --as staging", code=1))
+    same((row(hosts, "staging"), shell(hosts, "staging", "echo $PASSWORD", "web")), ("later", "staging"))
+    hosts.type("down staging")
+    same(shell(hosts, "live", "cat /d/password"), "old")
+
+
+def check_test_changes_nothing_and_leaves_nothing(hosts):
+    services = shop(hosts)
+    services["library"] = busybox(hosts, "rm -f /m/* && touch /m/own && exec sleep 99999", volumes=["data:/d", "media:/m"])
+    deploy(hosts, "media", services, volumes={"data": {}, "media": {"x-longshore": {"shared": True}}})
+    hosts.type("point create media")
+    shell(hosts, "media", "touch /m/film", "library")
+
+    hosts.type("point test media --on p1")
+    same(shell(hosts, "media", "ls /m", "library").split(), ["film", "own"])
+    listings = [("ps", "--all"), ("volume", "ls"), ("network", "ls")]
+    eventually(lambda: all(".test-" not in hosts.docker(1, *words) for words in listings))
+
+
+def check_slow_start_has_the_time_of_its_health_check(hosts):
+    script = f"test -e /d/row && sleep {SLOW_S}; touch /ready; exec sleep 99999"
+    commands = {"slow1": "point restore slow1", "slow2": "project move slow2 --to p2", "slow3": "point test slow3"}
+
+    def bring_back(name):
+        backed_up(hosts, name, {"db": busybox(hosts, script, "test -e /ready", volumes=["data:/d"])})
+        hosts.type(commands[name])
+        return shell(hosts, name, "cat /d/row")
+
+    same(at_once(bring_back, commands), ["saved", "later", "later"])
+
+
+def check_move_that_fails_keeps_what_was_written(hosts):
+    script = "test -e /d/row && echo acknowledged >/d/row && exit 3; exec sleep 99999"
+    backed_up(hosts, "ill", {"db": busybox(hosts, script, restart="no", volumes=["data:/d"])})
+
+    says(hosts.type("project move ill --to p2", code=1), "exited with code 3", "it stays on p2", "project undo ill")
+    hosts.type("point create ill")
+    same(hosts.command("point", "get", "ill", "data:/row").stdout, "acknowledged\n")
+
+
+def check_move_returns_if_nothing_could_start(hosts):
+    hosts.docker(1, "network", "create", "only-here")
+    services = {"db": busybox(hosts, volumes=["data:/d"], networks=["only-here"])}
+    deploy(hosts, "stuck", services, networks={"only-here": {"external": True}})
+    shell(hosts, "stuck", "echo kept >/d/row")
+
+    says(hosts.type("project move stuck --to p2", code=1), "only-here", "switched back")
+    eventually(lambda: hosts.running(1, "stuck", "db"))
+    same(shell(hosts, "stuck", "cat /d/row"), "kept")
+
+
+def check_plain_container_with_a_rare_check_moves(hosts):
+    options = "--name plain --on p1 -v plain:/d --restart-on-failure --session plain --health-cmd true --health-interval 10m --init"
+    hosts.type(f"run {options} {hosts.registry}/library/busybox sleep 99999")
+    says(hosts.type("project move plain --to p2"), "runs on p2")
