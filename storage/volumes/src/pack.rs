@@ -94,6 +94,13 @@ impl Packer {
         Chunk { id, pack: self.number, offset: offset as u32, stored: (self.open.len() - offset) as u32, len }
     }
 
+    /// Finishes the open pack, unless it is small.
+    pub(crate) fn close_if_large(&mut self) {
+        if self.open.len() > SMALL_PACK_BYTES {
+            self.close();
+        }
+    }
+
     /// Finishes the open pack, if it has a chunk.
     pub(crate) fn close(&mut self) {
         if !self.open.is_empty() {

@@ -1,14 +1,14 @@
 //! The root of a point: all that is needed to find the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 
 use crate::PointError;
 use crate::chunk::Chunk;
-use crate::pack::{PACK_BYTES_MAX, Pack, PackInfo};
+use crate::pack::{Known, PACK_BYTES_MAX, Pack, PackInfo, Packer, cut};
 use crate::seal::{Opener, PointKeys, Sealer};
-use crate::tree::{Tree, encode};
+use crate::tree::{TREES_BYTES_MAX, Tree, encode};
 
 /// The hidden volume with the blobs of a point. It is the last one, and absent if it has no file.
 /// Docker's volume names begin with a letter or digit, and those of folders have a `/`.
@@ -72,6 +72,50 @@ impl Root {
     pub fn split_trees(&self, mut trees: Vec<Tree>) -> (Vec<Tree>, Tree) {
         let blobs = trees.split_off(self.data_volumes().len().min(trees.len())).pop();
         (trees, blobs.unwrap_or_default())
+    }
+
+    /// The packs with the trees. Without them, no file can be read.
+    pub fn tree_packs(&self) -> BTreeSet<PackInfo> {
+        self.trees.iter().filter_map(|chunk| self.packs.get(&chunk.pack).copied()).collect()
+    }
+
+    /// Stores the trees of a point whose files are packed. Returns the root, its stored form, and the
+    /// last packs. `known`: the chunks of the previous point's trees.
+    pub(crate) fn complete(
+        mut packer: Packer,
+        known: &mut Known,
+        names: Vec<&str>,
+        trees: Vec<&Tree>,
+        payload: Vec<u8>,
+    ) -> Result<(Self, Pack, Vec<Pack>), PointError> {
+        let encoded = encode(&trees);
+        if encoded.len() > TREES_BYTES_MAX {
+            return Err(PointError::TooLarge("list of files"));
+        }
+        // A target stores the packs with trees twice, so they should have little else.
+        packer.close_if_large();
+        let (mut chunks, mut rest) = (Vec::new(), &encoded[..]);
+        while !rest.is_empty() {
+            let (chunk, after) = rest.split_at(cut(rest));
+            chunks.push(packer.add(chunk, known));
+            rest = after;
+        }
+        packer.close();
+        let used = trees.iter().flat_map(|tree| tree.chunks()).chain(&chunks).map(|chunk| chunk.pack);
+        let used: BTreeSet<u32> = used.collect();
+        let summary = |(name, tree): (&str, &Tree)| {
+            let files = (tree.entries.len() as u64).saturating_sub(1);
+            VolumeSummary { name: name.to_owned(), files, bytes: tree.bytes() }
+        };
+        let root = Self {
+            volumes: names.into_iter().zip(trees).map(summary).collect(),
+            trees: chunks,
+            packs: packer.packs.into_iter().filter(|(number, _)| used.contains(number)).collect(),
+            next_pack: packer.number,
+            payload,
+        };
+        let stored = root.seal(&mut packer.sealer)?;
+        Ok((root, stored, packer.finished))
     }
 
     pub(crate) fn seal(&self, sealer: &mut Sealer) -> Result<Pack, PointError> {

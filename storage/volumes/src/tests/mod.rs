@@ -3,6 +3,7 @@
 mod blobs;
 mod clones;
 mod ranges;
+mod repacking;
 #[path = "../../../../tests/src/skips.rs"]
 mod skips;
 mod tars;
