@@ -49,6 +49,13 @@ impl Retention {
         }
         kept
     }
+
+    /// The same, and all of the last day: a copy from after a mistake must not displace the good one.
+    pub fn keep_in_target(self, times: &[u64], now_ms: u64) -> BTreeSet<u64> {
+        let mut kept = self.keep(times.iter().copied(), now_ms);
+        kept.extend(times.iter().filter(|ms| now_ms.saturating_sub(**ms) < 24 * HOUR_MS));
+        kept
+    }
 }
 
 #[cfg(test)]
@@ -75,6 +82,14 @@ mod tests {
             (4..=12).map(|month| format!("2026-{month:02}")).chain(["2027-01".into(), "2027-02".into()]);
         let months = months.map(|month| at(&format!("{month}-01T00:30")) - HOUR_MS);
         assert_eq!(stored, hours.chain(days).chain(months).collect());
+    }
+
+    #[test]
+    fn target_keeps_all_copies_of_the_last_day() {
+        let times = [at("2026-06-01T12:05"), at("2026-06-01T12:20")];
+        let kept_at = |time| Vec::from_iter(Retention::OF_POINTS.keep_in_target(&times, at(time)));
+        assert_eq!(kept_at("2026-06-02T12:04"), times);
+        assert_eq!(kept_at("2026-06-02T12:06"), times[1..]);
     }
 
     #[test]
