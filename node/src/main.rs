@@ -5,16 +5,16 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
+use longshore_api::command::{Operator, RebuildRequest, RebuildSurvey, TargetReader};
 use longshore_api::config::{JoinConfig, NodeConfig};
 use longshore_api::snapshot::OnStep;
 use longshore_client::cli::{
-    CliError, Exit, RebuildSource, RestoreSource, RestoredFleet, ServerCommands, TargetSurvey, UserKey,
-    main_with,
+    CliError, Exit, RestoreSource, RestoredFleet, ServerCommands, UserKey, main_with,
 };
 use longshore_core::token::JoinToken;
 use longshore_node::logging;
 use longshore_node::node::{Exit as Ended, Start};
-use longshore_node::system::{ServeError, guard, rebuild, restore, serve, stored_name};
+use longshore_node::system::{LocalReader, ServeError, guard, rebuild, restore, serve, stored_name};
 use longshore_raft::transport::user_pki::EcdsaKey;
 use longshore_redis::lua;
 
@@ -51,13 +51,17 @@ impl ServerCommands for Server {
         runtime()?.block_on(restore(&config, &source, on_step))
     }
 
-    fn rebuild(
+    fn rebuild_with(
         &self,
         config: NodeConfig,
-        source: RebuildSource,
-        on_line: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<TargetSurvey, CliError> {
-        runtime()?.block_on(Box::pin(rebuild(&config, &source, on_line)))
+        request: RebuildRequest,
+        operator: &mut dyn Operator,
+    ) -> Result<RebuildSurvey, CliError> {
+        runtime()?.block_on(Box::pin(rebuild(&config, &request, operator)))
+    }
+
+    fn target_reader(&self) -> Result<&dyn TargetReader, CliError> {
+        Ok(&LocalReader)
     }
 
     fn guard(&self, data_dir: &std::path::Path, on_ready: &mut dyn FnMut()) -> std::io::Error {

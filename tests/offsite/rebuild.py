@@ -128,7 +128,7 @@ def check_rebuild_brings_back_what_the_last_copies_have(hosts):
 
 def check_new_fleet_protects_itself_and_keeps_the_old_copies(hosts):
     eventually(lambda: hosts.copy_of("shop").get("point") and hosts.copy_of("late").get("point"))
-    [old] = re.findall(r"^(\w+) .* an earlier fleet", hosts.type("target prune"), re.MULTILINE)
+    [old] = re.findall(r"^(\w+) .* another fleet", hosts.type("target prune"), re.MULTILINE)
     says(hosts.type(f"target prune {old} --yes", code=1), "the only copies of gone", "--force")
     assert old not in hosts.type(f"target prune {old} --yes --force")
     expected = notes(hosts)

@@ -5,7 +5,9 @@
 //!
 //! Must never: log or show credentials or a recovery key.
 
+mod history;
 mod key;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +22,9 @@ use longshore_offsite::{Credentials, ErrorKind, Location, Target, TargetError, T
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
+pub(crate) use self::history::{History, point_view, utc};
 pub(crate) use self::key::RecoveryKey;
+pub(crate) use self::snapshots::{Unread, point_keys, read_control};
 use crate::core::Core;
 use crate::core::credentials::{TARGET_SECRETS, open_project_secret, seal_project_secret};
 use crate::ports::ConnectTarget;
@@ -59,6 +63,11 @@ impl TargetSecrets {
 pub(crate) fn location(place: &TargetPlace) -> Location {
     let TargetPlace { url, endpoint, region, virtual_host, ca_pem } = place.clone();
     Location { url, endpoint, region, virtual_host, ca_pem }
+}
+
+/// Whether `rebuild --rehearse` has made the fleet, which then only reads this target.
+pub(crate) fn is_rehearsal(record: &TargetRecord) -> bool {
+    WriterId(record.writer) == WriterId::REHEARSAL
 }
 
 /// What a user has given. The error is for that user.

@@ -11,22 +11,30 @@ use longshore_volumes::{Entry, Kind, SINGLE_FILE, Tree};
 
 use super::Points;
 use super::failure::Failure;
-use super::source::Source;
 use super::transfer::{Pieces, pieces_of};
 
 /// Most entries of a listing. A tar of the folder has all.
 const ENTRIES_MAX: usize = 50_000;
 
 /// A file of any kind in a point.
-struct Found {
-    source: Arc<Source>,
-    volume: String,
-    tree: Tree,
-    path: Vec<u8>,
+pub(super) struct Found<'a> {
+    pub(super) volume: String,
+    pub(super) tree: &'a Tree,
+    pub(super) entry: &'a Entry,
+}
+
+/// What `point get` reads.
+pub(super) enum Readable<'a> {
+    File(&'a Entry),
+    /// Its name in the tar, and all that is in it.
+    Folder {
+        top: String,
+        tree: Tree,
+    },
 }
 
 /// A project's folder is named as its compose file has it.
-fn shown_name(volume: &str) -> String {
+pub(super) fn shown_name(volume: &str) -> String {
     volume_folder(volume).map_or_else(|| volume.to_owned(), |(_, path)| written_path(path))
 }
 
@@ -50,60 +58,82 @@ fn view(volume: &str, entry: &Entry) -> PointFile {
     }
 }
 
-impl Found {
-    fn entry(&self) -> Result<&Entry, Failure> {
-        let missing = || format!("the point has no {}:/{}", self.volume, String::from_utf8_lossy(&self.path));
-        self.tree.find(&self.path).ok_or_else(|| Failure::lasting(missing()))
+impl<'a> Found<'a> {
+    /// `place`: `VOLUME:/PATH`. The volumes of a project need not have its name in front.
+    pub(super) fn at(trees: &'a [(String, Tree)], place: &str, project: &str) -> Result<Self, Failure> {
+        let (name, path) = place.split_once(':').unwrap_or((place, ""));
+        let mut names = Vec::from_iter(trees.iter().map(|(volume, _)| shown_name(volume)));
+        let forms = [name.to_owned(), format!("{project}_{name}"), format!("./{name}")];
+        let Some(at) = forms.iter().find_map(|form| names.iter().position(|it| it == form)) else {
+            return Err(Failure::lasting(format!(
+                "the point has no volume {name:?}; it has: {}",
+                names.join(", ")
+            )));
+        };
+        let volume = names.swap_remove(at);
+        let (_, tree) = &trees[at];
+
+        let path = Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/");
+        let single = if path.is_empty() { tree.find(SINGLE_FILE.as_bytes()) } else { None };
+        match single.or(tree.find(path.as_bytes())) {
+            Some(entry) => Ok(Self { volume, tree, entry }),
+            None => Err(Failure::lasting(format!("the point has no {volume}:/{path}"))),
+        }
+    }
+
+    /// As `VOLUME:/PATH`.
+    pub(super) fn place(&self) -> String {
+        view(&self.volume, self.entry).path
+    }
+
+    pub(super) fn readable(&self) -> Result<Readable<'a>, Failure> {
+        // Only the first name of a file has its content.
+        let entry = self.entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(self.entry);
+        let place = self.place();
+        match (entry.stat.kind, view(&self.volume, entry).target) {
+            (Kind::File, _) => Ok(Readable::File(entry)),
+            (Kind::Folder, _) => {
+                let whole = format!("{}/{}", self.volume, String::from_utf8_lossy(&entry.path));
+                let top = whole.rsplit('/').find(|part| !["", ".", "..", "~"].contains(part));
+                let tree = self.tree.subtree(&entry.path).unwrap_or_default();
+                Ok(Readable::Folder { top: top.unwrap_or("data").to_owned(), tree })
+            }
+            (_, Some(target)) => Err(Failure::lasting(format!("{place} is a symbolic link to {target:?}"))),
+            (_, None) => Err(Failure::lasting(format!("{place} is a device or a pipe, and has no content"))),
+        }
     }
 }
 
-impl Points {
-    /// `place`: `VOLUME:/PATH`. The volumes of a project need not have its name in front.
-    async fn find_file(
-        self: &Arc<Self>,
-        point: &Point,
-        place: &str,
-        project: &str,
-    ) -> Result<Found, Failure> {
-        let (source, (name, path)) =
-            (self.source(point).await?, place.split_once(':').unwrap_or((place, "")));
-        let mut trees =
-            Vec::from_iter(source.data_trees().await?.into_iter().map(|(it, tree)| (shown_name(&it), tree)));
-        let forms = [name.to_owned(), format!("{project}_{name}"), format!("./{name}")];
-        let Some(at) = forms.iter().find_map(|form| trees.iter().position(|(it, _)| it == form)) else {
-            let all = Vec::from_iter(trees.iter().map(|(it, _)| it.as_str())).join(", ");
-            return Err(Failure::lasting(format!("the point has no volume {name:?}; it has: {all}")));
+/// The entries of a folder, or one file. Without a `place`, the volumes.
+pub(super) fn list(trees: &[(String, Tree)], place: &str, project: &str) -> Result<Vec<PointFile>, Failure> {
+    if place.is_empty() {
+        let top = |(name, tree): &(String, Tree)| {
+            Some(PointFile { bytes: tree.bytes(), ..view(&shown_name(name), tree.find(b"")?) })
         };
-        let (volume, tree) = trees.swap_remove(at);
-        let path = Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/");
-        let is_single = path.is_empty() && tree.find(SINGLE_FILE.as_bytes()).is_some();
-        Ok(Found { source, volume, tree, path: if is_single { SINGLE_FILE.into() } else { path.into() } })
+        return Ok(trees.iter().filter_map(top).collect());
     }
+    let Found { volume, tree, entry } = Found::at(trees, place, project)?;
+    let all = match entry.stat.kind {
+        Kind::Folder => tree.children(&entry.path).take(ENTRIES_MAX + 1).collect(),
+        _ => vec![entry],
+    };
+    if all.len() > ENTRIES_MAX {
+        return Err(Failure::lasting(format!(
+            "the folder has more than {ENTRIES_MAX} entries; `point get` gives a tar of it"
+        )));
+    }
+    Ok(all.into_iter().map(|entry| view(&volume, entry)).collect())
+}
 
-    /// The entries of a folder, or one file. Without a `place`, the volumes.
+impl Points {
+    /// See [`list`].
     pub(crate) async fn list_files(
         self: &Arc<Self>,
         point: &Point,
         place: &str,
         project: &str,
     ) -> Result<Vec<PointFile>, Failure> {
-        if place.is_empty() {
-            let top = |(name, tree): &(String, Tree)| {
-                Some(PointFile { bytes: tree.bytes(), ..view(&shown_name(name), tree.find(b"")?) })
-            };
-            return Ok(self.source(point).await?.data_trees().await?.iter().filter_map(top).collect());
-        }
-        let found = self.find_file(point, place, project).await?;
-        let all = match found.entry()? {
-            entry if entry.stat.kind != Kind::Folder => vec![entry],
-            _ => found.tree.children(&found.path).take(ENTRIES_MAX + 1).collect(),
-        };
-        match all.len() > ENTRIES_MAX {
-            true => Err(Failure::lasting(format!(
-                "the folder has more than {ENTRIES_MAX} entries; `point get` gives a tar of it"
-            ))),
-            false => Ok(all.into_iter().map(|entry| view(&found.volume, entry)).collect()),
-        }
+        list(&self.source(point).await?.data_trees().await?, place, project)
     }
 
     /// The bytes of a file, or a tar of a folder.
@@ -113,26 +143,14 @@ impl Points {
         place: &str,
         project: &str,
     ) -> Result<Pieces, Failure> {
-        let found = self.find_file(point, place, project).await?;
-        let entry = found.entry()?;
-        // Only the first name of a file has its content.
-        let entry = entry.same_as.as_ref().and_then(|first| found.tree.find(first)).unwrap_or(entry);
-        let source = Arc::clone(&found.source);
-        match (entry.stat.kind, view(&found.volume, entry).target) {
-            (Kind::File, _) => Ok(pieces_of(source, Box::new(archive::contents(entry)))),
-            (Kind::Folder, _) => {
-                let whole = format!("{}/{}", found.volume, String::from_utf8_lossy(&found.path));
-                let top = whole
-                    .rsplit('/')
-                    .find(|part| !["", ".", "..", "~"].contains(part))
-                    .unwrap_or("data")
-                    .to_owned();
-                let entries = found.tree.subtree(&found.path).unwrap_or_default().entries.into_iter();
-                let parts = entries.flat_map(move |entry| archive::parts(&top, &entry));
+        let source = self.source(point).await?;
+        let trees = source.data_trees().await?;
+        match Found::at(&trees, place, project)?.readable()? {
+            Readable::File(entry) => Ok(pieces_of(source, Box::new(archive::contents(entry)))),
+            Readable::Folder { top, tree } => {
+                let parts = tree.entries.into_iter().flat_map(move |entry| archive::parts(&top, &entry));
                 Ok(pieces_of(source, Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]))))
             }
-            (_, Some(target)) => Err(Failure::lasting(format!("{place} is a symbolic link to {target:?}"))),
-            (_, None) => Err(Failure::lasting(format!("{place} is a device or a pipe, and has no content"))),
         }
     }
 }

@@ -7,6 +7,7 @@
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
 //! - [`chores`] copy points to a target, and [`warm`] applies them to a standby's volumes.
+//! - [`stored`] reads a point in a target, also without a node, and takes one from another fleet.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
 //! Must never: write into a volume that a container has used, or delete a pack unless all groups
@@ -42,6 +43,7 @@ mod scheduler;
 mod source;
 mod stopping;
 mod store;
+mod stored;
 mod targets;
 mod transfer;
 mod uncovered;
@@ -72,6 +74,8 @@ pub(crate) use contents::Preview;
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use scheduler::Scheduler;
+pub(crate) use stored::TargetSource;
+pub(crate) use transfer::Imported;
 pub(crate) use validate::Restoration;
 
 use crate::cache::Wholes;

@@ -34,12 +34,24 @@ pub(crate) struct Imported {
     _kept: Arc<Vec<[u8; 32]>>,
 }
 
-struct Input {
+/// A stream that is read by the byte.
+pub(super) struct Input {
     pieces: Pieces,
     buffer: BytesMut,
 }
 
 impl Input {
+    pub(super) fn new(pieces: Pieces) -> Self {
+        Self { pieces: pieces.fuse().boxed(), buffer: BytesMut::new() }
+    }
+
+    pub(super) async fn check_end(&mut self) -> Result<(), Failure> {
+        if !self.peek(1).await?.is_empty() {
+            return Err(PointError::Damaged("bytes follow its end").into());
+        }
+        Ok(())
+    }
+
     /// The next bytes, without taking them. Fewer only at the end.
     async fn peek(&mut self, len: usize) -> Result<&[u8], Failure> {
         while self.buffer.len() < len
@@ -50,7 +62,7 @@ impl Input {
         Ok(&self.buffer[..len.min(self.buffer.len())])
     }
 
-    async fn take(&mut self, len: usize) -> Result<Bytes, Failure> {
+    pub(super) async fn take(&mut self, len: usize) -> Result<Bytes, Failure> {
         match self.peek(len).await?.len() == len {
             true => Ok(self.buffer.split_to(len).freeze()),
             false => Err(PointError::Damaged("it is cut off").into()),
@@ -88,8 +100,8 @@ impl Points {
 
     /// Checks an export, and stores its packs. If it is refused, they are deleted in time.
     pub(crate) async fn import(&self, pieces: Pieces) -> Result<Imported, Failure> {
-        let (mut input, keys) =
-            (Input { pieces: pieces.fuse().boxed(), buffer: BytesMut::new() }, self.keys()?);
+        let mut input = Input::new(pieces);
+        let keys = self.keys()?;
         let len = Root::stored_len(&keys, input.peek(ROOT_HEADER_BYTES).await?)?;
         let stored = Pack::of(input.take(len).await?.to_vec());
         let root = Root::open(&self.keys_of(&stored.bytes).await?, &stored.bytes)?;
@@ -97,9 +109,7 @@ impl Points {
         for pack in root.packs.values() {
             self.store_imported(*pack, input.take(pack.bytes as usize).await?).await?;
         }
-        if !input.peek(1).await?.is_empty() {
-            return Err(PointError::Damaged("bytes follow its end").into());
-        }
+        input.check_end().await?;
         self.store_imported(stored.info, stored.bytes.into()).await.map(|()| imported)
     }
 

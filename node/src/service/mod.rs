@@ -61,7 +61,6 @@ pub(crate) use access::gate::NodeGate;
 pub(crate) use health::last_hour::LastHour;
 use health::overview::Overviews;
 pub(crate) use notifications::Notifier;
-pub(crate) use offsite::{point_to_rebuild, stored_points};
 use operations::traces::EndedOperations;
 use policy::checks::{OpenSessions, WARNING_REPORTS_MAX};
 use scaling::ReportedRuns;

@@ -6,6 +6,7 @@
 //!
 //! Must never: be used by anything except the binary.
 
+mod backups;
 mod cache;
 mod cgroups;
 mod collector;
@@ -33,6 +34,7 @@ mod rebuild;
 mod restore;
 mod secure_api;
 mod serve;
+mod target_reader;
 mod volumes;
 mod webhooks;
 
@@ -41,3 +43,4 @@ pub use projects::LocalHost;
 pub use rebuild::{find_snapshot, rebuild};
 pub use restore::restore;
 pub use serve::{ServeError, serve, stored_name};
+pub use target_reader::LocalReader;

@@ -3,58 +3,49 @@
 //!
 //! Must never: write to the target.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{BufReader, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::TryStreamExt;
-use longshore_api::command::{CliError, Exit, RebuildSource, TargetSurvey};
+use longshore_api::command::{CliError, Operator, RebuildRequest, RebuildSurvey, TargetSurvey};
 use longshore_api::config::NodeConfig;
-use longshore_api::snapshot::{SnapshotError, open};
+use longshore_api::snapshot::{DecryptedReader, open};
+use longshore_api::types::TargetPointView;
 use longshore_core::{FleetId, Runtime};
 use longshore_model::control::ControlState;
 use longshore_model::offsite::Rebuild;
-use longshore_offsite::{StoredSnapshot, Target, TargetError, TargetOptions, WriterId};
+use longshore_offsite::{StoredPoint, StoredSnapshot, WriterId};
 use longshore_storage::disk::RealDisk;
 
+use super::backups::{Access, Backups, failed, unreadable};
 use super::restore::{check_for, cli_error, write};
 use crate::core::node_store::NodeStore;
 use crate::node::{CheckedSnapshot, RestoreError};
-use crate::offsite::{RecoveryKey, TargetSecrets, location, read_request};
+use crate::offsite::{RecoveryKey, TargetSecrets, Unread, point_keys, point_view, read_control, utc};
+use crate::points::{Failure, TargetSource};
 use crate::ports::ConnectTarget;
-use crate::service::{point_to_rebuild, stored_points};
 
-/// A fleet that lives stores a snapshot each hour.
-const SILENT_FOR_MS: u64 = 2 * 3_600_000;
+type Checked = CheckedSnapshot<DecryptedReader<BufReader<File>>>;
 
-type OnLine<'a> = dyn FnMut(&str) + Send + 'a;
-type Checked = CheckedSnapshot<longshore_api::snapshot::DecryptedReader<BufReader<std::fs::File>>>;
-
-fn failed(message: impl ToString) -> CliError {
-    CliError::new(Exit::Failed, message.to_string())
-}
-
-fn unreadable(error: TargetError) -> CliError {
-    failed(error).hint("check the URL, --endpoint, --region and the credentials")
-}
-
-/// See the module's docs. It resumes if the folder has the target's fleet.
+/// Restores the snapshot in a target. It resumes if the data folder has the target's fleet.
 ///
 /// # Errors
 /// They are for the user, and say what to do.
 pub async fn rebuild(
     config: &NodeConfig,
-    source: &RebuildSource,
-    on_line: &mut OnLine<'_>,
-) -> Result<TargetSurvey, CliError> {
-    let (connect, folder): (ConnectTarget, _) =
-        (Arc::new(longshore_offsite::connect), Some(&*config.host.data_dir));
-    match find_snapshot(&connect, source, folder.filter(|_| !source.is_dry_run), on_line).await? {
-        (survey, Some(checked)) => write(config, checked, None, &mut |_, _, _| ()).await.map(|_| survey),
-        (survey, None) => Ok(survey),
+    request: &RebuildRequest,
+    operator: &mut dyn Operator,
+) -> Result<RebuildSurvey, CliError> {
+    let connect: ConnectTarget = Arc::new(longshore_offsite::connect);
+    let folder = if request.source.is_dry_run { None } else { Some(&*config.host.data_dir) };
+    let (survey, snapshot) = find_snapshot(&connect, request, folder, operator).await?;
+    if let Some(snapshot) = snapshot {
+        write(config, snapshot, None, &mut |_, _, _| ()).await?;
     }
+    Ok(survey)
 }
 
 /// Returns the snapshot to restore, unless it is a dry run or `folder` has the fleet already.
@@ -63,104 +54,52 @@ pub async fn rebuild(
 /// As those of [`rebuild`].
 pub async fn find_snapshot(
     connect: &ConnectTarget,
-    source: &RebuildSource,
+    request: &RebuildRequest,
     folder: Option<&Path>,
-    on_line: &mut OnLine<'_>,
-) -> Result<(TargetSurvey, Option<Checked>), CliError> {
-    let usage = |why: String| CliError::new(Exit::Usage, why);
-    let key = RecoveryKey::parse(&source.key).map_err(|why| usage(why.to_owned()))?;
-    let (place, credentials) = read_request(&source.target).map_err(usage)?;
-    let objects = connect(&location(&place), credentials.as_ref()).map_err(|error| usage(error.text))?;
-    let writers = Target::writers(&objects).await.map_err(unreadable)?;
-    let survey = |fleet: FleetId| TargetSurvey {
-        fleet: fleet.to_string(),
-        snapshot_at_ms: 0,
-        points: Vec::new(),
-        is_resumed: false,
-    };
-    if let Some(fleet) =
-        folder.and_then(fleet_in).filter(|fleet| writers.iter().any(|it| it.fleet == fleet.0))
-    {
-        return Ok((TargetSurvey { is_resumed: true, ..survey(fleet) }, None));
+    operator: &mut dyn Operator,
+) -> Result<(RebuildSurvey, Option<Checked>), CliError> {
+    let RebuildRequest { ref source, is_rehearsal } = *request;
+    let access = Access::to(connect, source).await?;
+    if let Some(fleet) = folder.and_then(fleet_in).filter(|fleet| access.fleets.contains(&fleet.0)) {
+        let survey = TargetSurvey {
+            fleet: fleet.to_string(),
+            snapshot_at_ms: 0,
+            points: Vec::new(),
+            is_resumed: true,
+        };
+        return Ok((RebuildSurvey { survey, unreadable: Vec::new() }, None));
     }
-    let named: Option<WriterId> = source
-        .writer
-        .as_deref()
-        .map(str::parse)
-        .transpose()
-        .map_err(|_| usage("--writer is no id of a writer".to_owned()))?;
-    let is_meant = |it: &&StoredSnapshot| {
-        source.until_ms.is_none_or(|until| it.unix_ms <= until)
-            && named.is_none_or(|writer| it.writer == writer)
-    };
-    let mut found = Err(failed(format!("{} has no backups of Longshore", place.url))
-        .hint("check the prefix of the URL; a share must be mounted"));
-    // Anyone with the credentials can add a marker, so only the key tells which fleet is meant.
-    for (fleet, writer) in BTreeMap::from_iter(writers.iter().map(|it| (it.fleet, it.id))) {
-        let options = TargetOptions { fleet, writer, lock: None, bytes_per_s: None };
-        let target = Target::new(Arc::clone(&objects), options).with_deleted();
-        let snapshots = target.snapshots().await.map_err(unreadable)?;
-        let candidates = Vec::from_iter(snapshots.iter().rev().filter(is_meant));
-        let read = newest_readable((&target, &key), &candidates, folder, on_line).await?;
-        found = read.map(|snapshot| (snapshot, FleetId(fleet), target, snapshots));
-        if found.is_ok() {
-            break;
+
+    let backups = Box::pin(access.open(operator)).await?;
+    let mut choice = Choice::new(&backups, source.until_ms.unwrap_or(u64::MAX))?;
+    if backups.history.writers.len() > 1 {
+        operator.tell(&format!("taking the backups of the writer {}", choice.writer));
+    }
+    Box::pin(choice.choose_points()).await?;
+    let (checked, snapshot) = Box::pin(choice.choose_snapshot(&access.key, folder, operator)).await?;
+    choice.note_other_snapshots(snapshot);
+
+    let Choice { points, mut doubts, unreadable, .. } = choice;
+    if !source.is_dry_run {
+        doubts.extend(unreadable.iter().cloned());
+        if is_rehearsal {
+            doubts.push(
+                "each project of a rehearsal runs beside its original, with the same secrets".to_owned(),
+            );
+        } else if !source.is_confirmed_off {
+            check_silent(&backups)?;
         }
     }
-    let ((checked, StoredSnapshot { unix_ms: snapshot_ms, writer, .. }), fleet, target, snapshots) = found?;
-    if let Some(original) = outlived_by(writer, &snapshots).filter(|_| named.is_none()) {
-        return Err(failed(format!(
-            "the newest snapshot is of {writer}, which has run beside the older fleet {original}"
-        ))
-        .hint(format!("add --writer {original} if that was a rehearsal, or else --writer {writer}")));
-    }
-    let survey = TargetSurvey { snapshot_at_ms: snapshot_ms, ..survey(fleet) };
-    if source.is_dry_run {
-        let all = stored_points((&target, None), None).await.map_err(unreadable)?;
-        let chosen = |name: &String| {
-            point_to_rebuild(all.iter().filter(|it| it.session == *name), writer, source.until_ms)
-        };
-        let points = BTreeSet::from_iter(all.iter().map(|it| &it.session))
-            .into_iter()
-            .filter_map(chosen)
-            .cloned()
-            .collect();
-        return Ok((TargetSurvey { points, ..survey }, None));
-    }
-    let written_ms =
-        snapshots.iter().filter(|it| it.writer == writer).map(|it| it.written_unix_ms).max().unwrap_or(0);
-    let silent_ms = Runtime::unix_time_ms().saturating_sub(written_ms);
-    if silent_ms < SILENT_FOR_MS && !source.is_confirmed_off {
-        let minutes = silent_ms / 60_000;
-        return Err(failed(format!("the old fleet has written to the target {minutes} min ago, so it may still run"))
-            .hint("make sure that its hosts are off, and add --confirmed-off; otherwise each project would run twice"));
-    }
-    let secrets = TargetSecrets::new(key, credentials.as_ref());
-    let begin = move |state: &mut ControlState| {
-        let has_key = |record| TargetSecrets::of(state, record).is_some_and(|it| it.key == secrets.key);
-        let name = state.targets.all.iter().find(|(_, record)| has_key(record)).map(|(name, _)| name.clone());
-        let (name, sealed) =
-            name.zip(secrets.seal(state)).ok_or("the snapshot has no target with this key")?;
-        // The old credentials may be revoked, and the bucket may be a copy.
-        state.targets.all.entry(name.clone()).and_modify(|it| (it.place, it.sealed) = (place, sealed));
-        let began_ms = Runtime::unix_time_ms();
-        state.targets.rebuild = Some(Rebuild {
-            target: name,
-            writer: writer.0,
-            snapshot_ms,
-            began_ms,
-            holds: true,
-            back: BTreeMap::new(),
-        });
-        Ok(())
-    };
-    Ok((survey, Some(checked.changed_by(Box::new(begin)))))
-}
+    operator.weigh(&doubts)?;
 
-/// A writer that has stored snapshots before and after the first one of `writer`. `all`: oldest first.
-fn outlived_by(writer: WriterId, all: &[StoredSnapshot]) -> Option<WriterId> {
-    let (before, after) = all.split_at(all.iter().position(|it| it.writer == writer)?);
-    after.iter().map(|it| it.writer).find(|other| before.iter().any(|it| it.writer == *other))
+    let survey = TargetSurvey {
+        fleet: backups.fleet.to_string(),
+        snapshot_at_ms: snapshot.unix_ms,
+        points,
+        is_resumed: false,
+    };
+    let checked = checked.changed_by(Box::new(move |state| begin(state, access, snapshot, is_rehearsal)));
+    Ok((RebuildSurvey { survey, unreadable }, (!source.is_dry_run).then_some(checked)))
 }
 
 fn fleet_in(folder: &Path) -> Option<FleetId> {
@@ -168,80 +107,183 @@ fn fleet_in(folder: &Path) -> Option<FleetId> {
     Some(NodeStore::new(Arc::new(disk)).load().ok()??.identity.fleet())
 }
 
-/// `candidates`: the newest first. The inner error: none opens.
-async fn newest_readable(
-    (target, key): (&Target, &RecoveryKey),
-    candidates: &[&StoredSnapshot],
-    folder: Option<&Path>,
-    on_line: &mut OnLine<'_>,
-) -> Result<Result<(Checked, StoredSnapshot), CliError>, CliError> {
-    let mut last = failed("the target has no snapshot of the fleet from that time");
-    for stored in candidates {
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(stored.unix_ms));
-        let read = async {
-            let file =
-                download((target, key), stored, || on_line(&format!("reading the snapshot of {time}")))
-                    .await?;
-            let plain = open(&key.passphrase(), BufReader::new(file)).map_err(RestoreError::from)?;
-            Ok(check_for(plain, folder, &mut |_, _, _| ())?)
-        };
-        last = match read.await {
-            Ok(checked) => return Ok(Ok((checked, (*stored).clone()))),
-            Err(Unread::Fatal(error)) => return Err(error),
-            Err(Unread::OtherKey) => {
-                CliError::new(Exit::Denied, "the recovery key is not that of this target".to_owned())
-                    .hint("each target has its own key, which `longshore target add` has printed")
-            }
-            Err(Unread::Damaged(why)) => {
-                on_line(&format!("the snapshot of {time} is unusable: {why}"));
-                failed("the target has no intact snapshot of the fleet")
-            }
-        };
+/// All writers count, since the old fleet may live under a new key.
+fn check_silent(Backups { history, .. }: &Backups) -> Result<(), CliError> {
+    let recent =
+        history.writers.iter().filter_map(|it| history.recent_write_min(it.id, Runtime::unix_time_ms()));
+    let Some(minutes) = recent.min() else { return Ok(()) };
+    let hint = "make sure that its hosts are off, and add --confirmed-off; otherwise each project would \
+                run twice. For a test beside it, add --rehearse";
+    Err(failed(format!("the old fleet has written to the target {minutes} min ago, so it may still run"))
+        .hint(hint))
+}
+
+/// Marks the restored fleet as one whose projects wait for their points.
+fn begin(
+    state: &mut ControlState,
+    access: Access,
+    snapshot: StoredSnapshot,
+    is_rehearsal: bool,
+) -> Result<(), String> {
+    let secrets = TargetSecrets::new(access.key, access.credentials.as_ref());
+    let has_key = |record| TargetSecrets::of(state, record).is_some_and(|it| it.key == secrets.key);
+    let name = state.targets.all.iter().find(|(_, record)| has_key(record)).map(|(name, _)| name.clone());
+    let (name, sealed) = name.zip(secrets.seal(state)).ok_or("the snapshot has no target with this key")?;
+
+    // The old credentials may be revoked, and the bucket may be a copy.
+    if let Some(record) = state.targets.all.get_mut(&name) {
+        record.place = access.place;
+        record.sealed = sealed;
     }
-    Ok(Err(last))
-}
-
-/// Why a snapshot is of no use.
-enum Unread {
-    OtherKey,
-    Damaged(String),
-    /// An older one would not help.
-    Fatal(CliError),
-}
-
-impl From<TargetError> for Unread {
-    fn from(error: TargetError) -> Self {
-        if error.may_pass { Self::Fatal(unreadable(error)) } else { Self::Damaged(error.text) }
+    if is_rehearsal {
+        state.targets.all.values_mut().for_each(|record| record.writer = WriterId::REHEARSAL.0);
     }
+    state.targets.rebuild = Some(Rebuild {
+        target: name,
+        writer: snapshot.writer.0,
+        snapshot_ms: snapshot.unix_ms,
+        began_ms: Runtime::unix_time_ms(),
+        holds: true,
+        back: BTreeMap::new(),
+    });
+    Ok(())
 }
 
-impl From<RestoreError> for Unread {
-    fn from(error: RestoreError) -> Self {
-        match error {
-            RestoreError::Snapshot(SnapshotError::Passphrase) => Self::OtherKey,
-            RestoreError::Snapshot(error @ (SnapshotError::Damaged(_) | SnapshotError::Foreign)) => {
-                Self::Damaged(error.to_string())
+/// The backups that a rebuild takes, and what the user should know about them.
+struct Choice<'a> {
+    backups: &'a Backups,
+    writer: WriterId,
+    until_ms: u64,
+    points: Vec<TargetPointView>,
+    /// The number of data keys that a snapshot must have to open these points.
+    keys_needed: usize,
+    doubts: Vec<String>,
+    unreadable: Vec<String>,
+}
+
+impl<'a> Choice<'a> {
+    fn new(backups: &'a Backups, until_ms: u64) -> Result<Self, CliError> {
+        let history = &backups.history;
+        let oldest_ms = history.writers.iter().flat_map(|writer| history.times_of(writer.id)).min();
+        if let Some(oldest_ms) = oldest_ms.filter(|ms| *ms > until_ms) {
+            return Err(failed(format!("the target has no backup from before {}", utc(until_ms)))
+                .hint(format!("use --at {} or later", utc(oldest_ms))));
+        }
+        let writer = backups.writer(until_ms)?;
+        Ok(Self {
+            backups,
+            writer,
+            until_ms,
+            points: Vec::new(),
+            keys_needed: 0,
+            doubts: Vec::new(),
+            unreadable: Vec::new(),
+        })
+    }
+
+    async fn choose_points(&mut self) -> Result<(), CliError> {
+        let history = &self.backups.history;
+        for session in history.sessions() {
+            self.doubts.extend(self.backups.passed_over(session, self.writer, self.until_ms));
+            let Some(point) = history.point_for(session, self.writer, self.until_ms) else { continue };
+            self.points.push(point_view(point, None));
+            match self.check_point(point).await {
+                Err(failure) if failure.may_pass => return Err(failed(failure)),
+                Err(failure) => self.unreadable.push(format!("{session} cannot come back: {failure}")),
+                Ok(()) => {}
             }
-            error => Self::Fatal(cli_error(&error)),
+        }
+        Ok(())
+    }
+
+    async fn check_point(&mut self, point: &StoredPoint) -> Result<(), Failure> {
+        let keys = point_keys(&self.backups.states[&self.writer]);
+        let source = TargetSource::open(&self.backups.target, point, &keys).await?;
+        self.keys_needed = self.keys_needed.max(source.keys.number as usize + 1);
+        source.check_presence().await
+    }
+
+    /// The best intact snapshot with the keys of the chosen points. Failing that, the best intact one.
+    async fn choose_snapshot(
+        &mut self,
+        key: &RecoveryKey,
+        folder: Option<&Path>,
+        operator: &mut dyn Operator,
+    ) -> Result<(Checked, StoredSnapshot), CliError> {
+        let mut without_keys = None;
+        for snapshot in self.backups.history.snapshots_for(self.writer, self.until_ms) {
+            let time = utc(snapshot.unix_ms);
+            let has_keys = match read_control(&mut self.backups.target.snapshot(&snapshot), key).await {
+                Ok(state) => state.data_keys().count() >= self.keys_needed,
+                Err(why) => {
+                    self.skip(&time, why)?;
+                    continue;
+                }
+            };
+            if !has_keys && without_keys.is_some() {
+                continue;
+            }
+            operator.tell(&format!("reading the snapshot of {time}"));
+            match self.download(snapshot, key, folder).await? {
+                Ok(checked) if has_keys => return Ok((checked, snapshot)),
+                Ok(checked) => without_keys = Some((checked, snapshot)),
+                Err(why) => self.skip(&time, why)?,
+            }
+        }
+        let last_fault = self.doubts.last().cloned().unwrap_or_default();
+        self.doubts.push("no intact snapshot has the keys of the newest recovery points".to_owned());
+        without_keys
+            .ok_or_else(|| failed(format!("the target has no intact snapshot of the fleet: {last_fault}")))
+    }
+
+    fn skip(&mut self, time: &str, why: Unread) -> Result<(), CliError> {
+        if let Unread::Fatal(error) = why {
+            return Err(unreadable(error));
+        }
+        self.doubts.push(format!("the snapshot of {time} is unusable: {why}"));
+        Ok(())
+    }
+
+    /// Into a file without a name, where it stays encrypted. The outer error is this machine's.
+    async fn download(
+        &self,
+        snapshot: StoredSnapshot,
+        key: &RecoveryKey,
+        folder: Option<&Path>,
+    ) -> Result<Result<Checked, Unread>, CliError> {
+        let unwritten = |error| failed(format!("cannot write a temporary file: {error}")).hint("set TMPDIR");
+        let mut file = tempfile::tempfile().map_err(unwritten)?;
+        let mut parts = self.backups.target.snapshot(&snapshot);
+        loop {
+            match parts.try_next().await {
+                Ok(Some(part)) => file.write_all(&part).map_err(unwritten)?,
+                Ok(None) => break,
+                Err(error) => return Ok(Err(error.into())),
+            }
+        }
+        file.rewind().map_err(unwritten)?;
+
+        let plain = open(&key.passphrase(), BufReader::new(file)).map_err(RestoreError::from);
+        match plain.and_then(|plain| check_for(plain, folder, &mut |_, _, _| ())) {
+            Ok(checked) => Ok(Ok(checked)),
+            Err(RestoreError::Snapshot(error)) => Ok(Err(error.into())),
+            Err(error) => Err(cli_error(&error)),
         }
     }
-}
 
-/// Into a file without a name. It is still encrypted. `on_begin`: the key opens its first part.
-async fn download(
-    (target, key): (&Target, &RecoveryKey),
-    stored: &StoredSnapshot,
-    on_begin: impl FnOnce(),
-) -> Result<std::fs::File, Unread> {
-    let unwritten =
-        |error| Unread::Fatal(failed(format!("cannot write a temporary file: {error}")).hint("set TMPDIR"));
-    let (mut file, mut parts) = (tempfile::tempfile().map_err(unwritten)?, target.snapshot(stored));
-    let mut next = parts.try_next().await?;
-    open(&key.passphrase(), next.as_deref().unwrap_or_default()).map_err(RestoreError::from)?;
-    on_begin();
-    while let Some(part) = next {
-        file.write_all(&part).map_err(unwritten)?;
-        next = parts.try_next().await?;
+    fn note_other_snapshots(&mut self, chosen: StoredSnapshot) {
+        if chosen.unix_ms > self.until_ms {
+            let time = utc(chosen.unix_ms);
+            self.doubts.push(format!(
+                "no snapshot from before that time fits, so users and settings are as of {time}"
+            ));
+        }
+        let history = &self.backups.history;
+        for other in history.writers.iter().filter(|other| other.id != self.writer) {
+            let newest = history.snapshots_of(other.id).rfind(|snapshot| snapshot.unix_ms <= self.until_ms);
+            if let Some(newer) = newest.filter(|snapshot| snapshot.unix_ms > chosen.unix_ms) {
+                self.doubts.push(self.backups.passing_over("the snapshot", newer.unix_ms, other.id));
+            }
+        }
     }
-    file.rewind().map(|()| file).map_err(unwritten)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use longshore_client::cli::RebuildSource;
+use longshore_api::command::{RebuildRequest, RebuildSource};
 use longshore_node::node::restore;
 use longshore_node::system::find_snapshot;
 
@@ -44,7 +44,8 @@ impl World {
             self.bucket.connector(),
         );
         let restored = runtime::spawn_in(&context, async move {
-            let found = Box::pin(find_snapshot(&connect, &source, None, &mut |_| ())).await;
+            let request = RebuildRequest { source, is_rehearsal: false };
+            let found = Box::pin(find_snapshot(&connect, &request, None, &mut Vec::new())).await;
             let snapshot = found.map_err(|error| error.message)?.1.ok_or("it has found no snapshot")?;
             let drive = Box::new(disk::drive(&disk));
             let restored =

@@ -12,6 +12,8 @@ pub enum ErrorKind {
     Missing,
     /// The object has other bytes than were written.
     Damaged,
+    /// The object is in a storage class such as Glacier, and cannot be read until it is restored.
+    Archived,
     /// The server cannot be reached, is busy, or contradicts itself.
     Unavailable,
     /// A request made no progress for a minute.

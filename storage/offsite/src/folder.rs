@@ -151,6 +151,7 @@ fn walk(
                 bytes: metadata.len(),
                 written_unix_ms: modified_ms(&metadata)?,
                 version: None,
+                is_archived: false,
             });
         } else if metadata.is_dir() && shallow {
             page.folders.push(key + "/");

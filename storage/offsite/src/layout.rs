@@ -14,12 +14,17 @@ const MARKER_TITLE: &str = "longshore target ";
 const INDEX_TITLE: &str = "longshore snapshot ";
 /// The last object of a snapshot.
 pub(crate) const INDEX: &str = "index";
+/// The end of the key of a pack's second copy.
+const SPARE: &str = ".spare";
 
 /// Names the folder of one life of a fleet. A restored fleet gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriterId(pub [u8; 8]);
 
 impl WriterId {
+    /// That of a fleet which only rehearses a rebuild. It can neither write nor delete.
+    pub const REHEARSAL: Self = Self(*b"rehearse");
+
     pub fn random() -> Self {
         Self(Runtime::random_u64().to_le_bytes())
     }
@@ -85,6 +90,15 @@ impl SessionKeys {
 
     pub(crate) fn pack(&self, digest: &[u8; 32]) -> String {
         self.packs() + &HEXLOWER.encode(digest)
+    }
+
+    pub(crate) fn spare(&self, digest: &[u8; 32]) -> String {
+        self.pack(digest) + SPARE
+    }
+
+    /// The digest in the key of a pack, or of its spare.
+    pub(crate) fn digest_of(&self, key: &str) -> Option<[u8; 32]> {
+        self.pack_of(key.strip_suffix(SPARE).unwrap_or(key))
     }
 
     pub(crate) fn pack_of(&self, key: &str) -> Option<[u8; 32]> {

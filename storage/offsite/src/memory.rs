@@ -30,6 +30,10 @@ pub struct Faults {
     pub cut_listings: Option<usize>,
     /// Listings leave out the keys that contain this.
     pub unlisted: Option<String>,
+    /// Listings of versions fail with this.
+    pub version_lists: Option<ErrorKind>,
+    /// Reads that name a version fail with this.
+    pub version_reads: Option<ErrorKind>,
     /// The share of requests that fail. Half of those take effect first.
     pub fail_percent: u8,
     /// Each request takes this long.
@@ -53,6 +57,7 @@ struct Version {
     bytes: Bytes,
     written_ms: u64,
     locked_until_ms: Option<u64>,
+    is_archived: bool,
 }
 
 #[derive(Default)]
@@ -111,6 +116,7 @@ impl State {
                 bytes: it.bytes.len() as u64,
                 written_unix_ms: it.written_ms,
                 version: (versions && self.has_locks).then(|| it.id.to_string()),
+                is_archived: it.is_archived,
             }));
         }
         page
@@ -200,6 +206,11 @@ impl MemoryObjects {
         true
     }
 
+    /// Moves the current version to an archive, as a lifecycle rule does. Returns whether it has one.
+    pub fn archive(&self, key: &str) -> bool {
+        self.state.lock().current(key).map(|version| version.is_archived = true).is_ok()
+    }
+
     /// Loses a key with all its versions, despite locks. Returns whether it had any.
     pub fn remove(&self, key: &str) -> bool {
         self.state.lock().objects.remove(key).is_some()
@@ -274,6 +285,7 @@ impl Objects for MemoryObjects {
                 bytes,
                 written_ms: now,
                 locked_until_ms: options.retain_until_ms,
+                is_archived: false,
             });
             object.is_deleted = false;
             Ok(())
@@ -288,10 +300,16 @@ impl Objects for MemoryObjects {
             let found = match version {
                 None => &*state.current(key)?,
                 Some(id) => {
+                    if let Some(kind) = state.faults.version_reads {
+                        return Err(kind.because("no version can be read"));
+                    }
                     let mut versions = state.objects.get(key).into_iter().flat_map(|it| &it.versions);
                     versions.find(|it| it.id.to_string() == id).ok_or_else(missing)?
                 }
             };
+            if found.is_archived {
+                return Err(ErrorKind::Archived.because("InvalidObjectState"));
+            }
             Ok(found.bytes.slice(part_of(found.bytes.len() as u64, range)?))
         })
         .await
@@ -300,7 +318,10 @@ impl Objects for MemoryObjects {
     async fn list(&self, listing: Listing<'_>) -> Result<Page> {
         self.serve(false, |state, _| {
             state.requests.lists += 1;
-            Ok(state.page(listing))
+            match state.faults.version_lists {
+                Some(kind) if listing.versions => Err(kind.because("no version can be listed")),
+                _ => Ok(state.page(listing)),
+            }
         })
         .await
     }

@@ -43,6 +43,8 @@ pub struct Entry {
     pub written_unix_ms: u64,
     /// Only in listings of versions, and only if the store has versions.
     pub version: Option<String>,
+    /// See [`ErrorKind::Archived`]. It stays set while a restored copy can be read.
+    pub is_archived: bool,
 }
 
 /// A part of a listing. It leaves out names that are no valid keys.

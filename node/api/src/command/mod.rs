@@ -4,7 +4,9 @@ mod announcer;
 mod error;
 mod restore;
 pub mod signals;
+mod targets;
 
 pub use announcer::{Announcer, READY_LINE};
 pub use error::{CliError, Exit};
 pub use restore::{RebuildSource, RestoreSource, RestoredFleet, TargetSurvey, open_file, unusable};
+pub use targets::{Content, Operator, PointReader, RebuildRequest, RebuildSurvey, TargetReader};

@@ -148,6 +148,12 @@ impl PointService for FakeFleet {
         Ok(Box::pin(stream::iter([Ok(Bytes::from_static(b"text"))])))
     }
 
+    async fn adopt_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
+        let pieces: Vec<Bytes> = pieces.try_collect().await?;
+        self.enter("adopt_point", &pieces.concat().len().to_string()).await?;
+        Ok(JobPlan { job: Some(JOB.to_owned()), session: "shop".to_owned(), ..JobPlan::default() })
+    }
+
     async fn import_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
         let pieces: Vec<Bytes> = pieces.try_collect().await?;
         self.enter("import_point", &pieces.concat().len().to_string()).await?;

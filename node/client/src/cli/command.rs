@@ -328,8 +328,9 @@ restores each project. If it is interrupted, run it again.
 Examples:
   longshore rebuild s3://backups/prod --credentials-file s3.env --key-file key --hosts 3
   longshore rebuild /mnt/backups --key-file key --dry-run
+  longshore rebuild /mnt/backups --key-file key --rehearse
 
-Exit code 5: some projects are not back")]
+Exit code 5: some projects are not back, or cannot come back")]
     Rebuild(Box<super::offsite::RebuildArgs>),
     /// Form a fleet of hosts over ssh, or run a test fleet on this machine
     #[command(after_help = "\

@@ -186,6 +186,12 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Access(command) => {
             Session::with(&global, terminal, async |s| access::access(s, command, server).await)
         }
+        Command::Point(command) if command.has_url() => {
+            let reader = server.target_reader()?;
+            Session::with(&global, terminal, async |s| {
+                Box::pin(points::point_at_url(s, command, reader)).await
+            })
+        }
         Command::Metrics(args) => match metrics::print_files(args, terminal)? {
             Some(args) => Session::with(&global, terminal, async |s| metrics::metrics(s, args).await),
             None => Ok(()),

@@ -11,7 +11,10 @@ use super::args::GlobalArgs;
 use super::error::{CliError, Exit};
 use super::service;
 use super::terminal::Terminal;
-use longshore_api::command::{RebuildSource, RestoreSource, RestoredFleet, TargetSurvey};
+use longshore_api::command::{
+    Operator, RebuildRequest, RebuildSource, RebuildSurvey, RestoreSource, RestoredFleet, TargetReader,
+    TargetSurvey,
+};
 use longshore_api::config::keys::KEYS;
 use longshore_api::config::setting::{Commands, Flag, Key, Kind};
 use longshore_api::config::{Flags, JoinConfig, NodeConfig, Settings, SystemHost};
@@ -59,6 +62,23 @@ pub trait ServerCommands {
         _on_line: &mut (dyn FnMut(&str) + Send),
     ) -> Result<TargetSurvey, CliError> {
         Err(needs_a_node())
+    }
+    /// Replaces [`Self::rebuild`]: it can rehearse, and asks before it passes over newer backups.
+    fn rebuild_with(
+        &self,
+        config: NodeConfig,
+        request: RebuildRequest,
+        operator: &mut dyn Operator,
+    ) -> Result<RebuildSurvey, CliError> {
+        if request.is_rehearsal {
+            return Err(needs_a_node());
+        }
+        let survey = self.rebuild(config, request.source, &mut |line| operator.tell(line))?;
+        Ok(RebuildSurvey { survey, unreadable: Vec::new() })
+    }
+    /// What reads a target without a running node.
+    fn target_reader(&self) -> Result<&dyn TargetReader, CliError> {
+        Err(needs_a_node().hint("install the whole package here; no node has to run"))
     }
     /// Runs the guard of a data folder. Returns only if that fails.
     fn guard(&self, _data_dir: &std::path::Path, _on_ready: &mut dyn FnMut()) -> io::Error {

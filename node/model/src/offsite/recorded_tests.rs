@@ -63,6 +63,7 @@ fn check_backups(records: &mut Records) {
     let (id, node, progress) = (point().id, NodeId(1020), JobProgress::default);
     let offsite = Some(OffsitePolicy { target: Some("vault".into()), every_ms: 1021, retention: RETENTION });
     let copy = Some(OffsiteCopy {
+        archived_packs: 0.into(),
         target: "vault".into(),
         writer: [6; 8],
         point: id,
@@ -91,6 +92,8 @@ fn check_backups(records: &mut Records) {
         ("drop-warm", BackupChange::DropWarm),
         ("forget-copy", BackupChange::ForgetCopy),
     ]);
+    let archived = copy.clone().map(|copy| OffsiteCopy { archived_packs: 1034.into(), ..copy });
+    records.check_stored(vec![("archived-copy", archived)]);
     let attempt = |ms| {
         Some(ChoreAttempt { began: LogTime(ms), error: Some("why".into()), failures: 3, is_hastened: true })
     };

@@ -11,6 +11,7 @@ use longshore_core::machine::LogTime;
 
 use super::job::{JobId, JobProgress};
 use super::point::{Point, PointId};
+use crate::added::Added;
 use crate::offsite::{Retention, Writer};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -87,6 +88,8 @@ pub struct OffsiteCopy {
     /// What the session has in the target.
     pub points: u32,
     pub bytes: u64,
+    /// The packs of older points that the bucket has archived. Since release 0.26.0.
+    pub archived_packs: Added<u32, 2>,
     /// Images and files that the point names and does not contain, in words.
     pub lacks: Option<String>,
 }

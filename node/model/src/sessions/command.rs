@@ -96,6 +96,9 @@ impl SessionChange {
             |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
             Self::BeginWith { .. } => FormatLevel::V0_26,
+            Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. }) if *copy.archived_packs > 0 => {
+                FormatLevel::V0_26
+            }
             Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,
             Self::Update(update) | Self::UpdateWithFailover { update, .. } if clones(update) => {
                 FormatLevel::V0_21

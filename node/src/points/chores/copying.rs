@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::FormatLevel;
 use longshore_model::offsite::Retention;
 use longshore_model::sessions::*;
 use longshore_offsite::{ErrorKind, PointName, Pruned, Pruning, Target};
@@ -31,7 +32,18 @@ pub(super) async fn put_pack(
     source: &Source,
     pack: PackInfo,
 ) -> Result<(), Failure> {
-    Ok(target.put_pack(session, pack, source.whole_pack(pack).await?).await?)
+    let bytes = source.whole_pack(pack).await?;
+    if source.root.tree_packs().contains(&pack) {
+        target.put_spare(session, pack, bytes.clone()).await?;
+    }
+    Ok(target.put_pack(session, pack, bytes).await?)
+}
+
+/// A point that is whole in the target.
+struct Uploaded {
+    source: Arc<Source>,
+    /// Packs that were uploaded again, since the bucket had archived them.
+    archived_packs: usize,
 }
 
 impl Points {
@@ -46,21 +58,40 @@ impl Points {
             (info.session.name.as_str(), info.session.point(id).ok_or(SessionError::NoPoint(id))?);
         progress.begin(format!("listing {name}"), 0);
         target.check_marker().await?;
-        let source = self.upload(target, session, point, progress).await?;
-        let there = target.points(session).await?;
+        let mut there = target.points(session).await?;
+        there.retain(|stored| stored.writer.0 == record.writer);
         let is_owed = |it: &&Point| {
-            let is_there =
-                there.iter().any(|stored| stored.name == name_of(it) && stored.writer.0 == record.writer);
-            it.is_pinned && it.reason.is_own() && !it.is_damaged && !is_there
+            let is_there = there.iter().any(|stored| stored.name == name_of(it));
+            it.is_pinned && it.reason.is_own() && !it.is_damaged && !is_there && it.id != id
         };
+        // These come first: one may be the last of a volume that is empty in the newest point.
+        let mut owed = Ok(());
         for pinned in Vec::from_iter(info.session.points.iter().filter(is_owed)) {
-            self.upload(target, session, pinned, progress).await?;
+            owed = owed.and(self.upload(target, session, pinned, progress).await.map(drop));
         }
+        let Uploaded { source, archived_packs } = self.upload(target, session, point, progress).await?;
+        owed?;
+
+        // The next attempt finds neither fault, so each is reported once.
+        if archived_packs > 0 {
+            return Err(Failure::lasting(format!(
+                "the bucket had archived {archived_packs} of the packs of {id}, and they are uploaded again; \
+                 remove the lifecycle rule that changes their storage class"
+            )));
+        }
+        if there.is_empty() && info.session.backup.copy_in(name, record.writer).is_some() {
+            return Err(Failure::lasting(format!(
+                "{id} is copied, but all earlier copies have vanished from {name}"
+            )));
+        }
+
         progress.begin("deleting old copies", 0);
         let pruned = self.prune(target, info, point).await;
         let pruned = pruned
             .map_err(|it| Failure { text: format!("{id} is copied, but old copies stay: {it}"), ..it })?;
         let lacks = Application::of(&source.root)?.map(|it| it.lacks.join(", ")).filter(|it| !it.is_empty());
+        let archived_packs =
+            if self.router.knows(FormatLevel::V0_26) { pruned.archived_packs as u32 } else { 0 };
         Ok(OffsiteCopy {
             target: name.clone(),
             writer: record.writer,
@@ -70,6 +101,7 @@ impl Points {
             has_data: point.reason.has_data(),
             points: pruned.kept.len() as u32,
             bytes: pruned.bytes,
+            archived_packs: archived_packs.into(),
             lacks,
         })
     }
@@ -81,10 +113,16 @@ impl Points {
         session: &str,
         point: &Point,
         progress: &Progress,
-    ) -> Result<Arc<Source>, Failure> {
+    ) -> Result<Uploaded, Failure> {
         let (source, there) = (self.source(point).await?, target.packs(session).await?);
         let packs = Vec::from_iter(source.root.packs.values().copied());
-        let is_there = |pack: &PackInfo| there.get(&pack.digest).is_some_and(|it| it.bytes == pack.bytes);
+        let tree_packs = source.root.tree_packs();
+        let is_there = |pack: &PackInfo| {
+            let stored = there.get(&pack.digest).filter(|stored| stored.serves_as(*pack));
+            stored.is_some_and(|stored| stored.has_spare || !tree_packs.contains(pack))
+        };
+        let archived_packs =
+            packs.iter().filter_map(|pack| there.get(&pack.digest)).filter(|it| it.is_archived).count();
         let missing = Vec::from_iter(packs.iter().copied().filter(|pack| !is_there(pack)));
         progress
             .begin(format!("uploading {}", point.id), missing.iter().map(|pack| u64::from(pack.bytes)).sum());
@@ -94,7 +132,7 @@ impl Points {
         };
         stream::iter(missing).map(put).buffer_unordered(PACKS_AT_ONCE).try_collect::<()>().await?;
         target.put_root(session, &name_of(point), source.stored_root.clone(), &packs).await?;
-        Ok(source)
+        Ok(Uploaded { source, archived_packs })
     }
 
     async fn prune(
@@ -118,7 +156,7 @@ impl Points {
         let (pinned, policy) = (BTreeSet::from_iter(pinned), session.backup.settings.offsite.as_ref());
         let retention = policy.map_or(Retention::OF_POINTS, |it| it.retention);
         let keep = |all: &[PointName], now_ms: u64| {
-            let times = retention.keep(all.iter().map(|it| it.unix_ms), now_ms);
+            let times = retention.keep_in_target(&Vec::from_iter(all.iter().map(|it| it.unix_ms)), now_ms);
             all.iter().filter(|it| times.contains(&it.unix_ms) || pinned.contains(it)).cloned().collect()
         };
         let packs_of = |stored: &[u8]| {
@@ -132,7 +170,7 @@ impl Points {
         Ok(target.prune(session.name.as_str(), plan).await?)
     }
 
-    pub(super) fn open_root(&self, stored: &[u8]) -> Option<Root> {
+    fn open_root(&self, stored: &[u8]) -> Option<Root> {
         Root::open(&self.keys_numbered(Root::key_number(stored))?, stored).ok()
     }
 }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use longshore_api::snapshot::{SnapshotReader, open};
 use longshore_core::Runtime;
 use longshore_model::copies::reaches_its_host;
 use longshore_model::operations::{SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
-use longshore_volumes::PackInfo;
+use longshore_offsite::{PointName, Target};
+use longshore_volumes::{PackInfo, PointKeys};
 
 use super::copying::{PACKS_AT_ONCE, put_pack};
-use crate::offsite::OpenTarget;
+use crate::offsite::{OpenTarget, point_keys, read_control};
 use crate::points::Points;
 use crate::points::calls::Duty;
-use crate::points::failure::{Failure, blocking};
+use crate::points::failure::Failure;
 use crate::points::payload::Payload;
 use crate::points::progress::Progress;
 
@@ -30,17 +30,15 @@ pub(crate) fn test_session(of: &SessionId) -> SessionId {
     name.parse().expect("it has the characters of a session's name")
 }
 
-/// The parts are checked against their digests, and the key must open the first.
-async fn check_snapshot(OpenTarget { target, key, record, .. }: &OpenTarget) -> Result<(), Failure> {
-    let newest = target.snapshots().await?.into_iter().rfind(|it| it.writer.0 == record.writer);
-    let mut parts =
-        target.snapshot(&newest.ok_or_else(|| Failure::lasting("the target has no snapshot of the fleet"))?);
-    let (first, passphrase) = (parts.try_next().await?.unwrap_or_default(), key.passphrase());
-    let opened = move || open(&passphrase, &first[..]).and_then(SnapshotReader::begin).map(drop);
-    blocking(move || opened().map_err(|error| Failure::lasting(format!("the newest snapshot: {error}"))))
-        .await?;
+/// Reads all of the newest snapshot. A rebuild has only the keys that are in it.
+async fn keys_in_snapshot(target: &Target, open: &OpenTarget) -> Result<Vec<PointKeys>, Failure> {
+    let newest = target.snapshots().await?.into_iter().rfind(|it| it.writer.0 == open.record.writer);
+    let newest = newest.ok_or_else(|| Failure::lasting("the target has no snapshot of the fleet"))?;
+    let mut parts = target.snapshot(&newest);
+    let state = read_control(&mut parts, &open.key).await;
+    let state = state.map_err(|error| Failure::lasting(format!("the newest snapshot: {error}")))?;
     while parts.try_next().await?.is_some() {}
-    Ok(())
+    Ok(point_keys(&state))
 }
 
 impl Points {
@@ -50,15 +48,16 @@ impl Points {
         info: &SessionInfo,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let (session, target) = (&info.session, &open.target);
+        let session = &info.session;
+        let target = &open.target.clone().with_deleted();
         let copy = session.backup.copy_in(&open.name, open.record.writer);
         let copy = copy.ok_or_else(|| Failure::lasting("the target has no copy yet"))?;
         progress.begin("reading the newest snapshot", 0);
-        check_snapshot(open).await?;
-        let (name, id) = (session.name.as_str(), copy.point.to_string());
-        let download = &self.begin_download(target, name, (&id, copy.unix_ms), progress).await?;
+        let keys = keys_in_snapshot(target, open).await?;
+        let name = PointName { unix_ms: copy.unix_ms, id: copy.point.to_string() };
+        let download = &self.begin_download(target, session.name.as_str(), &name, &keys, progress).await?;
         let get = |pack: PackInfo| async move {
-            let bytes = match download.pack(pack).await {
+            let bytes = match download.source.pack(pack).await {
                 Err(error) if !error.may_pass => return Ok(Some((pack, error.text))),
                 bytes => bytes?,
             };
@@ -68,7 +67,7 @@ impl Points {
             progress.add(pack.bytes);
             Ok::<_, Failure>(None)
         };
-        let packs = Vec::from_iter(download.root.packs.values().copied());
+        let packs = download.source.packs();
         let bad: Vec<_> = stream::iter(packs).map(get).buffer_unordered(PACKS_AT_ONCE).try_collect().await?;
         let bad = Vec::from_iter(bad.into_iter().flatten());
         if let Some((_, why)) = bad.first() {
@@ -77,7 +76,7 @@ impl Points {
                 .map_or_else(|it| format!("it cannot be replaced: {it}"), |()| "it is uploaded again".into());
             return Err(Failure::lasting(format!("{why}; {outcome}")));
         }
-        let payload = Payload::of(&download.root)?;
+        let payload = Payload::of(&download.source.root)?;
         match payload.runs.is_empty()
             || payload.runs.iter().any(|run| reaches_its_host(&run.plan.spec.container))
         {

@@ -9,6 +9,7 @@ use longshore_model::operations::Kept;
 use longshore_model::projects::{Phase, Project};
 use longshore_model::sessions::*;
 
+use crate::offsite::is_rehearsal;
 use crate::points::Points;
 use crate::points::calls::Duty;
 
@@ -41,7 +42,7 @@ impl Points {
         self.core.group.with_state(|state| {
             let (name, record) =
                 state.targets.get(named).filter(|_| is_meant && !state.targets.holds(&session.name))?;
-            Some((name.clone(), record.clone()))
+            (!is_rehearsal(record)).then(|| (name.clone(), record.clone()))
         })
     }
 

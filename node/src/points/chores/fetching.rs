@@ -4,56 +4,46 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_model::sessions::*;
-use longshore_offsite::{StoredPoint, Target, TargetError};
-use longshore_volumes::{Pack, PackInfo, Root};
+use longshore_offsite::{PointName, Target};
+use longshore_volumes::{Pack, PackInfo, PointKeys};
 
 use super::copying::PACKS_AT_ONCE;
+use crate::offsite::point_keys;
 use crate::points::Points;
 use crate::points::failure::{Failure, blocking};
 use crate::points::progress::Progress;
 use crate::points::runner::Attempt;
+use crate::points::stored::TargetSource;
 use crate::points::transfer::Imported;
 
-/// A point in a target, whose root has been read.
-pub(super) struct Download<'a> {
-    pub(super) target: &'a Target,
-    pub(super) stored: StoredPoint,
-    pub(super) root: Root,
+/// A point in a target, whose root is on this node.
+pub(super) struct Download {
+    pub(super) source: TargetSource,
     pub(super) imported: Imported,
-}
-
-impl Download<'_> {
-    pub(super) async fn pack(&self, pack: PackInfo) -> Result<bytes::Bytes, TargetError> {
-        self.target.pack(self.stored.writer, &self.stored.session, pack).await
-    }
 }
 
 impl Points {
     /// Stores the root on this node, which keeps the point's packs for as long as the result exists.
-    pub(super) async fn begin_download<'a>(
+    pub(super) async fn begin_download(
         &self,
-        target: &'a Target,
+        target: &Target,
         session: &str,
-        (id, unix_ms): (&str, u64),
+        name: &PointName,
+        keys: &[PointKeys],
         progress: &Progress,
-    ) -> Result<Download<'a>, Failure> {
+    ) -> Result<Download, Failure> {
         progress.begin("listing the target", 0);
-        let is_meant = |it: &StoredPoint| (it.name.id.as_str(), it.name.unix_ms) == (id, unix_ms);
-        let stored = target.points(session).await?.into_iter().rfind(is_meant);
+        let id = &name.id;
+        let stored = target.points(session).await?.into_iter().rfind(|point| point.name == *name);
         let stored =
             stored.ok_or_else(|| Failure::lasting(format!("the target has no recovery point {id}")))?;
-        // Somebody with the credentials alone could put another root of the fleet in its place.
-        let is_valid = |bytes: &[u8]| {
-            let payload =
-                self.open_root(bytes).and_then(|root| crate::points::payload::Payload::of(&root).ok());
-            payload.is_some_and(|it| it.session.as_str() == session && it.unix_ms == unix_ms)
-        };
-        let sealed = Pack::of(target.root(&stored, &is_valid).await?.to_vec());
-        let root = Root::open(&self.keys_of(&sealed.bytes).await?, &sealed.bytes)?;
-        let imported = self.expect_import(&root, sealed.info)?;
+        let source = Box::pin(TargetSource::open(target, &stored, keys)).await?;
+
+        let sealed = Pack::of(source.stored_root.to_vec());
+        let imported = self.expect_import(&source.root, sealed.info)?;
         self.store_imported(sealed.info, sealed.bytes.into()).await?;
         progress.begin(format!("downloading {id}"), imported.point.new_bytes);
-        Ok(Download { target, stored, root, imported })
+        Ok(Download { source, imported })
     }
 
     pub(super) async fn has_intact(&self, pack: PackInfo) -> Result<bool, Failure> {
@@ -69,16 +59,28 @@ impl Attempt {
         points.core.group.read_barrier().await.map_err(Failure::passing)?;
         let target = points.offsite.open(Some(&wanted.target))?.target.with_deleted();
         let session = self.info.session.name.as_str();
-        let download =
-            &points.begin_download(&target, session, (&wanted.id, wanted.unix_ms), progress).await?;
+        let name = PointName { unix_ms: wanted.unix_ms, id: wanted.id.clone() };
+        let keys = points.core.group.with_state(point_keys);
+        let download = &points.begin_download(&target, session, &name, &keys, progress).await?;
         let get = |pack: PackInfo| async move {
             if !points.has_intact(pack).await? {
-                points.store_imported(pack, download.pack(pack).await?).await?;
+                let bytes = match download.source.pack(pack).await {
+                    Err(error) if !error.may_pass => {
+                        let advice =
+                            "`point export --tar` with the target's URL and key saves the intact files";
+                        return Err(Failure::lasting(format!(
+                            "{} lacks a pack: {error}; {advice}",
+                            wanted.id
+                        )));
+                    }
+                    bytes => bytes?,
+                };
+                points.store_imported(pack, bytes).await?;
             }
             progress.add(pack.bytes);
             Ok::<(), Failure>(())
         };
-        let packs = Vec::from_iter(download.root.packs.values().copied());
+        let packs = download.source.packs();
         stream::iter(packs).map(get).buffer_unordered(PACKS_AT_ONCE).try_collect::<()>().await?;
         self.spread(&download.imported.point).await
     }

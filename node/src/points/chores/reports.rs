@@ -8,6 +8,7 @@ use longshore_model::offsite::{Retention, TargetPlace};
 use longshore_model::sessions::*;
 
 use super::due::to_copy;
+use crate::offsite::is_rehearsal;
 use crate::points::Points;
 use crate::points::uncovered::{Gap, in_words};
 
@@ -107,6 +108,7 @@ impl Points {
             session.own_points().any(has_waited) && !backup.chore.as_ref().is_some_and(is_on_its_way);
         let failed_point =
             session.last_attempt.as_ref().and_then(|it| it.error.as_ref()).filter(|_| session.home.is_none());
+        let archived_packs = backup.copy.as_ref().map_or(0, |copy| *copy.archived_packs);
         match (&view.error, &view.drill_error, failed_point) {
             // Nothing is left to copy, or to compare a drill with.
             (.., None) if to_copy(session).is_none() => None,
@@ -127,6 +129,13 @@ impl Points {
                 .is_some_and(|every| view.point.is_some() && is_late(since(&backup.last_drill), every)) =>
             {
                 gap("its drill is overdue".to_owned(), format!("longshore target drill {name}"))
+            }
+            _ if archived_packs > 0 && view.point.is_some() && view.lacks.is_none() => {
+                let what = format!(
+                    "its older copies in {target} need packs that the bucket has archived: {archived_packs}"
+                );
+                gap(what, format!("longshore point ls {name} --target {target}"))
+                    .map(|gap| Gap { is_failure: false, ..gap })
             }
             _ => view
                 .lacks
@@ -155,7 +164,14 @@ impl Points {
                 hint: rebuild_command(&it.place),
                 is_failure: true,
             });
-            failed.map(gap).chain(unfinished).collect()
+            let rehearsed =
+                state.targets.all.iter().filter(|(_, record)| is_rehearsal(record)).map(|(name, _)| Gap {
+                    session: String::new(),
+                    what: format!("this fleet is a rehearsal, and copies nothing to {name}"),
+                    hint: "longshore target ls".to_owned(),
+                    is_failure: false,
+                });
+            failed.map(gap).chain(unfinished).chain(rehearsed).collect()
         })
     }
 

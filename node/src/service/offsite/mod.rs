@@ -7,7 +7,6 @@ mod snapshots;
 
 use std::collections::BTreeSet;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_api::service::{SessionService, TargetService};
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, Runtime};
@@ -17,17 +16,17 @@ use longshore_model::audit::{EventKind, Subject};
 use longshore_model::control::Command;
 use longshore_model::offsite::{TargetCommand, TargetRecord, is_target_name};
 use longshore_model::sessions::*;
-use longshore_offsite::{ErrorKind, StoredPoint, Target, TargetError, WriterId};
+use longshore_offsite::{ErrorKind, Target, TargetError, WriterId};
 
 use super::keys::router_error;
 use super::points::sessions::parse_session;
 use super::views::list_names;
 use super::{Service, group_error};
 use crate::fleet::membership::formats::until_agreed;
-use crate::offsite::{OpenTarget, RecoveryKey, TargetSecrets, location, read_request};
+use crate::offsite::{
+    History, OpenTarget, RecoveryKey, TargetSecrets, is_rehearsal, location, point_view, read_request,
+};
 
-/// Sessions whose points are listed at a time.
-const LISTS_AT_ONCE: usize = 8;
 /// The limits of a lock. Nobody can undo one, so a typing error must not cost decades.
 const LOCK_MS: std::ops::RangeInclusive<u64> = 86_400_000..=3_653 * 86_400_000;
 const RATE_MIN: u64 = 64 << 10;
@@ -43,58 +42,44 @@ fn target_error(error: TargetError) -> ApiError {
     )
 }
 
-fn point_view(point: &StoredPoint, current: Option<WriterId>) -> TargetPointView {
-    TargetPointView {
-        id: point.name.id.clone(),
-        session: point.session.clone(),
-        taken_at_ms: point.name.unix_ms,
-        age_ms: Runtime::unix_time_ms().saturating_sub(point.name.unix_ms),
-        writer: point.writer.to_string(),
-        current: Some(point.writer) == current,
-    }
-}
-
-/// Of these sessions, or of all; the oldest first.
-pub(crate) async fn stored_points(
-    (target, current): (&Target, Option<WriterId>),
-    sessions: Option<Vec<String>>,
-) -> Result<Vec<TargetPointView>, TargetError> {
-    let sessions = match sessions {
-        Some(names) => names,
-        None => target.sessions().await?,
+/// Why a target was not added. `url`: its own.
+fn refusal_of(error: TargetError, url: &str) -> ApiError {
+    let hint = match error.kind {
+        ErrorKind::OtherFleet => format!(
+            "choose another prefix or folder. With that fleet's key, `longshore rebuild {url}` brings it back \
+             on empty hosts, and `longshore point restore PROJECT --target {url}` brings one project here"
+        ),
+        _ => "nothing was changed".to_owned(),
     };
-    let lists = stream::iter(sessions).map(|name| async move { target.points(&name).await });
-    let mut all: Vec<StoredPoint> = lists.buffered(LISTS_AT_ONCE).try_concat().await?;
-    all.sort_by_key(|point| point.name.unix_ms);
-    Ok(all.iter().map(|it| point_view(it, current)).collect())
+    target_error(error).hint(hint)
 }
 
-/// The point of a session that a rebuild from a snapshot of `writer` takes. Another writer may be
-/// a rehearsal, and the current one has only what the rebuild has started.
-pub(crate) fn point_to_rebuild<'a>(
-    all: impl Iterator<Item = &'a TargetPointView>,
-    writer: WriterId,
-    until_ms: Option<u64>,
-) -> Option<&'a TargetPointView> {
-    let (writer, until_ms) = (writer.to_string(), until_ms.unwrap_or(u64::MAX));
-    all.filter(|it| !it.current && it.taken_at_ms <= until_ms)
-        .max_by_key(|it| (it.writer == writer, it.taken_at_ms))
-}
-
-/// Refuses to delete what nothing has replaced.
-async fn check_replaced(open: &OpenTarget, writer: WriterId) -> Result<(), ApiError> {
-    let all = stored_points((&open.target, None), None).await.map_err(target_error)?;
-    let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.writer == writer.to_string());
-    let others = BTreeSet::from_iter(others.iter().map(|it| it.session.as_str()));
-    let only = BTreeSet::from_iter(own.iter().map(|it| it.session.as_str()));
-    match &Vec::from_iter(only.difference(&others).copied())[..] {
-        [] => Ok(()),
-        only => Err(ApiError::new(
-            ErrorCode::Conflict,
-            format!("{writer} has the only copies of {}", list_names(only)),
-        )
-        .hint("give them a schedule and wait for their copies, or add --force")),
+/// Refuses to delete the backups of a fleet that may live, and what nothing has replaced. `pinned`: the
+/// points that the fleet has pinned, or knows as the last of a volume.
+fn check_dispensable(history: &History, writer: WriterId, pinned: &BTreeSet<String>) -> Result<(), ApiError> {
+    let mut reasons = Vec::new();
+    if let Some(minutes) = history.recent_write_min(writer, Runtime::unix_time_ms()) {
+        reasons.push(format!("has written {minutes} min ago, so its fleet may still run"));
     }
+
+    let mut only = BTreeSet::from_iter(history.points_of(writer).map(|point| point.session.as_str()));
+    only.extend(
+        history.points_of(writer).map(|point| point.name.id.as_str()).filter(|id| pinned.contains(*id)),
+    );
+    for other in history.points.iter().filter(|point| point.writer != writer) {
+        only.remove(other.session.as_str());
+        only.remove(other.name.id.as_str());
+    }
+    if !only.is_empty() {
+        reasons.push(format!("has the only copies of {}", list_names(&Vec::from_iter(only))));
+    }
+
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::new(ErrorCode::Conflict, format!("{writer} {}", reasons.join(", and it "))).hint(
+        "wait until it has been silent for two hours, and all its projects have new copies; or add --force",
+    ))
 }
 
 #[service]
@@ -151,7 +136,7 @@ impl TargetService for Service {
         let tested = async {
             self.work.points.offsite().connect(name.clone(), record.clone(), &secrets)?.target.claim().await
         };
-        tested.await.map_err(|error| target_error(error).hint("nothing was changed"))?;
+        let versions_warning = tested.await.map_err(|error| refusal_of(error, &new.url))?;
         let (place, is_locked) = (location(&record.place), record.lock_ms.is_some());
         self.change_targets(TargetCommand::Set { name: name.clone(), record, former }).await?;
         self.until_shown().await?;
@@ -177,6 +162,7 @@ impl TargetService for Service {
                 .iter()
                 .filter(|(applies, _)| *applies)
                 .map(|(_, text)| (*text).to_owned())
+                .chain(versions_warning)
                 .collect(),
             // The key must reach the user also if a group does not answer.
             unscheduled: self.copy_views().await.map(|(_, names)| names).unwrap_or_default(),
@@ -201,6 +187,7 @@ impl TargetService for Service {
             let writer: WriterId = text.parse().map_err(|_| {
                 invalid(format!("{text:?} is no writer")).hint("`longshore target prune` lists them")
             })?;
+            open.target.check_may_write().map_err(target_error)?;
             let has_snapshot =
                 self.target_views().iter().any(|it| it.name == name && it.snapshot_age_ms.is_some());
             if !has_snapshot {
@@ -208,7 +195,8 @@ impl TargetService for Service {
                 return Err(ApiError::new(ErrorCode::Conflict, message).hint("see `longshore status`"));
             }
             if !pruning.force {
-                check_replaced(&open, writer).await?;
+                let history = History::list(&open.target, None).await.map_err(target_error)?;
+                check_dispensable(&history, writer, &self.pinned_points().await?)?;
             }
             open.target.remove_writer(writer).await.map_err(target_error)?;
             self.record_target(&format!("{name}/prune/{writer}")).await;
@@ -231,12 +219,9 @@ impl TargetService for Service {
     ) -> Result<Vec<TargetPointView>, ApiError> {
         let session = query.session.as_deref().map(parse_session).transpose()?;
         let open = self.open_target(&name).await?;
-        stored_points(
-            (&open.target, Some(WriterId(open.record.writer))),
-            session.map(|it| vec![it.to_string()]),
-        )
-        .await
-        .map_err(target_error)
+        let history =
+            History::list(&open.target, session.map(|it| it.to_string())).await.map_err(target_error)?;
+        Ok(history.points.iter().map(|point| point_view(point, Some(WriterId(open.record.writer)))).collect())
     }
 
     async fn fetch_point(
@@ -274,6 +259,9 @@ impl TargetService for Service {
         match view.backup.offsite {
             None if self.target_views().is_empty() => {
                 refusal("has no target", "add one with `longshore target add`".to_owned())
+            }
+            None if self.core.group.with_state(|state| state.targets.all.values().all(is_rehearsal)) => {
+                refusal("is in a rehearsal, which copies nothing", "see `longshore status`".to_owned())
             }
             None => refusal(
                 "has no target",
@@ -323,6 +311,12 @@ impl Service {
             }
             _ => target_error(error),
         })
+    }
+
+    async fn pinned_points(&self) -> Result<BTreeSet<String>, ApiError> {
+        let all = self.router.all_sessions(None).await.map_err(router_error)?;
+        let pinned = all.iter().flat_map(|info| &info.session.points).filter(|point| point.is_pinned);
+        Ok(pinned.map(|point| point.id.to_string()).collect())
     }
 
     async fn change_targets(&self, command: TargetCommand) -> Result<(), ApiError> {

@@ -9,12 +9,12 @@ use longshore_api::types::*;
 use longshore_macros::service;
 use longshore_model::offsite::{Rebuild, TargetCommand};
 use longshore_model::operations::SessionId;
-use longshore_model::projects::Project;
+use longshore_model::projects::{self as model, Project};
 use longshore_model::sessions::*;
 use longshore_offsite::WriterId;
 
-use super::{point_to_rebuild, stored_points, target_error};
-use crate::offsite::OpenTarget;
+use super::target_error;
+use crate::offsite::{History, OpenTarget, point_view};
 use crate::service::Service;
 use crate::service::keys::router_error;
 use crate::service::points::jobs::failed;
@@ -71,12 +71,11 @@ impl RebuildService for Service {
     ) -> Result<RebuildView, ApiError> {
         let rebuild = self.rebuild().await?;
         let OpenTarget { target, record, .. } = self.open_target(&rebuild.target).await?;
-        let points = stored_points(
-            (&target.with_deleted(), Some(WriterId(record.writer))),
-            session.clone().map(|it| vec![it]),
-        )
-        .await;
-        let points = points.map_err(target_error)?;
+        let mut history =
+            History::list(&target.with_deleted(), session.clone()).await.map_err(target_error)?;
+        // This fleet has copied only what the rebuild has started.
+        history.points.retain(|point| point.writer.0 != record.writer);
+        let points = Vec::from_iter(history.points.iter().map(|point| point_view(point, None)));
         let sessions = self.router.all_sessions(None).await.map_err(router_error)?;
         if until_ms.is_none() {
             let is_asked =
@@ -100,31 +99,29 @@ impl RebuildService for Service {
                 points.iter().filter(|it| it.session == name.as_str()),
             );
             let is_back = self.is_back(&rebuild, known);
+            let point_until = |ms| history.point_for(name.as_str(), WriterId(rebuild.writer), ms);
+            let chosen_ms = until_ms.unwrap_or(u64::MAX);
             let point = match rebuild.back.get(&name) {
-                _ if !is_back => point_to_rebuild(own, WriterId(rebuild.writer), until_ms),
-                restored => own.rfind(|point| Some(&point.taken_at_ms) == restored),
+                _ if !is_back => point_until(chosen_ms).map(|point| point_view(point, None)),
+                restored => own.rfind(|point| Some(&point.taken_at_ms) == restored).cloned(),
             };
-            let state = match point {
+            // The snapshot can be newer than the chosen time. A point between the two shows that the
+            // project was removed only after that time.
+            let has_lasted =
+                point_until(rebuild.snapshot_ms).is_some_and(|last| last.name.unix_ms > chosen_ms);
+            let is_removed = project.is_none() && !known.has_data() && !has_lasted;
+            let state = match &point {
                 _ if info.is_some_and(|info| info.session.job.is_some()) && !is_back => RebuildState::Busy,
                 _ if is_back => RebuildState::Back,
                 None => RebuildState::NoCopy,
-                Some(it)
-                    if it.taken_at_ms < rebuild.snapshot_ms && project.is_none() && !known.has_data() =>
-                {
-                    RebuildState::Removed
-                }
+                Some(it) if it.taken_at_ms < rebuild.snapshot_ms && is_removed => RebuildState::Removed,
                 Some(it) => match self.imported(info, it.taken_at_ms) {
                     Some(point) if known.has_outgrown(point, &rebuild) => RebuildState::NoCopy,
                     Some(_) => RebuildState::Imported,
                     None => RebuildState::Waiting,
                 },
             };
-            RebuildSession {
-                name: name.to_string(),
-                state,
-                point: point.cloned(),
-                has_data: known.has_data(),
-            }
+            RebuildSession { name: name.to_string(), state, point, has_data: known.has_data() }
         };
         let mut names = BTreeSet::from_iter(names.cloned().chain(stored));
         names.retain(|name| session.as_ref().is_none_or(|it| it == name.as_str()));
@@ -221,11 +218,18 @@ impl Service {
         rebuild.ok_or_else(|| ApiError::new(ErrorCode::NotFound, "no rebuild is under way"))
     }
 
-    /// A project that defines one of the external networks has its settings.
     async fn note_networks(&self) -> Result<(), ApiError> {
         let projects = self.router.projects().await.map_err(router_error)?;
-        let services = || projects.iter().flat_map(|info| &info.project.services);
-        let all = || services().flat_map(|it| &it.setup().networks).map(|it| &it.network);
+        let services = Vec::from_iter(projects.iter().flat_map(|info| info.project.services.clone()));
+        self.note_networks_of(&services).await
+    }
+
+    /// Lets hosts create their external networks. A project that defines one has its settings.
+    pub(in crate::service) async fn note_networks_of(
+        &self,
+        services: &[model::Service],
+    ) -> Result<(), ApiError> {
+        let all = || services.iter().flat_map(|it| &it.setup().networks).map(|it| &it.network);
         let mut names = BTreeSet::from_iter(all().filter(|it| it.is_external).map(|it| &it.name));
         self.core.group.with_state(|state| names.retain(|name| !state.targets.networks.contains_key(*name)));
         let spec =

@@ -17,10 +17,11 @@ use longshore_core::{Instant, Runtime};
 use longshore_model::codec;
 use longshore_model::control::{Command, ControlState};
 use longshore_model::offsite::{Retention, SnapshotCopy, TargetCommand, TargetRecord};
+use longshore_model::sessions::{BackupChange, SessionChange};
 use longshore_offsite::{ErrorKind, TargetError};
 use parking_lot::Mutex;
 
-use crate::offsite::RecoveryKey;
+use crate::offsite::{RecoveryKey, is_rehearsal};
 use crate::service::Service;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,7 +128,7 @@ impl Service {
                 let (_, now) = *known.get_or_insert_with(|| (version, basis(state)));
                 let now = SnapshotCopy { unix_ms: Runtime::unix_time_ms(), ..now };
                 let mut all = state.targets.all.clone();
-                all.retain(|_, it| !rests.contains_key(&it.sealed) && is_due(it, &now));
+                all.retain(|_, it| !rests.contains_key(&it.sealed) && !is_rehearsal(it) && is_due(it, &now));
                 Vec::from_iter(
                     all.into_iter().map(|(name, it)| Box::pin(self.store_and_report(name, it, now))),
                 )
@@ -143,8 +144,10 @@ impl Service {
         record: TargetRecord,
         basis: SnapshotCopy,
     ) -> (Vec<u8>, Instant) {
-        let outcome =
-            self.store_snapshot(&name, basis.unix_ms).await.map(|bytes| SnapshotCopy { bytes, ..basis });
+        let outcome = self
+            .store_snapshot(&name, &record, basis.unix_ms)
+            .await
+            .map(|bytes| SnapshotCopy { bytes, ..basis });
         let outcome =
             outcome.inspect_err(|error| tracing::warn!(target = name, %error, "cannot store a snapshot"));
         let pause = if outcome.is_ok() { PAUSE } else { PAUSE_AFTER_A_FAILURE };
@@ -155,9 +158,34 @@ impl Service {
         (record.sealed, Instant::now() + pause)
     }
 
-    async fn store_snapshot(&self, name: &str, unix_ms: u64) -> Result<u64, TargetError> {
+    /// Otherwise `status` would vouch for the vanished copies until the next ones are due.
+    async fn hasten_copies(&self, name: &str, record: &TargetRecord) -> Result<(), TargetError> {
+        for info in self.router.all_sessions(None).await.map_err(failed)? {
+            if info.session.backup.copy_in(name, record.writer).is_some() {
+                let change = SessionChange::Backup(BackupChange::Hasten { is_drill: false });
+                self.router
+                    .change_session(&info.session.name, change)
+                    .await
+                    .map_err(failed)?
+                    .map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_snapshot(
+        &self,
+        name: &str,
+        record: &TargetRecord,
+        unix_ms: u64,
+    ) -> Result<u64, TargetError> {
         let open = self.work.points.offsite().open(Some(name))?;
         open.target.check_marker().await?;
+        let has_none = open.target.snapshots().await?.iter().all(|it| it.writer.0 != record.writer);
+        if has_none && record.snapshot.is_some() {
+            tracing::warn!(target = name, "the fleet's backups have vanished from a target");
+            self.hasten_copies(name, record).await?;
+        }
         let plain =
             self.snapshot(SnapshotQuery::default(), None).await.map_err(|error| failed(error.message))?;
         let bytes = open.target.put_snapshot(unix_ms, encrypted(plain, &open.key)?).await?;

@@ -2,6 +2,7 @@
 
 mod failover;
 mod generations;
+mod imports;
 pub(super) mod jobs;
 pub(super) mod sessions;
 mod settings;
@@ -103,29 +104,14 @@ impl PointService for Service {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.import_point(pieces).await;
         }
-        self.until_sessions_are_known().await?;
-        let pieces = pieces.map_err(|error| Failure { text: error.message, may_pass: false }).boxed();
-        let imported = self.work.points.import(pieces).await.map_err(|failure| {
-            let code = if failure.may_pass { ErrorCode::Conflict } else { ErrorCode::Invalid };
-            ApiError::new(code, failure.text).hint("nothing was changed")
-        })?;
-        self.permit_in(Permission::Restore, &imported.session).await?;
-        let (source, target) = (Some(imported.point.clone()), Some(self.core.me));
-        let request = JobRequest {
-            task: Task::Import,
-            source,
-            target,
-            is_bounded: false.into(),
-            may_retarget: false,
-            checked: None,
-        };
-        Ok(JobPlan {
-            job: Some(self.begin(&imported.session, request).await?),
-            session: imported.session.to_string(),
-            kind: JobKind::Import,
-            to: self.node_name(self.core.me),
-            ..JobPlan::default()
-        })
+        self.import_own(pieces).await
+    }
+
+    async fn adopt_point(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.adopt_point(pieces).await;
+        }
+        Box::pin(self.import_foreign(pieces)).await
     }
 }
 

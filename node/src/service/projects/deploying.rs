@@ -319,7 +319,7 @@ impl Service {
     }
 
     /// Returns the services whose tags the policy wants pinned, too.
-    pub(super) async fn authorize_services(
+    pub(in crate::service) async fn authorize_services(
         &self,
         name: &SessionId,
         services: &[model::Service],

@@ -140,6 +140,10 @@ impl S3 {
         let skew_ms = date_of(&reply).map_or(0, |date| date.abs_diff(Runtime::unix_time_ms()));
         let kind = match (status.as_u16(), &*code) {
             (404, "NoSuchKey" | "NoSuchVersion") => ErrorKind::Missing,
+            (_, "InvalidObjectState") => {
+                text += "; the bucket has archived it, so restore it there first";
+                ErrorKind::Archived
+            }
             (416, _) => return Err(too_short()),
             (501, _) => ErrorKind::Refused,
             (408 | 429 | 500.., _) => ErrorKind::Unavailable,

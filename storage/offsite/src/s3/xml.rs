@@ -11,6 +11,9 @@ use crate::objects::{Entry, Listing, Page, is_key};
 const NODES_MAX: u32 = 200_000;
 /// The parser recurses for each level. Replies have five.
 const DEPTH_MAX: usize = 32;
+/// The storage classes for which GetObject answers `InvalidObjectState`. `GLACIER_IR` and Google's
+/// `ARCHIVE` can be read at once.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 fn is_shallow(text: &str) -> bool {
     let mut depth = 0usize;
@@ -54,7 +57,13 @@ fn decoded(text: &str) -> String {
 
 /// A page with keys relative to `top`. The token of versions is `VERSION KEY`.
 pub(crate) fn page(body: &[u8], top: &str, listing: Listing<'_>) -> Result<Page> {
-    let page = document(body).and_then(|it| read_page(it.root_element(), top, listing));
+    let document = document(body);
+    let root_name = document.as_ref().map(|it| it.root_element().tag_name().name());
+    // Google Cloud Storage answers so, and so do servers that ignore `?versions`.
+    if listing.versions && root_name == Some("ListBucketResult") {
+        return Err(ErrorKind::Refused.because("the server does not list versions as S3 does"));
+    }
+    let page = document.and_then(|it| read_page(it.root_element(), top, listing));
     page.ok_or_else(|| {
         ErrorKind::Unavailable.because("the reply is not a complete S3 listing; check the endpoint")
     })
@@ -80,6 +89,7 @@ fn read_page(root: Node<'_, '_>, top: &str, listing: Listing<'_>) -> Option<Page
             bytes,
             written_unix_ms,
             version: field(node, "VersionId").map(str::to_owned),
+            is_archived: field(node, "StorageClass").is_some_and(|class| ARCHIVE_CLASSES.contains(&class)),
         });
     }
     let folders = children(root, "CommonPrefixes").flat_map(|node| children(node, "Prefix"));

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 pub use self::points::{StoredPack, StoredPoint};
 pub use self::prune::{Pruned, Pruning};
 pub use self::snapshots::StoredSnapshot;
+use crate::error::TargetError;
 use crate::layout::WriterId;
 use crate::location::{Location, Place};
 use crate::objects::Objects;
@@ -57,6 +58,7 @@ pub struct Target {
     options: TargetOptions,
     pace: Option<Pace>,
     with_deleted: bool,
+    versions_fault: Arc<Mutex<Option<TargetError>>>,
     cache: Arc<Mutex<Cache>>,
 }
 
@@ -76,8 +78,22 @@ impl Target {
             options,
             pace: options.bytes_per_s.map(Pace::new),
             with_deleted: false,
+            versions_fault: Arc::default(),
             cache: Arc::default(),
         }
+    }
+
+    /// Reads as after [`Self::with_deleted`], and cannot write. [`Self::markers`] names the fleets.
+    pub fn reader(objects: Arc<dyn Objects>) -> Self {
+        let options =
+            TargetOptions { fleet: [0; 16], writer: WriterId::REHEARSAL, lock: None, bytes_per_s: None };
+        Self::new(objects, options).with_deleted()
+    }
+
+    /// The same view of another fleet's backups.
+    #[must_use]
+    pub fn of_fleet(&self, fleet: [u8; 16]) -> Self {
+        Self { options: TargetOptions { fleet, ..self.options }, ..self.clone() }
     }
 
     /// For a rebuild: writers, sessions, points and snapshots include those that have only older
@@ -85,7 +101,13 @@ impl Target {
     /// retention has deleted; their packs may be gone. Writing and deleting do not change.
     #[must_use]
     pub fn with_deleted(self) -> Self {
-        Self { with_deleted: true, ..self }
+        Self { with_deleted: true, versions_fault: Arc::default(), ..self }
+    }
+
+    /// What to tell the user if this view has given up on older versions.
+    pub fn versions_warning(&self) -> Option<String> {
+        let fault = self.versions_fault.lock().clone()?;
+        Some(format!("only current objects can be read, and no deleted or overwritten ones: {fault}"))
     }
 
     /// The lifecycle configuration, in JSON, that removes old versions once their locks have ended.

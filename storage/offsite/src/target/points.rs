@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use longshore_volumes::PackInfo;
 
-use super::requests::{info_of, retry};
+use super::requests::{PARALLEL, info_of, retry};
 use super::{CACHED_MAX, Target};
-use crate::error::{ErrorKind, Result};
+use crate::error::{ErrorKind, Result, TargetError};
 use crate::layout::{PointName, WriterId, damaged, unescape};
 use crate::objects::Entry;
 
@@ -35,17 +36,25 @@ impl StoredPoint {
     }
 }
 
+/// What a listing tells of a pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredPack {
-    pub bytes: u32,
-    /// By the server's clock.
-    pub written_unix_ms: u64,
+    bytes: u64,
+    pub is_archived: bool,
+    /// See [`Target::put_spare`].
+    pub has_spare: bool,
 }
 
 impl StoredPack {
-    pub(super) fn listed(entry: &Entry) -> Self {
-        Self { bytes: entry.bytes.try_into().unwrap_or(u32::MAX), written_unix_ms: entry.written_unix_ms }
+    /// Whether a new point can rely on it.
+    pub fn serves_as(&self, pack: PackInfo) -> bool {
+        self.bytes == u64::from(pack.bytes) && !self.is_archived
     }
+}
+
+/// Whether a listed object has this size, and can be read at once.
+pub(super) fn is_readable(entry: Option<&Entry>, bytes: u64) -> bool {
+    entry.is_some_and(|entry| entry.bytes == bytes && !entry.is_archived)
 }
 
 impl Target {
@@ -69,17 +78,62 @@ impl Target {
         Ok(points)
     }
 
-    /// The packs of this writer, by digest. One with the wrong size must be uploaded again.
+    /// The packs of this writer, by digest.
     pub async fn packs(&self, session: &str) -> Result<BTreeMap<[u8; 32], StoredPack>> {
         let keys = self.options.writer.session(session);
         let listed = self.current(&keys.packs()).await?;
-        Ok(listed.values().filter_map(|it| Some((keys.pack_of(&it.key)?, StoredPack::listed(it)))).collect())
+        let stored = |entry: &Entry| {
+            let digest = keys.pack_of(&entry.key)?;
+            let has_spare = is_readable(listed.get(&keys.spare(&digest)), entry.bytes);
+            Some((digest, StoredPack { bytes: entry.bytes, is_archived: entry.is_archived, has_spare }))
+        };
+        Ok(listed.values().filter_map(stored).collect())
+    }
+
+    /// Those of a point's packs that are missing, cut off or archived. It reads only the packs that
+    /// the listing casts doubt on, so it finds no changed byte.
+    pub async fn lost_packs(
+        &self,
+        point: &StoredPoint,
+        mut packs: Vec<PackInfo>,
+    ) -> Result<BTreeMap<PackInfo, TargetError>> {
+        let keys = point.writer.session(&point.session);
+        let listed = self.visible(&keys.packs()).await?;
+        packs.retain(|pack| {
+            let copies = [keys.pack(&pack.digest), keys.spare(&pack.digest)];
+            !copies.iter().any(|key| is_readable(listed.get(key), pack.bytes.into()))
+        });
+
+        let mut lost = BTreeMap::new();
+        for doubtful in packs.chunks(PARALLEL) {
+            let last_byte = |pack: &PackInfo| {
+                self.range(point.writer, &point.session, *pack, pack.bytes.saturating_sub(1), 1)
+            };
+            let reads = join_all(Vec::from_iter(doubtful.iter().map(last_byte))).await;
+            for (pack, read) in doubtful.iter().zip(reads) {
+                match read {
+                    Err(error) if error.may_pass => return Err(error),
+                    Err(error) => drop(lost.insert(*pack, error)),
+                    Ok(_) => {}
+                }
+            }
+        }
+        Ok(lost)
     }
 
     /// # Errors
     /// Also if the bytes do not match `pack`: later uploads compare only sizes.
     pub async fn put_pack(&self, session: &str, pack: PackInfo, bytes: Bytes) -> Result<()> {
-        let key = self.options.writer.session(session).pack(&pack.digest);
+        self.put_checked(self.options.writer.session(session).pack(&pack.digest), pack, bytes).await
+    }
+
+    /// Stores a second copy of a pack, which stays as long as the first. It is for the packs with a
+    /// point's list of files, whose loss would cost all files.
+    pub async fn put_spare(&self, session: &str, pack: PackInfo, bytes: Bytes) -> Result<()> {
+        self.put_checked(self.options.writer.session(session).spare(&pack.digest), pack, bytes).await
+    }
+
+    async fn put_checked(&self, key: String, pack: PackInfo, bytes: Bytes) -> Result<()> {
         if info_of(bytes.clone()).await? != pack {
             return Err(ErrorKind::Damaged.because("this node's copy is damaged").during("write", &key));
         }
@@ -89,7 +143,7 @@ impl Target {
     /// Completes a point.
     ///
     /// # Errors
-    /// [`ErrorKind::Missing`] if one of `packs` is not listed with its size.
+    /// [`ErrorKind::Missing`] if one of `packs` is archived, or not listed with its size.
     pub async fn put_root(
         &self,
         session: &str,
@@ -101,11 +155,11 @@ impl Target {
         let (key, stored) = (keys.point(name), self.packs(session).await?);
         let lacking = packs
             .iter()
-            .filter(|pack| stored.get(&pack.digest).is_none_or(|it| it.bytes != pack.bytes))
+            .filter(|pack| stored.get(&pack.digest).is_none_or(|it| !it.serves_as(**pack)))
             .count();
         if lacking > 0 {
             let text = format!(
-                "{lacking} of its {} packs are missing in the target, or have the wrong size",
+                "{lacking} of its {} packs are missing in the target, are archived, or have the wrong size",
                 packs.len()
             );
             return Err(ErrorKind::Missing.because(text).during("write", &key));
@@ -130,9 +184,15 @@ impl Target {
         self.read(&key, |bytes| if is_valid(&bytes) { Ok(bytes) } else { Err(damaged()) }).await
     }
 
-    /// A version of the pack that matches its digest.
+    /// A version of the pack, or of its spare, that matches its digest.
     pub async fn pack(&self, writer: WriterId, session: &str, pack: PackInfo) -> Result<Bytes> {
-        self.read_exactly(&writer.session(session).pack(&pack.digest), pack).await
+        let keys = writer.session(session);
+        let loss = match self.read_exactly(&keys.pack(&pack.digest), pack).await {
+            Err(error) if !error.may_pass => error,
+            read => return read,
+        };
+        let spare = self.read_exactly(&keys.spare(&pack.digest), pack).await;
+        spare.map_err(|error| if error.may_pass { error } else { loss })
     }
 
     /// Unchecked bytes of the current version. If they are missing or wrong, use [`Target::pack`].

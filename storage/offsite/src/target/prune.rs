@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use longshore_volumes::PackInfo;
 
-use super::points::{StoredPack, StoredPoint};
+use super::points::{StoredPoint, is_readable};
 use super::requests::unless_lost;
 use super::{CACHED_MAX, Target};
 use crate::error::{ErrorKind, Result, TargetError};
@@ -49,8 +49,10 @@ pub struct Pruned {
     pub bytes: u64,
     pub removed_points: usize,
     pub removed_packs: usize,
-    /// Packs of kept points that are not listed with their size.
+    /// Packs of kept points that are not listed with their size, or are archived.
     pub missing_packs: usize,
+    /// The archived ones among them.
+    pub archived_packs: usize,
 }
 
 pub(super) fn unreliable(fault: &str) -> TargetError {
@@ -92,9 +94,10 @@ impl Target {
                 Err(error) => unread = Some(error),
             }
         }
-        let packs = listed.values().filter_map(|it| Some((keys.pack_of(&it.key)?, StoredPack::listed(it))));
-        let packs = BTreeMap::from_iter(packs);
-        locked.extend(in_use.keys().filter(|it| packs.contains_key(*it)).map(|digest| keys.pack(digest)));
+        let packs = Vec::from_iter(listed.values().filter_map(|it| Some((keys.digest_of(&it.key)?, it))));
+        locked.extend(
+            packs.iter().filter(|(digest, _)| in_use.contains_key(digest)).map(|(_, pack)| pack.key.clone()),
+        );
         self.keep_locked(locked, now).await?;
         unread.map_or(Ok(()), Err)?;
 
@@ -102,9 +105,9 @@ impl Target {
         for (digest, pack) in &packs {
             let is_young = Duration::from_millis(now.saturating_sub(pack.written_unix_ms)) < plan.grace;
             if is_young || in_use.contains_key(digest) || plan.in_fleet.contains(digest) {
-                bytes += u64::from(pack.bytes);
+                bytes = pack.bytes.saturating_add(bytes);
             } else {
-                unused.push(keys.pack(digest));
+                unused.push(pack.key.clone());
             }
         }
         if !(dropped.is_empty() && unused.is_empty()) {
@@ -115,11 +118,18 @@ impl Target {
             self.delete_all(&Vec::from_iter(dropped.iter().map(|it| keys.point(&it.name)))).await?;
             self.delete_all(&unused).await?;
         }
-        let missing_packs = in_use
-            .iter()
-            .filter(|(digest, bytes)| packs.get(*digest).is_none_or(|it| it.bytes != **bytes))
-            .count();
-        Ok(Pruned { kept, bytes, removed_points: dropped.len(), removed_packs: unused.len(), missing_packs })
+        let entry_of = |digest| listed.get(&keys.pack(digest));
+        let missing_packs =
+            in_use.iter().filter(|&(digest, bytes)| !is_readable(entry_of(digest), (*bytes).into())).count();
+        let archived_packs = in_use.keys().filter_map(entry_of).filter(|pack| pack.is_archived).count();
+        Ok(Pruned {
+            kept,
+            bytes,
+            removed_points: dropped.len(),
+            removed_packs: unused.len(),
+            missing_packs,
+            archived_packs,
+        })
     }
 
     /// A known root that is not listed must really be gone. Another node may have pruned it.

@@ -9,7 +9,7 @@ use longshore_core::Runtime;
 use longshore_volumes::PackInfo;
 
 use super::{CACHED_MAX, Target};
-use crate::error::{ErrorKind, Result, interrupted};
+use crate::error::{ErrorKind, Result, TargetError, interrupted};
 use crate::layout::damaged;
 use crate::objects::{ENTRIES_MAX, Entry, Listing, Page, PutOptions, too_many};
 
@@ -19,7 +19,7 @@ const RETRY_FOR: Duration = Duration::from_secs(20);
 /// Locks last this much longer than their period, so that each is extended once a week.
 const LOCK_SLACK_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Small requests that run at once.
-const PARALLEL: usize = 8;
+pub(super) const PARALLEL: usize = 8;
 /// Versions of an object that a read tries. Retries of its upload made the first few.
 const VERSIONS_MAX: usize = 16;
 
@@ -81,12 +81,28 @@ impl Target {
         }
     }
 
-    /// Nothing if the server has no versions, or the credentials may not list them.
-    async fn versions(&self, prefix: &str, shallow: bool) -> Result<Page> {
-        match self.all_pages(Listing { prefix, shallow, versions: true, after: None }).await {
-            Err(error) if error.kind == ErrorKind::Refused => Ok(Page::default()),
-            page => page,
+    /// Versions are an optional feature of servers, so their failure must not hide intact objects.
+    /// With a lock they are known to work, and a passing error is worth another attempt.
+    fn do_without_versions(&self, error: TargetError) -> Result<()> {
+        let may_be_unsupported = self.with_deleted && self.options.lock.is_none();
+        match error.kind {
+            ErrorKind::Refused => {}
+            ErrorKind::Unavailable if may_be_unsupported => {}
+            _ => return Err(error),
         }
+        if self.with_deleted {
+            self.versions_fault.lock().get_or_insert(error);
+        }
+        Ok(())
+    }
+
+    /// Nothing if the server has no versions, or they cannot be listed or read.
+    async fn versions(&self, prefix: &str, shallow: bool) -> Result<Page> {
+        if self.versions_fault.lock().is_some() {
+            return Ok(Page::default());
+        }
+        let listed = self.all_pages(Listing { prefix, shallow, versions: true, after: None }).await;
+        listed.or_else(|error| self.do_without_versions(error).map(|()| Page::default()))
     }
 
     /// The objects below `prefix` that are not deleted, by key.
@@ -143,7 +159,15 @@ impl Target {
                     Err(error) => Err(error),
                 };
                 match opened {
-                    Err(error) if error.is_loss() => loss = if is_current { Some(error) } else { loss },
+                    Err(error) if error.is_loss() || error.kind == ErrorKind::Archived => {
+                        if is_current {
+                            loss = Some(error);
+                        }
+                    }
+                    Err(error) if !is_current => {
+                        self.do_without_versions(error)?;
+                        break;
+                    }
                     opened => return opened,
                 }
             }

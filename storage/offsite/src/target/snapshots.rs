@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use longshore_volumes::PackInfo;
 
 use super::Target;
 use super::prune::unreliable;
 use super::requests::{info_of, unless_lost};
 use crate::error::{ErrorKind, Result};
-use crate::layout::{WriterId, decode_index, encode_index, time_of};
+use crate::layout::{WriterId, WriterInfo, decode_index, encode_index, time_of};
 use crate::objects::{Entry, OBJECT_BYTES_MAX};
 
 /// 1 TiB. The index then has 5 MB.
@@ -18,14 +18,12 @@ const PARTS_MAX: usize = 1 << 16;
 /// An upload that has written nothing for this long is abandoned.
 const ABANDONED_MS: u64 = 24 * 3600 * 1000;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredSnapshot {
     pub writer: WriterId,
     pub unix_ms: u64,
-    pub bytes: u64,
     /// By the server's clock.
     pub written_unix_ms: u64,
-    pub parts: Vec<PackInfo>,
 }
 
 type Objects = BTreeMap<String, Entry>;
@@ -82,29 +80,28 @@ impl Target {
         Ok(parts.iter().map(|part| u64::from(part.bytes)).sum())
     }
 
-    /// The snapshot, if its index is valid and all its parts are listed.
-    async fn complete(
-        &self,
-        writer: WriterId,
-        unix_ms: u64,
-        listed: &Objects,
-    ) -> Result<Option<StoredSnapshot>> {
-        let Some(index) = listed.get(&writer.index(unix_ms)) else { return Ok(None) };
-        let parts = unless_lost(self.read(&index.key, |bytes| decode_index(&bytes)).await)?;
-        let parts =
-            parts.filter(|parts| (0..parts.len()).all(|it| listed.contains_key(&writer.part(unix_ms, it))));
-        Ok(parts.map(|parts| {
-            let bytes = parts.iter().map(|part| u64::from(part.bytes)).sum();
-            StoredSnapshot { writer, unix_ms, bytes, written_unix_ms: index.written_unix_ms, parts }
-        }))
+    async fn parts(&self, index: &str) -> Result<Vec<PackInfo>> {
+        self.read(index, |bytes| decode_index(&bytes)).await
     }
 
-    /// The complete snapshots of all writers of this fleet, oldest first.
+    /// Whether its index is valid and all its parts are listed. An archived index is taken on trust.
+    async fn is_complete(&self, writer: WriterId, unix_ms: u64, listed: &Objects) -> Result<bool> {
+        let Some(index) = listed.get(&writer.index(unix_ms)) else { return Ok(false) };
+        if index.is_archived {
+            return Ok(true);
+        }
+        let Some(parts) = unless_lost(self.parts(&index.key).await)? else { return Ok(false) };
+        Ok((0..parts.len()).all(|number| listed.contains_key(&writer.part(unix_ms, number))))
+    }
+
+    /// The finished snapshots of all writers of this fleet, oldest first. Only a read shows damage.
     pub async fn snapshots(&self) -> Result<Vec<StoredSnapshot>> {
         let mut all = Vec::new();
-        for writer in self.fleet_writers().await? {
-            for (time, listed) in by_time(writer.id, self.visible(&writer.id.snapshots()).await?) {
-                all.extend(self.complete(writer.id, time, &listed).await?);
+        for WriterInfo { id: writer, .. } in self.fleet_writers().await? {
+            for (unix_ms, listed) in by_time(writer, self.visible(&writer.snapshots()).await?) {
+                if let Some(index) = listed.get(&writer.index(unix_ms)) {
+                    all.push(StoredSnapshot { writer, unix_ms, written_unix_ms: index.written_unix_ms });
+                }
             }
         }
         all.sort_by_key(|it| it.unix_ms);
@@ -113,12 +110,17 @@ impl Target {
 
     /// The parts of a snapshot, each checked against its digest. The stream ends after an error.
     pub fn snapshot(&self, which: &StoredSnapshot) -> BoxStream<'static, Result<Bytes>> {
-        let next = |(target, which, number): (Self, StoredSnapshot, usize)| async move {
-            let Some(part) = which.parts.get(number) else { return Ok(None) };
-            let bytes = target.read_exactly(&which.writer.part(which.unix_ms, number), *part).await?;
-            Ok(Some((bytes, (target, which, number + 1))))
+        let StoredSnapshot { writer, unix_ms, .. } = *which;
+        let target = self.clone();
+        let opened = async move {
+            let parts = target.parts(&writer.index(unix_ms)).await?.into_iter().enumerate();
+            Result::<_>::Ok(stream::try_unfold((target, parts), move |(target, mut parts)| async move {
+                let Some((number, part)) = parts.next() else { return Ok(None) };
+                let bytes = target.read_exactly(&writer.part(unix_ms, number), part).await?;
+                Result::<_>::Ok(Some((bytes, (target, parts))))
+            }))
         };
-        stream::try_unfold((self.clone(), which.clone(), 0), next).boxed()
+        stream::once(opened).try_flatten().boxed()
     }
 
     /// Deletes this writer's snapshots that `keep` does not choose from their times, and extends
@@ -128,7 +130,9 @@ impl Target {
         let (writer, now) = (self.options.writer, self.ready().await?);
         let (all, mut complete) = (by_time(writer, self.current(&writer.snapshots()).await?), Vec::new());
         for (time, listed) in &all {
-            complete.extend(self.complete(writer, *time, listed).await?.map(|it| it.unix_ms));
+            if self.is_complete(writer, *time, listed).await? {
+                complete.push(*time);
+            }
         }
         let mut kept = keep(&complete);
         let newest = complete.iter().copied().rfind(|time| *time <= now);

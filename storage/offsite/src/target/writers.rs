@@ -1,6 +1,5 @@
 //! Markers: whose a target is, and whether this node may write to it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use super::requests::{retry, unless_lost};
 use super::{Target, TargetOptions};
 use crate::error::{ErrorKind, Result, TargetError};
 use crate::layout::{INDEX, WriterId, WriterInfo};
-use crate::objects::{Objects, PutOptions};
+use crate::objects::PutOptions;
 
 /// With a larger difference between the clocks, nothing is written or deleted.
 const SKEW_MAX_MS: u64 = 3600 * 1000;
@@ -27,13 +26,6 @@ fn unmarked() -> TargetError {
 }
 
 impl Target {
-    /// The writers of all fleets, oldest first, also those whose markers have only older versions.
-    pub async fn writers(objects: &Arc<dyn Objects>) -> Result<Vec<WriterInfo>> {
-        let options =
-            TargetOptions { fleet: [0; 16], writer: WriterId([0; 8]), lock: None, bytes_per_s: None };
-        Self::new(objects.clone(), options).with_deleted().markers().await
-    }
-
     /// The writers of this fleet, oldest first.
     ///
     /// # Errors
@@ -56,8 +48,9 @@ impl Target {
         self.read(&key, |bytes| WriterInfo::decode(id, &bytes)).await
     }
 
-    /// A damaged marker hides only its own writer. It is an error if there is no other.
-    async fn markers(&self) -> Result<Vec<WriterInfo>> {
+    /// The writers of all fleets, oldest first. A damaged marker hides only its own writer. It is an
+    /// error if there is no other.
+    pub async fn markers(&self) -> Result<Vec<WriterInfo>> {
         let (mut writers, mut damage) = (Vec::new(), None);
         for folder in self.folders("").await? {
             let Ok(id) = folder.parse() else { continue };
@@ -83,10 +76,8 @@ impl Target {
         if writer.fleet == self.options.fleet {
             return Ok(());
         }
-        Err(ErrorKind::OtherFleet.because(format!(
-            "the target has backups of another fleet, in {}; choose another prefix or folder",
-            writer.id
-        )))
+        Err(ErrorKind::OtherFleet
+            .because(format!("the target has backups of another fleet, in {}", writer.id)))
     }
 
     async fn write_marker(&self, now: u64) -> Result<()> {
@@ -94,11 +85,13 @@ impl Target {
         self.put(&id.marker(), WriterInfo { id, fleet, began_unix_ms: now }.encode().into(), now).await
     }
 
-    /// Proves that the target works, and writes the marker. It can be repeated.
+    /// Proves that the target works, and writes the marker. It can be repeated. Returns the
+    /// [`Self::versions_warning`] that a rebuild would give.
     ///
     /// # Errors
     /// Also if the target has the marker of another fleet.
-    pub async fn claim(&self) -> Result<()> {
+    pub async fn claim(&self) -> Result<Option<String>> {
+        self.check_may_write()?;
         let this = self.without_deleted();
         let writers = match this.markers().await {
             // Only this writer's own marker may be replaced.
@@ -112,15 +105,16 @@ impl Target {
         };
         writers.iter().try_for_each(|writer| self.check_fleet(writer))?;
         let now = self.server_time().await?;
-        Box::pin(this.probe(now)).await?;
+        let warning = Box::pin(this.probe(now)).await?;
         if writers.iter().any(|it| it.id == self.options.writer) {
-            self.keep_locked(vec![self.options.writer.marker()], now).await
+            self.keep_locked(vec![self.options.writer.marker()], now).await?;
         } else {
-            self.write_marker(now).await
+            self.write_marker(now).await?;
         }
+        Ok(warning)
     }
 
-    async fn probe(&self, now: u64) -> Result<()> {
+    async fn probe(&self, now: u64) -> Result<Option<String>> {
         let folder = format!("{}/probes/", self.options.writer);
         let key = &format!("{folder}{:016x}", Runtime::random_u64());
         let mut bytes = vec![0; 1024];
@@ -137,7 +131,9 @@ impl Target {
         let options = PutOptions { retain_until_ms: lock, pace: None };
         let action = if lock.is_some() { "write and lock" } else { "write" };
         retry(action, key, || self.objects.put(key, bytes.clone(), options)).await?;
-        prove(self.get(key, None).await? == bytes, "it returns other bytes than were written")?;
+        // What is proved must be what a rebuild does.
+        let reader = Self::reader(self.objects.clone());
+        prove(reader.read(key, Ok).await? == bytes, "it returns other bytes than were written")?;
         let range = retry("read", key, || self.objects.get(key, None, Some(100..200))).await?;
         prove(range == bytes[100..200], "it returns the wrong range of an object")?;
         let listed = self.current(&folder).await?;
@@ -145,6 +141,9 @@ impl Target {
             listed.get(key).is_some_and(|it| it.bytes == bytes.len() as u64),
             "it does not list a new object",
         )?;
+        let is_found = reader.folders("").await?.contains(&self.options.writer.to_string())
+            && reader.visible(&folder).await?.contains_key(key);
+        prove(is_found, "it does not list a new folder")?;
         if let Some(until) = lock {
             let end = || retry("read the lock of", key, || self.objects.retention(key));
             prove(end().await? >= lock, "it ignores locks; create the bucket with object lock")?;
@@ -159,17 +158,29 @@ impl Target {
         self.delete_all(&Vec::from_iter(ours.map(|it| it.key))).await?;
         prove(!self.current(&folder).await?.contains_key(key), "it still lists a deleted object")?;
         if lock.is_some() {
-            let kept = unless_lost(self.read(key, Ok).await)?;
+            let kept = unless_lost(reader.read(key, Ok).await)?;
             prove(
                 kept == Some(bytes),
                 "older versions cannot be read; allow s3:ListBucketVersions and s3:GetObjectVersion",
             )?;
+        }
+        Ok(reader.versions_warning())
+    }
+
+    /// # Errors
+    /// If the fleet is a rehearsal.
+    pub fn check_may_write(&self) -> Result<()> {
+        if self.options.writer == WriterId::REHEARSAL {
+            return Err(
+                ErrorKind::Refused.because("this fleet is a rehearsal, and changes nothing in the target")
+            );
         }
         Ok(())
     }
 
     /// Checks that this is the fleet's target. A new writer of the fleet gets its marker.
     pub async fn check_marker(&self) -> Result<()> {
+        self.check_may_write()?;
         self.cache.lock().checked = None;
         let this = self.without_deleted();
         match this.marker(self.options.writer).await {

@@ -31,7 +31,9 @@ pub(super) async fn survives_deleting_and_overwriting(objects: Arc<dyn Objects>,
         } else {
             assert_eq!(newest_snapshot(&target).await.unwrap(), b"state");
         }
-        let [writer] = Target::writers(&objects).await.unwrap()[..] else { panic!("one writer is expected") };
+        let [writer] = Target::reader(objects.clone()).markers().await.unwrap()[..] else {
+            panic!("one writer is expected")
+        };
         let options = TargetOptions { fleet: writer.fleet, writer: WriterId::random(), ..OPTIONS };
         let rebuild = Target::new(objects.clone(), options).with_deleted();
         for _ in 0..2 {

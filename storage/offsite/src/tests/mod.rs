@@ -3,6 +3,7 @@
 mod conformance;
 mod locks;
 mod parsers;
+mod reading;
 mod retention;
 mod server;
 mod target;
@@ -59,7 +60,9 @@ async fn upload(
     packs: impl IntoIterator<Item = u64>,
 ) -> Result<()> {
     let (stored, packs) = (target.packs(session).await?, Vec::from_iter(packs.into_iter().map(pack)));
-    for pack in packs.iter().filter(|pack| !stored.contains_key(&pack.info.digest)) {
+    for pack in
+        packs.iter().filter(|pack| stored.get(&pack.info.digest).is_none_or(|it| !it.serves_as(pack.info)))
+    {
         target.put_pack(session, pack.info, pack.bytes.clone().into()).await?;
     }
     let packs = Vec::from_iter(packs.iter().map(|pack| pack.info));

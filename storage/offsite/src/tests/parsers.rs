@@ -99,7 +99,8 @@ fn bad_credentials_files_name_the_cause() {
 #[test]
 fn only_a_whole_listing_counts() {
     let parse = |text: &str| xml::page(text.as_bytes(), "top/", Listing::default());
-    let entry = Entry { key: "a=1".into(), bytes: 5, written_unix_ms: 1500, version: None };
+    let entry =
+        Entry { key: "a=1".into(), bytes: 5, written_unix_ms: 1500, version: None, is_archived: false };
     assert_eq!(parse(LISTING), Ok(Page { entries: vec![entry], folders: vec![], next: Some("a+&".into()) }));
     assert!((0..LISTING.len()).all(|len| parse(&LISTING[..len]).is_err()));
     for (from, to) in [

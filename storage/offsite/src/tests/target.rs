@@ -145,7 +145,9 @@ async fn the_saved_target_opens_and_equals_a_new_one() {
     let (new, saved) = (folder(top.path()), folder(saved.as_ref()));
     fill(&Target::new(new.clone(), OPTIONS)).await;
     for objects in [&new, &saved] {
-        let [writer] = Target::writers(objects).await.unwrap()[..] else { panic!("one writer is expected") };
+        let [writer] = Target::reader(objects.clone()).markers().await.unwrap()[..] else {
+            panic!("one writer is expected")
+        };
         assert_eq!((writer.id, writer.fleet), (WRITER, OPTIONS.fleet));
         let target = Target::new(objects.clone(), OPTIONS);
         assert_eq!(target.sessions().await.unwrap(), SESSIONS);
@@ -167,7 +169,7 @@ fn calls_can_run_in_a_task() {
     fn is_task(_: impl Future + Send + 'static) {}
     let target = open(&MemoryObjects::new(), OPTIONS);
     is_task(async move {
-        Target::writers(&(Arc::new(MemoryObjects::new()) as _)).await?;
+        target.markers().await?;
         target.claim().await?;
         target.check_marker().await?;
         target.sessions().await?;

@@ -206,7 +206,7 @@ pub struct OffsiteChore {
 pub struct TargetPruning {
     /// `null`: nothing.
     pub writer: Option<String>,
-    /// Also if it has the only points of a session.
+    /// Also if it has the only points of a session, or has written in the last two hours.
     pub force: bool,
 }
 

@@ -110,8 +110,18 @@ endpoints! {
             request_body(content = Vec<u8>, content_type = "application/octet-stream"),
             responses((status = 200, body = JobPlan))
         }
+
+        /// Takes a point of another fleet, as `point restore --target URL` sends it. Encrypts it with
+        /// this fleet's keys, and begins the job that lists it with its session, pinned.
+        POST "/v1/foreign-points", ADMIN, body = BodyKind::Stream => adopt_point {
+            request_body(content = Vec<u8>, content_type = "application/octet-stream"),
+            responses((status = 200, body = JobPlan))
+        }
     }
     methods {
+        async fn adopt_point(&self, _pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
+            Err(table::not_implemented("adopt_point"))
+        }
         async fn pin_point(&self, id: String, pinned: bool) -> Result<PointView, ApiError>;
         async fn export_point(&self, id: String, as_tar: bool) -> Result<ApiStream<Bytes>, ApiError>;
         async fn read_point_file(&self, _id: String, _path: String) -> Result<ApiStream<Bytes>, ApiError> {
@@ -155,10 +165,17 @@ async fn read_point_file(
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
 }
 
-async fn import_point(api: FleetAccess, body: Body) -> Result<Json<JobPlan>, ApiError> {
+fn pieces_of(body: Body) -> ApiStream<Bytes> {
     let incomplete = |error| ApiError::new(ErrorCode::Invalid, format!("the file is incomplete: {error}"));
-    let pieces = body.into_data_stream().map(move |piece| piece.map_err(incomplete));
-    api.service.import_point(Box::pin(pieces)).await.map(Json)
+    Box::pin(body.into_data_stream().map(move |piece| piece.map_err(incomplete)))
+}
+
+async fn import_point(api: FleetAccess, body: Body) -> Result<Json<JobPlan>, ApiError> {
+    api.service.import_point(pieces_of(body)).await.map(Json)
+}
+
+async fn adopt_point(api: FleetAccess, body: Body) -> Result<Json<JobPlan>, ApiError> {
+    api.service.adopt_point(pieces_of(body)).await.map(Json)
 }
 
 impl Client {
@@ -184,6 +201,14 @@ impl Client {
     /// `path`: as [`PointPath::path`].
     pub async fn read_point_file(&self, id: &str, path: &str) -> Result<Download, ClientError> {
         self.download(&format!("/v1/points/{}/file?path={}", encode(id), encode(path)), "the file").await
+    }
+
+    /// Sends a point of another fleet, as `point restore --target URL` does.
+    pub async fn adopt_point(
+        &self,
+        pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<JobPlan, ClientError> {
+        self.upload("/v1/foreign-points", "application/octet-stream", None, pieces).await
     }
 
     pub async fn import_point(

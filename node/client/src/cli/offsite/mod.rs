@@ -5,20 +5,43 @@ mod rebuild;
 mod render;
 mod targets;
 
+use std::collections::BTreeMap;
+
+use longshore_api::command::Operator;
 use longshore_api::types::*;
 
+pub(super) use self::place::TargetArgs;
 pub(super) use self::rebuild::{RebuildArgs, rebuild};
 pub(super) use self::render::{details, retention, summary};
 pub(super) use self::targets::{TargetCommand, target};
 use super::args::ListArgs;
 use super::error::{CliError, Exit};
+use super::output;
 use super::points::until_done;
 use super::session::Session;
+use super::terminal::Terminal;
 
 /// A request may list a large target, which may be slow.
 const REPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
-fn patient(session: &Session<'_>) -> longshore_api::client::Client {
+/// The user, for the code that chooses backups.
+pub(super) struct AtTerminal<'a> {
+    pub(super) terminal: &'a mut Terminal,
+    /// No question is asked.
+    pub(super) agrees: bool,
+}
+
+impl Operator for AtTerminal<'_> {
+    fn tell(&mut self, line: &str) {
+        self.terminal.report(&format!("{}\n", output::one_line(line)));
+    }
+
+    fn confirm(&mut self, question: &str) -> Result<(), CliError> {
+        self.terminal.confirm(question, self.agrees)
+    }
+}
+
+pub(super) fn patient(session: &Session<'_>) -> longshore_api::client::Client {
     session.client.clone().with_reply_timeout(REPLY_TIMEOUT)
 }
 
@@ -29,10 +52,29 @@ pub(super) async fn list_points(
     list: ListArgs,
 ) -> Result<(), CliError> {
     let all = patient(session).list_target_points(target, &TargetPointsQuery { session: name }).await?;
+    show_points(session, &all, list)
+}
+
+pub(super) fn show_points(
+    session: &mut Session<'_>,
+    all: &[TargetPointView],
+    list: ListArgs,
+) -> Result<(), CliError> {
     match list.quiet {
         true => session.print(&all.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
         false => session.show(list.format, &all, |all, colour| render::points(all, colour)),
     }
+}
+
+/// The newest point of each other writer, unless this fleet has copied a later one. `all`: oldest first.
+fn passed_over(all: &[&TargetPointView], chosen: &TargetPointView) -> Vec<String> {
+    let mut newest = BTreeMap::from_iter(all.iter().map(|point| (&point.writer, point)));
+    newest.remove(&chosen.writer);
+    newest.retain(|_, point| !chosen.current || point.taken_at_ms > chosen.taken_at_ms);
+    let named = |point: &TargetPointView| {
+        format!("{} of {} (writer {})", point.id, output::time(point.taken_at_ms), point.writer)
+    };
+    newest.values().map(|point| format!("{} is passed over for {}", named(point), named(chosen))).collect()
 }
 
 /// Imports the point with this id, or the newest one of the session with this name. Returns the id
@@ -41,25 +83,36 @@ pub(super) async fn fetch_named(
     session: &mut Session<'_>,
     target: &str,
     name: &str,
+    agrees: bool,
 ) -> Result<String, CliError> {
     let query = TargetPointsQuery { session: (!name.starts_with("pt-")).then(|| name.to_owned()) };
     let all = patient(session).list_target_points(target, &query).await?;
-    let meant = all.iter().filter(|point| point.id == name || point.session == name);
-    let point = meant.max_by_key(|point| (point.current, point.taken_at_ms)).ok_or_else(|| {
+    let meant = Vec::from_iter(all.iter().filter(|point| point.id == name || point.session == name));
+    let point = meant.iter().max_by_key(|point| (point.current, point.taken_at_ms)).ok_or_else(|| {
         CliError::new(Exit::Failed, format!("the target {target} has no recovery point of {name}"))
             .hint(format!("see `longshore point ls --target {target}`"))
     })?;
+    AtTerminal { terminal: session.terminal, agrees }.weigh(&passed_over(&meant, point))?;
     let id = fetch(session, target, point).await?;
-    session.terminal.report(&format!(
-        "{} is imported as {id}, and stays until `longshore point pin --off {id}`\n",
-        point.id
-    ));
+    report_import(session, point, &id);
     Ok(id)
+}
+
+pub(super) fn report_import(session: &mut Session<'_>, point: &TargetPointView, id: &str) {
+    let original = output::one_line(&point.id);
+    session.terminal.report(&format!(
+        "{original} is imported as {id}, and stays until `longshore point pin --off {id}`\n"
+    ));
 }
 
 async fn fetch(session: &mut Session<'_>, target: &str, point: &TargetPointView) -> Result<String, CliError> {
     let TargetPointView { id, session: name, taken_at_ms, .. } = point.clone();
     let plan = session.client.fetch_point(target, &PointFetch { session: name, id, taken_at_ms }).await?;
+    until_imported(session, plan).await
+}
+
+/// Returns the id that the point has in the fleet.
+pub(super) async fn until_imported(session: &mut Session<'_>, plan: JobPlan) -> Result<String, CliError> {
     let job = plan.job.unwrap_or_default();
     until_done(session, &plan.session, &job, &plan.session).await?;
     Ok(job.replacen("job", "pt", 1))

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use data_encoding::BASE64;
+use longshore_api::command::RebuildSource;
 use longshore_api::types::NewTarget;
 
 use crate::cli::error::{CliError, Exit};
@@ -17,6 +18,28 @@ pub(in crate::cli) struct PlaceArgs {
     /// s3://BUCKET/PREFIX, or a folder that all hosts have
     #[arg(value_name = "URL")]
     url: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+// Where the commands for recovery points read, if not in the fleet.
+#[derive(Debug, Default, Args)]
+pub(in crate::cli) struct TargetArgs {
+    /// Read from a target: its name in the fleet, or s3://BUCKET/PREFIX or a folder, with its key
+    #[arg(long, value_name = "NAME|URL")]
+    target: Option<String>,
+    /// File with the recovery key of the URL; - for standard input [default: ask on the terminal]
+    #[arg(long, value_name = "FILE", requires = "target")]
+    key_file: Option<PathBuf>,
+    /// Take the backups of this writer at the URL, if a rebuilt fleet has run beside the original
+    #[arg(long, value_name = "ID", requires = "target")]
+    writer: Option<String>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+struct ServerArgs {
     /// Address of the S3 server [default: Amazon's]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
@@ -50,18 +73,67 @@ pub(super) fn read(path: &Path, terminal: &mut Terminal) -> Result<Vec<u8>, CliE
     }
 }
 
-pub(super) fn read_text(path: &Path, terminal: &mut Terminal) -> Result<String, CliError> {
+fn read_text(path: &Path, terminal: &mut Terminal) -> Result<String, CliError> {
     let bytes = read(path, terminal)?;
     let text = longshore_api::config::text::decode(&bytes);
     text.map(str::to_owned)
         .map_err(|error| CliError::new(Exit::Usage, format!("{}: {error}", path.display())))
 }
 
+pub(super) fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<String, CliError> {
+    match file {
+        Some(path) => read_text(path, terminal),
+        None if terminal.stdin_is_terminal => terminal.ask_secret("Recovery key: "),
+        None => Err(CliError::new(
+            Exit::Usage,
+            "there is no recovery key, and standard input is not a terminal",
+        )
+        .hint("use --key-file FILE; `longshore target add` has printed the key, which begins with LSRK-")),
+    }
+}
+
+impl TargetArgs {
+    /// No name of a target has a slash.
+    pub(in crate::cli) fn has_url(&self) -> bool {
+        self.target.as_ref().is_some_and(|target| target.contains('/'))
+    }
+
+    /// The name of one of the fleet's targets.
+    pub(in crate::cli) fn name(&self) -> Result<Option<&str>, CliError> {
+        if self.key_file.is_some() || self.writer.is_some() || self.server != ServerArgs::default() {
+            return Err(CliError::new(
+                Exit::Usage,
+                "a key, a writer and a server's options need a target's URL",
+            )
+            .hint("use --target s3://BUCKET/PREFIX, or the absolute path of a folder"));
+        }
+        Ok(self.target.as_deref())
+    }
+
+    /// Reads the key and the credentials for the URL.
+    pub(in crate::cli) fn read(&self, terminal: &mut Terminal) -> Result<RebuildSource, CliError> {
+        Ok(RebuildSource {
+            target: self.server.read(self.target.as_deref().unwrap_or_default(), terminal)?,
+            key: read_key(self.key_file.as_deref(), terminal)?.into(),
+            writer: self.writer.clone(),
+            until_ms: None,
+            is_dry_run: true,
+            is_confirmed_off: false,
+        })
+    }
+}
+
 impl PlaceArgs {
     pub(super) fn read(&self, terminal: &mut Terminal) -> Result<NewTarget, CliError> {
+        self.server.read(&self.url, terminal)
+    }
+}
+
+impl ServerArgs {
+    fn read(&self, url: &str, terminal: &mut Terminal) -> Result<NewTarget, CliError> {
         let credentials = self.credentials_file.as_deref().map(|path| read(path, terminal)).transpose()?;
         Ok(NewTarget {
-            url: self.url.trim().to_owned(),
+            url: url.trim().to_owned(),
             endpoint: self.endpoint.clone(),
             region: self.region.clone(),
             virtual_host: self.virtual_host,

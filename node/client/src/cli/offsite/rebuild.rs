@@ -10,14 +10,14 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use longshore_api::client::{Client, ClientError};
-use longshore_api::command::RebuildSource;
+use longshore_api::command::{RebuildRequest, RebuildSource, RebuildSurvey};
 use longshore_api::config::SystemHost;
 use longshore_api::types::*;
 use longshore_core::Instant;
 use zeroize::Zeroizing;
 
-use super::place::{PlaceArgs, read_text};
-use super::{fetch, patient, pause, render};
+use super::place::{PlaceArgs, read_key};
+use super::{AtTerminal, fetch, patient, pause, render};
 use crate::cli::args::GlobalArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
@@ -44,7 +44,7 @@ pub(in crate::cli) struct RebuildArgs {
     /// Number of hosts to wait for before the projects start, with this one
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     hosts: u32,
-    /// Use nothing that is newer than this time in UTC, such as "2026-12-31 03:00"
+    /// Use no recovery point that is newer than this time in UTC, such as "2026-12-31 03:00"
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
     /// Take the backups of this writer, if a rebuilt fleet has run beside the original
@@ -56,6 +56,12 @@ pub(in crate::cli) struct RebuildArgs {
     /// The hosts of the old fleet are off, although it has written in the last two hours
     #[arg(long)]
     confirmed_off: bool,
+    /// Make a fleet for a test, which never writes to a target or deletes there
+    #[arg(long)]
+    rehearse: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     settings: SettingArgs,
 }
@@ -71,18 +77,6 @@ fn parse_time(text: &str) -> Result<u64, String> {
         .ok_or("write a time in UTC, such as \"2026-12-31 03:00\"".to_owned())
 }
 
-fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<String, CliError> {
-    match file {
-        Some(path) => read_text(path, terminal),
-        None if terminal.stdin_is_terminal => terminal.ask_secret("Recovery key: "),
-        None => Err(CliError::new(
-            Exit::Usage,
-            "there is no recovery key, and standard input is not a terminal",
-        )
-        .hint("use --key-file FILE; `longshore target add` has printed the key, which begins with LSRK-")),
-    }
-}
-
 pub(in crate::cli) fn rebuild(
     global: &GlobalArgs,
     args: RebuildArgs,
@@ -95,12 +89,20 @@ pub(in crate::cli) fn rebuild(
     let (is_dry_run, is_confirmed_off) = (args.dry_run, args.confirmed_off);
     let source =
         RebuildSource { target, key, writer: args.writer, until_ms: args.at, is_dry_run, is_confirmed_off };
-    let survey = server
-        .rebuild(config, source, &mut |line| terminal.report(&format!("{}\n", output::one_line(line))))?;
+    let request = RebuildRequest { source, is_rehearsal: args.rehearse };
+    let operator = &mut AtTerminal { terminal, agrees: args.yes || is_dry_run };
+    let RebuildSurvey { survey, unreadable } = server.rebuild_with(config, request, operator)?;
     let fleet = format!("fleet {}, as of {}", survey.fleet, output::time(survey.snapshot_at_ms));
     if is_dry_run {
         let points = render::points(&survey.points, terminal.stdout_colour);
-        return terminal.print(&format!("{fleet}\n{points}Nothing was changed.\n"));
+        let troubles = String::from_iter(unreadable.iter().map(|why| output::one_line(why) + "\n"));
+        terminal.print(&format!("{fleet}\n{points}{troubles}Nothing was changed.\n"))?;
+        if unreadable.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{} cannot come back", output::count(unreadable.len(), "project"));
+        return Err(CliError::new(Exit::Partial, message)
+            .hint("--at TIME takes older recovery points; `point export --tar` saves the intact files"));
     }
     terminal.print(&if survey.is_resumed {
         format!("going on with fleet {}\n", survey.fleet)
@@ -277,7 +279,8 @@ async fn bring_back(
                 ),
             ),
             (RebuildState::Removed, ..) => {
-                (false, "was removed before the snapshot; its backups stay in the target".to_owned())
+                let command = format!("longshore point ls {name} --target {}", view.target);
+                (false, format!("was removed before the snapshot; `{command}` lists its backups"))
             }
             (RebuildState::NoCopy, ..) if *has_data => {
                 (true, "has no copy in the target; it waits for its data".to_owned())

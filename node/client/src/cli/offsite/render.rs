@@ -170,7 +170,7 @@ pub(super) fn points(all: &[TargetPointView], colour: bool) -> String {
 
 pub(super) fn writers(all: &[WriterView], colour: bool) -> String {
     let row = |it: &WriterView| {
-        let note = if it.current { "this fleet" } else { "an earlier fleet" };
+        let note = if it.current { "this fleet" } else { "another fleet, or this one earlier" };
         [it.id.clone(), output::time(it.began_at_ms), note.to_owned()].map(Into::into).to_vec()
     };
     output::table(&["WRITER", "SINCE", "NOTE"], all.iter().map(row).collect(), colour)

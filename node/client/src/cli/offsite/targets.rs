@@ -66,7 +66,7 @@ Examples:
         /// Name of the target [default: the first]
         #[arg(long)]
         target: Option<String>,
-        /// Also if it has the only copies of a project
+        /// Also if it has the only copies of a project, or has written in the last two hours
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

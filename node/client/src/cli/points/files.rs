@@ -15,8 +15,10 @@ use super::jobs::{self, JobArgs};
 use crate::cli::args::FormatArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::new_file::NewFile;
+use crate::cli::offsite::{self, TargetArgs};
 use crate::cli::output::{self, bytes};
 use crate::cli::session::Session;
+use crate::cli::terminal::Terminal;
 
 const PIECE_BYTES: u64 = 1 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,44 +27,50 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub(in crate::cli) struct ExportArgs {
     /// Id of a recovery point, or the name of a project for its newest one
     #[arg(value_name = "POINT|PROJECT")]
-    point: String,
+    pub(super) point: String,
     /// File to create, or - for standard output
-    file: PathBuf,
+    pub(super) file: PathBuf,
     /// Write an unencrypted tar with a folder for each volume, readable without Longshore
     /// [default: encrypted, for `point import` in this fleet]
     #[arg(long)]
-    tar: bool,
+    pub(super) tar: bool,
     /// Replace the file if it exists
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
+    #[command(flatten)]
+    pub(super) from: TargetArgs,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ListArgs {
     /// Id of a recovery point, or the name of a project for its newest one
     #[arg(value_name = "POINT|PROJECT")]
-    point: String,
+    pub(super) point: String,
     /// Folder or file [default: the volumes]
     #[arg(value_name = "VOLUME:/PATH")]
-    path: Option<String>,
+    pub(super) path: Option<String>,
     #[command(flatten)]
-    format: FormatArgs,
+    pub(super) format: FormatArgs,
+    #[command(flatten)]
+    pub(super) from: TargetArgs,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GetArgs {
     /// Id of a recovery point, or the name of a project for its newest one
     #[arg(value_name = "POINT|PROJECT")]
-    point: String,
+    pub(super) point: String,
     /// File, or a folder, which gives a tar
     #[arg(value_name = "VOLUME:/PATH")]
-    path: String,
+    pub(super) path: String,
     /// File to create, or - for standard output
     #[arg(long, short, value_name = "FILE", default_value = "-")]
-    output: PathBuf,
+    pub(super) output: PathBuf,
     /// Replace the file if it exists
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
+    #[command(flatten)]
+    pub(super) from: TargetArgs,
 }
 
 #[derive(Debug, Args)]
@@ -81,33 +89,114 @@ fn usage(message: impl Into<String>, hint: &str) -> CliError {
     CliError::new(Exit::Usage, message.into()).hint(hint)
 }
 
-/// `None`: standard output.
-fn create(session: &Session<'_>, path: &Path, force: bool) -> Result<Option<NewFile>, CliError> {
-    match path.to_str() {
-        Some("-") if session.terminal.stdout_is_terminal => {
-            Err(usage("standard output is a terminal", "name a file, or use a pipe"))
-        }
-        Some("-") => Ok(None),
-        _ if !force && path.exists() => {
-            Err(usage(format!("{} exists", path.display()), "use --force to replace it"))
-        }
-        _ => NewFile::create(path).map(Some).map_err(|error| failed("create", path, &error)),
+/// Counts bytes, and shows their rate now and then.
+pub(super) struct Meter {
+    /// About how many will come, or 0.
+    expected: u64,
+    done: u64,
+    began: Instant,
+    shown: Instant,
+}
+
+impl Meter {
+    pub(super) fn new(expected: u64) -> Self {
+        Self { expected, done: 0, began: Instant::now(), shown: Instant::now() }
     }
+
+    pub(super) fn add(&mut self, count: usize, terminal: &mut Terminal) {
+        self.done += count as u64;
+        if self.shown.elapsed() >= PROGRESS_INTERVAL {
+            let rate = self.done / self.began.elapsed().as_secs().max(1);
+            let all = if self.expected == 0 {
+                String::new()
+            } else {
+                format!(" of about {}", bytes(self.expected))
+            };
+            terminal.report(&format!("{}{all}, {}/s\n", bytes(self.done), bytes(rate)));
+            self.shown = Instant::now();
+        }
+    }
+}
+
+/// Standard output, or a file that gets its name when it is complete.
+pub(super) struct Destination<'a> {
+    file: Option<NewFile>,
+    path: &'a Path,
+    force: bool,
+    meter: Meter,
+}
+
+impl<'a> Destination<'a> {
+    pub(super) fn create(session: &Session<'_>, path: &'a Path, force: bool) -> Result<Self, CliError> {
+        let file = match path.to_str() {
+            Some("-") if session.terminal.stdout_is_terminal => {
+                return Err(usage("standard output is a terminal", "name a file, or use a pipe"));
+            }
+            Some("-") => None,
+            _ if !force && path.exists() => {
+                return Err(usage(format!("{} exists", path.display()), "use --force to replace it"));
+            }
+            _ => Some(NewFile::create(path).map_err(|error| failed("create", path, &error))?),
+        };
+        Ok(Self { file, path, force, meter: Meter::new(0) })
+    }
+
+    pub(super) fn write(&mut self, piece: &[u8], terminal: &mut Terminal) -> Result<(), CliError> {
+        match self.file.as_ref() {
+            Some(mut file) => file.write_all(piece).map_err(|error| failed("write", self.path, &error))?,
+            None => terminal.print_bytes(piece)?,
+        }
+        self.meter.add(piece.len(), terminal);
+        Ok(())
+    }
+
+    pub(super) fn finish(self, point: &str, terminal: &mut Terminal) -> Result<(), CliError> {
+        let Some(file) = self.file else { return Ok(()) };
+        file.commit(self.force).map_err(|error| failed("write", self.path, &error))?;
+        terminal.print(&format!("{}: {point}, {}\n", self.path.display(), bytes(self.meter.done)))
+    }
+}
+
+impl ExportArgs {
+    pub(super) fn destination(&self, session: &Session<'_>) -> Result<Destination<'_>, CliError> {
+        if !self.tar && self.file.extension().is_some_and(|extension| extension == "tar") {
+            return Err(usage(
+                "without --tar, the file would be no tar",
+                "add --tar, or choose another name",
+            ));
+        }
+        Destination::create(session, &self.file, self.force)
+    }
+}
+
+/// A point in one of the fleet's targets is imported first.
+async fn find_in(session: &mut Session<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
+    let name = match from.name()? {
+        Some(target) => offsite::fetch_named(session, target, name, true).await?,
+        None => name.to_owned(),
+    };
+    super::find(session, &name).await
 }
 
 pub(super) async fn export(session: &mut Session<'_>, args: ExportArgs) -> Result<(), CliError> {
-    let point = super::find(session, &args.point).await?;
-    if !args.tar && args.file.extension().is_some_and(|extension| extension == "tar") {
-        return Err(usage("without --tar, the file would be no tar", "add --tar, or choose another name"));
-    }
-    let file = create(session, &args.file, args.force)?;
+    let point = find_in(session, &args.point, &args.from).await?;
+    let destination = Destination { meter: Meter::new(point.bytes), ..args.destination(session)? };
     let pieces = session.client.export_point(&point.id, args.tar).await?;
-    save(session, (&point, pieces), file, (&args.file, args.force)).await
+    save(session, &point.id, pieces, destination).await
 }
 
 pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
-    let (id, path) = (super::find(session, &args.point).await?.id, args.path.unwrap_or_default());
-    let files = session.client.list_point_files(&id, &PointPath { path }).await?;
+    let id = find_in(session, &args.point, &args.from).await?.id;
+    let files =
+        session.client.list_point_files(&id, &PointPath { path: args.path.unwrap_or_default() }).await?;
+    show_files(session, &files, args.format)
+}
+
+pub(super) fn show_files(
+    session: &mut Session<'_>,
+    files: &[PointFile],
+    format: FormatArgs,
+) -> Result<(), CliError> {
     let row = |it: &PointFile| {
         let size = if it.kind == "link" || it.bytes == 0 && it.kind != "file" {
             output::NONE.to_owned()
@@ -120,7 +209,7 @@ pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<()
             .map(Into::into)
             .to_vec()
     };
-    session.show(args.format.format, &files, |files, colour| {
+    session.show(format.format, &files, |files, colour| {
         output::table(
             &["KIND", "MODE", "OWNER", "SIZE", "MODIFIED", "PATH"],
             files.iter().map(row).collect(),
@@ -130,23 +219,21 @@ pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<()
 }
 
 pub(super) async fn get(session: &mut Session<'_>, args: GetArgs) -> Result<(), CliError> {
-    let point = super::find(session, &args.point).await?;
-    let pieces = session.client.read_point_file(&point.id, &args.path).await?;
-    let file = create(session, &args.output, args.force)?;
-    save(session, (&PointView { bytes: 0, ..point }, pieces), file, (&args.output, args.force)).await
+    let id = find_in(session, &args.point, &args.from).await?.id;
+    let pieces = session.client.read_point_file(&id, &args.path).await?;
+    let destination = Destination::create(session, &args.output, args.force)?;
+    save(session, &id, pieces, destination).await
 }
 
-/// `point.bytes`: about how many will come, or 0.
 async fn save(
     session: &mut Session<'_>,
-    (point, mut pieces): (&PointView, Download),
-    file: Option<NewFile>,
-    (path, force): (&Path, bool),
+    id: &str,
+    mut pieces: Download,
+    mut destination: Destination<'_>,
 ) -> Result<(), CliError> {
-    let (began, mut written, mut shown) = (Instant::now(), 0, Instant::now());
     let broken = |error| {
         CliError::new(Exit::Failed, format!("the export is incomplete: {error}"))
-            .hint(format!("check the point with `longshore point verify {}`", point.id))
+            .hint(format!("check the point with `longshore point verify {id}`"))
     };
     loop {
         let piece = tokio::select! {
@@ -154,23 +241,9 @@ async fn save(
             () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
             piece = pieces.next() => piece.map_err(broken)?,
         };
-        let Some(piece) = piece else { break };
-        match file.as_ref() {
-            Some(mut file) => file.write_all(&piece).map_err(|error| failed("write", path, &error))?,
-            None => session.terminal.print_bytes(&piece)?,
-        }
-        written += piece.len() as u64;
-        if shown.elapsed() >= PROGRESS_INTERVAL {
-            let rate = written / began.elapsed().as_secs().max(1);
-            let all =
-                if point.bytes == 0 { String::new() } else { format!(" of about {}", bytes(point.bytes)) };
-            session.terminal.report(&format!("{}{all}, {}/s\n", bytes(written), bytes(rate)));
-            shown = Instant::now();
-        }
+        let Some(piece) = piece else { return destination.finish(id, session.terminal) };
+        destination.write(&piece, session.terminal)?;
     }
-    let Some(file) = file else { return Ok(()) };
-    file.commit(force).map_err(|error| failed("write", path, &error))?;
-    session.print(&format!("{}: {}, {}\n", path.display(), point.id, bytes(written)))
 }
 
 pub(super) async fn import(session: &mut Session<'_>, args: ImportArgs) -> Result<(), CliError> {

@@ -1,5 +1,6 @@
 //! `longshore point`: recovery points of named volumes. Also `session`, `volume` and `node fence`.
 
+mod at_url;
 mod failover;
 mod files;
 mod generations;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+pub(super) use at_url::point_at_url;
 pub(super) use failover::{FenceArgs, fence, take_over};
 pub(super) use jobs::until_done;
 pub(super) use render::unprotected;
@@ -21,7 +23,7 @@ pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project
 
 use super::args::{FormatArgs, ListArgs};
 use super::error::{CliError, Exit};
-use super::offsite;
+use super::offsite::{self, TargetArgs};
 use super::session::Session;
 use jobs::JobArgs;
 use longshore_api::types::*;
@@ -44,15 +46,15 @@ Examples:
 Examples:
   longshore point ls shop
   longshore point ls shop --target vault
+  longshore point ls --target /mnt/backups --key-file key
   longshore point ls"
     )]
     Ls {
         /// Name of the project [default: all]
         #[arg(value_name = "PROJECT")]
         session: Option<String>,
-        /// List those in this target
-        #[arg(long)]
-        target: Option<String>,
+        #[command(flatten)]
+        from: TargetArgs,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -65,7 +67,8 @@ Examples:
   longshore point restore shop
   longshore point restore pt-171-4211 --dry-run
   longshore point restore pt-171-4211 --as shop-test
-  longshore point restore shop --target vault")]
+  longshore point restore shop --target vault
+  longshore point restore shop --target /mnt/other-fleet --key-file key")]
     Restore(RestoreArgs),
     /// List the files in a recovery point
     #[command(after_help = "\
@@ -77,7 +80,10 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore point get shop pgdata:/conf/a.conf -o a.conf
-  longshore point get pt-171-4211 ./uploads:/2026 | tar -x")]
+  longshore point get pt-171-4211 ./uploads:/2026 | tar -x
+  longshore point get shop pgdata:/conf/a.conf -o a.conf --target /mnt/backups --key-file key
+
+Exit code 5: the tar lacks damaged files")]
     Get(files::GetArgs),
     /// Restore an isolated copy, wait until it is healthy, and remove it
     #[command(after_help = "\
@@ -98,7 +104,10 @@ Exit code 1: a holder lacks a part, or does not respond")]
 Examples:
   longshore point export shop shop.point
   longshore point export pt-171-4211 --tar - | tar -tv
-  longshore point export shop --tar - | restic backup --stdin")]
+  longshore point export shop --tar - | restic backup --stdin
+  longshore point export shop shop.tar --tar --target /mnt/backups --key-file key
+
+Exit code 5: the tar lacks damaged files")]
     Export(files::ExportArgs),
     /// Read an export of this fleet, and list it as a pinned recovery point of its project
     #[command(after_help = "\
@@ -178,7 +187,7 @@ pub(super) struct RestoreArgs {
     #[arg(long = "as", value_name = "NAME")]
     copy: Option<String>,
     /// Check everything and show what would happen, without a change
-    #[arg(long)]
+    #[arg(long, conflicts_with = "target")]
     dry_run: bool,
     /// Also discard changes of the project's state and services since the recovery point
     #[arg(long)]
@@ -186,9 +195,8 @@ pub(super) struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-    /// Download the recovery point from this target first
-    #[arg(long, conflicts_with = "dry_run")]
-    target: Option<String>,
+    #[command(flatten)]
+    from: TargetArgs,
 }
 
 pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
@@ -200,15 +208,15 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
             let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
             jobs::run(session, &name, &submission, job).await
         }
-        PointCommand::Ls { session: name, target: Some(target), list } => {
-            offsite::list_points(session, &target, name, list).await
-        }
-        PointCommand::Ls { session: name, list, .. } => ls(session, name, list).await,
+        PointCommand::Ls { session: name, from, list } => match from.name()? {
+            Some(target) => offsite::list_points(session, target, name, list).await,
+            None => ls(session, name, list).await,
+        },
         PointCommand::Files(args) => files::list(session, args).await,
         PointCommand::Get(args) => files::get(session, args).await,
-        PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, yes, target }) => {
-            if let Some(target) = target {
-                source.point = offsite::fetch_named(session, &target, &source.point).await?;
+        PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, yes, from }) => {
+            if let Some(target) = from.name()? {
+                source.point = offsite::fetch_named(session, target, &source.point, yes).await?;
             }
             let asked = JobSubmission { kind: JobKind::Restore, force, dry_run, ..JobSubmission::default() };
             restore(session, source, copy, asked, yes).await

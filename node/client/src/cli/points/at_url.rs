@@ -1,0 +1,164 @@
+//! `longshore point ... --target URL`: this process reads the target. Only a restore needs a node.
+
+use bytes::Bytes;
+use futures_util::future::try_join;
+use futures_util::stream;
+use longshore_api::command::{Content, Operator, PointReader, TargetReader};
+use longshore_api::types::JobPlan;
+use tokio::sync::mpsc;
+
+use super::files::{Destination, Meter, show_files};
+use super::{PointCommand, RestoreArgs};
+use crate::cli::error::{CliError, Exit};
+use crate::cli::offsite::{self, AtTerminal, TargetArgs};
+use crate::cli::output;
+use crate::cli::session::Session;
+
+/// Bytes that go to the node at a time. The time limit applies to each piece.
+const PIECE_BYTES: usize = 1 << 20;
+
+impl PointCommand {
+    pub(in crate::cli) fn has_url(&self) -> bool {
+        match self {
+            Self::Ls { from, .. } => from.has_url(),
+            Self::Files(args) => args.from.has_url(),
+            Self::Get(args) => args.from.has_url(),
+            Self::Export(args) => args.from.has_url(),
+            Self::Restore(args) => args.from.has_url(),
+            _ => false,
+        }
+    }
+}
+
+pub(in crate::cli) async fn point_at_url(
+    session: &mut Session<'_>,
+    command: PointCommand,
+    reader: &dyn TargetReader,
+) -> Result<(), CliError> {
+    match command {
+        PointCommand::Ls { session: project, from, list } => {
+            let source = from.read(session.terminal)?;
+            let operator = &mut AtTerminal { terminal: session.terminal, agrees: true };
+            let all = reader.list(&source, project, operator).await?;
+            offsite::show_points(session, &all, list)
+        }
+        PointCommand::Files(args) => {
+            let point = open(session, reader, &args.from, &args.point).await?;
+            let place = args.path.unwrap_or_default();
+            show_files(session, &point.files(&place).await?, args.format)?;
+            report_damaged(session, &point.lost_files(&place).await?);
+            Ok(())
+        }
+        PointCommand::Get(args) => {
+            let point = open(session, reader, &args.from, &args.point).await?;
+            let destination = Destination::create(session, &args.output, args.force)?;
+            save(session, &*point, Content::Path(args.path), destination).await
+        }
+        PointCommand::Export(args) => {
+            let point = open(session, reader, &args.from, &args.point).await?;
+            let destination = args.destination(session)?;
+            save(session, &*point, if args.tar { Content::Tar } else { Content::Export }, destination).await
+        }
+        PointCommand::Restore(mut args) => {
+            args.source.point = import(session, reader, &args).await?;
+            args.from = TargetArgs::default();
+            Box::pin(super::point(session, PointCommand::Restore(args))).await
+        }
+        other => Box::pin(super::point(session, other)).await,
+    }
+}
+
+/// For commands that only read, and so ask nothing.
+async fn open(
+    session: &mut Session<'_>,
+    reader: &dyn TargetReader,
+    from: &TargetArgs,
+    name: &str,
+) -> Result<Box<dyn PointReader>, CliError> {
+    let source = from.read(session.terminal)?;
+    reader.open(&source, name, &mut AtTerminal { terminal: session.terminal, agrees: true }).await
+}
+
+fn report_damaged(session: &mut Session<'_>, files: &[String]) {
+    for file in files {
+        session.terminal.report(&format!("damaged: {}\n", output::one_line(file)));
+    }
+}
+
+async fn save(
+    session: &mut Session<'_>,
+    point: &dyn PointReader,
+    content: Content,
+    mut destination: Destination<'_>,
+) -> Result<(), CliError> {
+    let (sender, mut pieces) = mpsc::channel::<Bytes>(1);
+    let store = async {
+        while let Some(piece) = pieces.recv().await {
+            destination.write(&piece, session.terminal)?;
+        }
+        Ok(())
+    };
+    let (damaged, ()) = tokio::select! {
+        biased;
+        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        both = try_join(point.write(content, sender), store) => both?,
+    };
+    destination.finish(&output::one_line(&point.view().id), session.terminal)?;
+
+    if damaged.is_empty() {
+        return Ok(());
+    }
+    report_damaged(session, &damaged);
+    let message =
+        format!("the tar lacks {}, and has all others", output::count(damaged.len(), "damaged file"));
+    Err(CliError::new(Exit::Partial, message).hint("an older recovery point may have them"))
+}
+
+/// Returns the id that the point has in this fleet.
+async fn import(
+    session: &mut Session<'_>,
+    reader: &dyn TargetReader,
+    args: &RestoreArgs,
+) -> Result<String, CliError> {
+    let present = session.client.list_sessions().await?;
+    let source = args.from.read(session.terminal)?;
+    let operator = &mut AtTerminal { terminal: session.terminal, agrees: args.yes };
+    let point = reader.open(&source, &args.source.point, operator).await?;
+    let view = point.view();
+    if args.copy.is_none() && present.iter().any(|it| it.name == view.session && !it.runs.is_empty()) {
+        operator.weigh(&[format!(
+            "this replaces {}, which runs in this fleet; --as NAME makes a copy",
+            view.session
+        )])?;
+    }
+
+    let plan = send(session, &*point).await?;
+    let id = offsite::until_imported(session, plan).await?;
+    offsite::report_import(session, &view, &id);
+    Ok(id)
+}
+
+async fn send(session: &mut Session<'_>, point: &dyn PointReader) -> Result<JobPlan, CliError> {
+    let client = offsite::patient(session);
+    let (from_target, mut batches) = mpsc::channel::<Bytes>(1);
+    let (to_node, mut pieces) = mpsc::channel(1);
+    let forward = async {
+        let mut meter = Meter::new(0);
+        while let Some(batch) = batches.recv().await {
+            for piece in batch.chunks(PIECE_BYTES) {
+                if to_node.send(Ok(batch.slice_ref(piece))).await.is_err() {
+                    // The node has stopped reading, and its reply says why.
+                    return Ok(());
+                }
+                meter.add(piece.len(), session.terminal);
+            }
+        }
+        drop(to_node);
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        Err(error) = try_join(point.write(Content::Portable, from_target), forward) => Err(error),
+        plan = client.adopt_point(stream::poll_fn(move |context| pieces.poll_recv(context))) => Ok(plan?),
+    }
+}

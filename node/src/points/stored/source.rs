@@ -1,0 +1,217 @@
+//! Reads a point from a target. Each chunk is authenticated on its own, so damage costs only the
+//! chunks that it hits.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_model::partition::CatalogEntry;
+use longshore_offsite::{ErrorKind, StoredPoint, Target, TargetError};
+use longshore_volumes::{Chunk, Opener, Outline, PackInfo, PointError, PointKeys, Root, Tree};
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, mpsc};
+
+use crate::points::failure::Failure;
+use crate::points::payload::{Application, Payload};
+
+/// Chunks that are read at a time: about 32 MiB.
+pub(super) const BATCH_CHUNKS: usize = 2_048;
+/// Packs that are read at a time, and that stay in memory. Each has up to 16 MiB.
+const PACKS_AT_ONCE: usize = 4;
+
+/// The plain bytes of chunks by their ids, or why they are lost.
+pub(super) type Contents = BTreeMap<[u8; 32], Result<Vec<u8>, String>>;
+
+/// The results of reads of whole packs.
+#[derive(Default)]
+struct Fallbacks {
+    recent: VecDeque<(PackInfo, Bytes)>,
+    lost: BTreeMap<PackInfo, TargetError>,
+}
+
+/// A point in a target, whose root has been read.
+pub(crate) struct TargetSource {
+    target: Target,
+    pub(crate) stored: StoredPoint,
+    pub(crate) keys: PointKeys,
+    pub(in crate::points) root: Root,
+    pub(in crate::points) stored_root: Bytes,
+    outline: OnceCell<Outline>,
+    fallbacks: Mutex<Fallbacks>,
+}
+
+pub(super) async fn send(output: &mpsc::Sender<Bytes>, bytes: impl Into<Bytes>) -> Result<(), Failure> {
+    output.send(bytes.into()).await.map_err(|_| Failure::passing("the output was closed"))
+}
+
+pub(super) fn content_of<'a>(contents: &'a Contents, chunk: &Chunk) -> Result<&'a [u8], Failure> {
+    contents[&chunk.id].as_deref().map_err(Failure::lasting)
+}
+
+impl TargetSource {
+    /// `keys`: all that the point may have.
+    pub(crate) async fn open(
+        target: &Target,
+        stored: &StoredPoint,
+        keys: &[PointKeys],
+    ) -> Result<Self, Failure> {
+        let open = |bytes: &[u8]| {
+            let (keys, root) = keys.iter().find_map(|keys| Some((keys, Root::open(keys, bytes).ok()?)))?;
+            // Somebody with the credentials alone could put another root of the fleet in its place.
+            let payload = Payload::of(&root).ok()?;
+            let is_meant =
+                payload.session.as_str() == stored.session && payload.unix_ms == stored.name.unix_ms;
+            is_meant.then(|| (keys.clone(), root))
+        };
+        let stored_root = match target.root(stored, &|bytes| open(bytes).is_some()).await {
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                return Err(Failure::lasting(format!("{error}, or it needs the keys of a later rotation")));
+            }
+            read => read?,
+        };
+        let (keys, root) = open(&stored_root).expect("the target returns only a root that opens");
+        Ok(Self {
+            target: target.clone(),
+            stored: stored.clone(),
+            keys,
+            root,
+            stored_root,
+            outline: OnceCell::new(),
+            fallbacks: Mutex::default(),
+        })
+    }
+
+    /// The records of its project. Points from before release 0.21.0 have none.
+    pub(crate) fn records(&self) -> Option<CatalogEntry> {
+        Some(Application::of(&self.root).ok()??.entry)
+    }
+
+    pub(in crate::points) fn packs(&self) -> Vec<PackInfo> {
+        self.root.packs.values().copied().collect()
+    }
+
+    pub(in crate::points) async fn pack(&self, pack: PackInfo) -> Result<Bytes, TargetError> {
+        self.target.pack(self.stored.writer, &self.stored.session, pack).await
+    }
+
+    pub(super) async fn lost_packs(&self) -> Result<BTreeMap<PackInfo, TargetError>, Failure> {
+        Ok(self.target.lost_packs(&self.stored, self.packs()).await?)
+    }
+
+    /// Fails if a pack is missing or archived. Downloads none.
+    pub(crate) async fn check_presence(&self) -> Result<(), Failure> {
+        let lost = self.lost_packs().await?;
+        let Some(first) = lost.values().next() else { return Ok(()) };
+        let id = &self.stored.name.id;
+        Err(Failure::lasting(format!(
+            "{id} lacks {} of its {} packs: {first}",
+            lost.len(),
+            self.root.packs.len()
+        )))
+    }
+
+    /// All volumes, with the hidden one.
+    pub(super) async fn outline(&self) -> Result<&Outline, Failure> {
+        self.outline.get_or_try_init(|| self.read_outline()).await
+    }
+
+    async fn read_outline(&self) -> Result<Outline, Failure> {
+        let mut bytes = Vec::new();
+        for chunks in self.root.trees.chunks(BATCH_CHUNKS) {
+            let read = self.read_all(chunks).await;
+            bytes.extend(read.map_err(|failure| failure.at("the list of files"))?);
+        }
+        let names = self.root.volumes.iter().map(|volume| volume.name.clone());
+        Ok(Outline(names.zip(Tree::decode_all(&bytes)?).collect()))
+    }
+
+    /// The plain bytes of these chunks, one after the other.
+    pub(super) async fn read_all(&self, chunks: &[Chunk]) -> Result<Vec<u8>, Failure> {
+        let contents = self.read(chunks).await?;
+        let all: Result<Vec<_>, _> = chunks.iter().map(|chunk| content_of(&contents, chunk)).collect();
+        Ok(all?.concat())
+    }
+
+    /// Fails only if the target does: a lost chunk is a part of the result.
+    pub(super) async fn read(&self, chunks: &[Chunk]) -> Result<Contents, Failure> {
+        let mut by_pack = BTreeMap::<u32, Vec<Chunk>>::new();
+        for chunk in chunks {
+            by_pack.entry(chunk.pack).or_default().push(*chunk);
+        }
+        let reads =
+            Vec::from_iter(by_pack.into_iter().map(|(number, chunks)| self.read_pack(number, chunks)));
+        let mut reads = stream::iter(reads).buffered(PACKS_AT_ONCE);
+
+        let mut contents = Contents::new();
+        while let Some(of_pack) = reads.try_next().await? {
+            for (id, content) in of_pack {
+                // Equal files can have the same chunk in different packs.
+                if !matches!(contents.get(&id), Some(Ok(_))) {
+                    contents.insert(id, content);
+                }
+            }
+        }
+        Ok(contents)
+    }
+
+    async fn read_pack(&self, number: u32, chunks: Vec<Chunk>) -> Result<Contents, Failure> {
+        let pack = *self.root.packs.get(&number).ok_or(PointError::Damaged("its root lacks a pack"))?;
+        let start = chunks.iter().map(|chunk| chunk.offset).min().unwrap_or(0);
+        let end = chunks.iter().map(|chunk| chunk.offset + chunk.stored).max().unwrap_or(0);
+        let span =
+            match self.target.range(self.stored.writer, &self.stored.session, pack, start, end - start).await
+            {
+                Err(error) if error.may_pass => return Err(error.into()),
+                span => span.unwrap_or_default(),
+            };
+
+        let mut opener = Opener::new(&self.keys);
+        let mut open = |chunk: &Chunk, bytes: &[u8], offset: u32| {
+            let range = offset as usize..(offset + chunk.stored) as usize;
+            opener.open(chunk, bytes.get(range).unwrap_or_default()).map_err(|error| error.to_string())
+        };
+        let mut contents = Contents::new();
+        for chunk in &chunks {
+            let mut content = open(chunk, &span, chunk.offset - start);
+            if content.is_err() {
+                content = match self.fall_back(pack).await {
+                    Ok(whole) => open(chunk, &whole, chunk.offset),
+                    Err(error) if is_about_the_pack(&error) => Err(error.text),
+                    Err(error) => return Err(error.into()),
+                };
+            }
+            contents.insert(chunk.id, content);
+        }
+        Ok(contents)
+    }
+
+    /// An older version of a pack, or its spare.
+    async fn fall_back(&self, pack: PackInfo) -> Result<Bytes, TargetError> {
+        if let Some(known) = self.fallbacks.lock().get(pack) {
+            return known;
+        }
+        let read = self.pack(pack).await;
+        self.fallbacks.lock().note(pack, read.clone());
+        read
+    }
+}
+
+/// Credentials that expire in the middle of an export must not pass for damage.
+fn is_about_the_pack(error: &TargetError) -> bool {
+    matches!(error.kind, ErrorKind::Missing | ErrorKind::Damaged | ErrorKind::Archived)
+}
+
+impl Fallbacks {
+    fn get(&self, pack: PackInfo) -> Option<Result<Bytes, TargetError>> {
+        let recent = self.recent.iter().find(|(known, _)| *known == pack).map(|(_, bytes)| Ok(bytes.clone()));
+        recent.or_else(|| self.lost.get(&pack).cloned().map(Err))
+    }
+
+    fn note(&mut self, pack: PackInfo, read: Result<Bytes, TargetError>) {
+        match read {
+            Ok(bytes) => self.recent.push_front((pack, bytes)),
+            Err(error) => drop(self.lost.insert(pack, error)),
+        }
+        self.recent.truncate(PACKS_AT_ONCE);
+    }
+}
