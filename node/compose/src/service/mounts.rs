@@ -62,10 +62,11 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
 }
 
 /// As in a health check, a shell runs a text, so that it can have pipes.
+/// Without `-e`, the `tar` after a failed dump would succeed.
 fn point(node: &Node) -> Result<PointHook> {
     let (command, path) = (node.get("tar").map_or_else(|| node.required("tar"), Ok)?, node.required("path")?);
     let tar = match command.is_text() {
-        true => ["/bin/sh", "-c", command.text()].map(str::to_owned).into(),
+        true => ["/bin/sh", "-ec", command.text()].map(str::to_owned).into(),
         false => node.strings("tar"),
     };
     match tar.last().is_none_or(|last| last.trim().is_empty()) {
