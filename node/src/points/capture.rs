@@ -18,6 +18,7 @@ use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
 use super::holders::{AHEAD, Uploader};
+use super::last_points::omission;
 use super::payload::{Payload, SavedRun, plans_of};
 use super::reading::{Pace, Reading};
 use super::runner::Attempt;
@@ -51,6 +52,8 @@ struct Capture<'a> {
     bytes_per_s: Option<f64>,
     /// The namespaces of its project.
     caches: Vec<String>,
+    /// A sentence for each dump that leaves out files.
+    omissions: Vec<String>,
 }
 
 /// The moment that a point shows.
@@ -280,7 +283,15 @@ impl<'a> Capture<'a> {
         Runtime::entropy(&mut nonce);
         let scanner = blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, previous))).await?;
         let reading = Reading::new(scanner, uploader, &attempt.progress);
-        Ok(Self { attempt, reading, volumes, base, bytes_per_s: None, caches: attempt.caches().await? })
+        Ok(Self {
+            attempt,
+            reading,
+            volumes,
+            base,
+            bytes_per_s: None,
+            omissions: Vec::new(),
+            caches: attempt.caches().await?,
+        })
     }
 
     fn pause_max(&self) -> Duration {
@@ -314,7 +325,8 @@ impl<'a> Capture<'a> {
             attempt.progress.begin(format!("reading the tar of {name}"), 0);
             self.volumes.retain(|other| other != volume || !folder.is_empty());
             let place = (info.session.given_name(volume).to_owned(), folder);
-            self.reading.take_tar((&**engine, &user.id), hook, place).await.map_err(failed)?;
+            let omitted = self.reading.take_tar((&**engine, &user.id), hook, place).await.map_err(failed)?;
+            self.omissions.extend(omission(name, &hook.path, omitted));
             has_tars = true;
         }
         match has_tars {
@@ -489,6 +501,9 @@ impl<'a> Capture<'a> {
         uploader.send(packs, AHEAD).await?;
         let new_bytes = uploader.sent_bytes + attempt.job.draft.as_ref().map_or(0, |draft| draft.new_bytes);
         let holders = attempt.complete(uploader, root.packs.values().copied(), root_info).await?;
+        if reason != PointReason::Import {
+            Box::pin(attempt.points.note_losses(&info.session, &root, &self.omissions)).await?;
+        }
         Ok(Point {
             id: PointId(attempt.job.id),
             taken: info.now,

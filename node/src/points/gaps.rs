@@ -233,6 +233,7 @@ impl Points {
                 let find = || state.projects().all().flat_map(uncovered).collect();
                 gaps.extend_from_slice(&self.uncovered.of(group).get(state.work_version(), find));
                 for session in state.sessions().all() {
+                    gaps.extend(super::last_points::lacking_data(session));
                     gaps.extend(self.offsite_gap(
                         session,
                         state.projects().get(&session.name).is_some(),

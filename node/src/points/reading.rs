@@ -101,12 +101,13 @@ impl<'a> Reading<'a> {
     }
 
     /// Runs a hook in a container, and puts its tar in the place of a folder of a volume.
+    /// Returns the names in that folder that the tar leaves out.
     pub(super) async fn take_tar(
         &mut self,
         (engine, container): (&dyn ContainerEngine, &str),
         hook: &TarHook,
         (volume, folder): (String, String),
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
         self.scan(AHEAD, move |scanner| scanner.begin_tar(&volume, folder.as_bytes())).await?;
         let spec = ExecSpec { command: hook.command.clone(), user: hook.user.clone(), ..ExecSpec::default() };
         let ((sink, mut output), mut complaint) = (tokio::sync::mpsc::channel(64), Vec::new());

@@ -50,6 +50,8 @@ pub trait DataHost: Send + Sync + 'static {
     fn locate<'a>(&'a self, folder: &'a str) -> DataResult<'a, Located>;
     /// Lets a folder that is missing or in place stand for the user's `path`, or for none.
     fn link<'a>(&'a self, folder: &'a str, path: Option<&'a str>) -> DataResult<'a, ()>;
+    /// Swaps the names of two folders at once. Unlike the other calls, it must not be repeated.
+    fn exchange<'a>(&'a self, folder: &'a str, other: &'a str) -> DataResult<'a, ()>;
     /// Whether the node sees the same folder at `path` as the client that has described it. See
     /// [`Checkout`](longshore_api::types::Checkout).
     fn sees<'a>(&'a self, path: &'a str, identity: &'a str) -> DataResult<'a, bool>;

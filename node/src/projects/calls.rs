@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use longshore_model::build::BuildContext;
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::SubOperationId;
@@ -13,6 +14,8 @@ use crate::wire::{self, Kind, Message};
 
 /// Most containers of one [`Call::LogCopies`].
 pub(super) const LOG_COPIES_MAX: usize = 8;
+/// Most paths of one [`Call::MissingSubfolders`].
+pub(crate) const SUBFOLDERS_MAX: usize = 1_000;
 
 /// A request. The names of the replies follow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -57,6 +60,12 @@ pub(crate) enum Call {
     Traffic,
     /// `Vec<LoggedRequest>`.
     AccessLog { project: String, count: u16 },
+    /// `Option<Vec<Found>>`, in the order of these volumes. Since release 0.26.0, like the next two.
+    FindVolumes(Vec<String>),
+    /// `Result<Vec<String>, String>`: those of the paths that a folder lacks.
+    MissingSubfolders { volume: String, paths: Vec<String> },
+    /// `Result<Vec<String>, String>`: the files that a container has changed too.
+    AddFiles { volume: String, archive: BuildContext, detached_ms: u64 },
 }
 
 impl Call {
@@ -69,6 +78,9 @@ impl Call {
                 | Self::Resolve { .. }
                 | Self::Volumes(_)
                 | Self::Locate(_)
+                | Self::FindVolumes(_)
+                | Self::MissingSubfolders { .. }
+                | Self::AddFiles { .. }
                 | Self::Tend { stops: false, .. }
                 | Self::Logs(_)
                 | Self::AccessLog { .. }
@@ -103,7 +115,10 @@ impl Message for Call {
                     .try_for_each(|container| container.check().map_err(|error| error.to_string()))
             }
             Self::LogCopies(logs) => wire::at_most(logs.len(), LOG_COPIES_MAX, "logs"),
-            Self::Volumes(names) => wire::at_most(names.len(), PINS_MAX, "volumes"),
+            Self::MissingSubfolders { paths, .. } => wire::at_most(paths.len(), SUBFOLDERS_MAX, "paths"),
+            Self::Volumes(names) | Self::FindVolumes(names) => {
+                wire::at_most(names.len(), PINS_MAX, "volumes")
+            }
             Self::Routes(routes) => wire::at_most(routes.projects.len(), PROJECTS_MAX, "projects"),
             _ => Ok(()),
         }

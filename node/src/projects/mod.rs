@@ -43,7 +43,7 @@ use longshore_model::projects::{HostState, Hosts, Neighbourhood, Plan, ProjectIn
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
-pub(crate) use self::calls::Resolved;
+pub(crate) use self::calls::{Resolved, SUBFOLDERS_MAX};
 use crate::containers::engines::ExpectedContainers;
 use crate::containers::hosting::{Hosting, ProxyState};
 use crate::containers::operations::{

@@ -8,6 +8,7 @@ use bincode::Decode;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use longshore_core::{NodeId, Runtime};
+use longshore_model::build::BuildContext;
 use longshore_model::container::{ContainerSpec, VolumeSpec};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
@@ -18,7 +19,7 @@ use longshore_raft::transport::Lane;
 use super::calls::{Call, Failing, LastMinute, Resolved};
 use super::{LOOKS_AT_ONCE, Projects};
 use crate::containers::hosting::{
-    ContainerLog, FrontState, GroupRoutes, LogFilter, LoggedRequest, ProxyState, ServiceNames, Survey,
+    ContainerLog, Found, FrontState, GroupRoutes, LogFilter, LoggedRequest, ProxyState, ServiceNames, Survey,
 };
 use crate::core::credentials::allowed;
 use crate::ports::Located;
@@ -31,6 +32,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
 /// A survey may fetch and compare the files of folders.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(25);
+/// A host fetches and writes as much as a build context can have.
+const ADD_FILES_TIMEOUT: Duration = Duration::from_mins(10);
 
 impl Responder for Projects {
     type Call = Call;
@@ -51,7 +54,8 @@ impl Projects {
             | Call::Output(_)
             | Call::Logs(_)
             | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
-            Call::Survey { .. } => SURVEY_TIMEOUT,
+            Call::Survey { .. } | Call::FindVolumes(_) | Call::MissingSubfolders { .. } => SURVEY_TIMEOUT,
+            Call::AddFiles { .. } => ADD_FILES_TIMEOUT,
             _ => CALL_TIMEOUT,
         };
         let transport = &self.parts.transport;
@@ -143,6 +147,33 @@ impl Projects {
         self.ask(node, Call::Locate(folder)).await?
     }
 
+    /// What a host has in each of these volumes. `None`: it cannot tell.
+    pub(crate) async fn find_volumes(&self, node: NodeId, volumes: Vec<String>) -> Option<Vec<Found>> {
+        self.ask(node, Call::FindVolumes(volumes)).await?
+    }
+
+    pub(crate) async fn missing_subfolders(
+        &self,
+        node: NodeId,
+        volume: String,
+        paths: Vec<String>,
+    ) -> Result<Vec<String>, String> {
+        let call = Call::MissingSubfolders { volume, paths };
+        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+    }
+
+    /// Returns the conflicts.
+    pub(crate) async fn add_files(
+        &self,
+        node: NodeId,
+        volume: String,
+        archive: BuildContext,
+        detached_ms: u64,
+    ) -> Result<Vec<String>, String> {
+        let call = Call::AddFiles { volume, archive, detached_ms };
+        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+    }
+
     async fn answer_here(&self, call: Call) -> Bytes {
         let hosting = &self.parts.hosting;
         match call {
@@ -187,6 +218,15 @@ impl Projects {
                 wire::encode_reply(&surveyed.map_err(|error| error.to_string()))
             }
             Call::Locate(folder) => wire::encode_reply(&hosting.locate(&folder).await.ok()),
+            Call::FindVolumes(volumes) => wire::encode_reply(&hosting.find_all(&volumes).await.ok()),
+            Call::MissingSubfolders { volume, paths } => {
+                let missing = hosting.missing_subfolders(&volume, paths).await;
+                wire::encode_reply(&missing.map_err(|error| error.to_string()))
+            }
+            Call::AddFiles { volume, archive, detached_ms } => {
+                let conflicts = Box::pin(hosting.add_files(&volume, &archive, detached_ms)).await;
+                wire::encode_reply(&conflicts.map_err(|error| error.to_string()))
+            }
             Call::HandOver(project) => {
                 hosting.hand_over(project);
                 wire::encode_reply(&())

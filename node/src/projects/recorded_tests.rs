@@ -61,6 +61,7 @@ fn seen() -> Seen {
 #[test]
 fn requests_and_replies_are_encoded_as_recorded() {
     let (mut records, image) = (Records::beside(file!()), || "web:1".parse().unwrap());
+    let archive = longshore_model::build::BuildContext { digest: [3; 32], bytes: 860, holder: NodeId(861) };
     let calls = each![
         ("look", Call::Look { project: "shop".into(), revision: 818 }),
         ("prepare", Call::Prepare { revision: 819, containers: vec![ContainerSpec::of(image())] }),
@@ -84,6 +85,9 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("restart", Call::Restart { container: "id".into(), older_than_ms: 824 }),
         ("services-down", Call::ServicesDown),
         ("call.front", Call::Front { name: "a".into(), thumbprint: "b".into() }),
+        ("call.find_volumes", Call::FindVolumes(vec!["a".into()])),
+        ("call.missing_subfolders", Call::MissingSubfolders { volume: "a".into(), paths: vec!["b".into()] }),
+        ("call.add_files", Call::AddFiles { volume: "a".into(), archive, detached_ms: 862 }),
         ("call.traffic", Call::Traffic),
         ("call.access_log", Call::AccessLog { project: "shop".into(), count: 830 }),
         ("call.log_copies", Call::LogCopies(vec![ContainerLog::example(1, 2)])),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use longshore_model::container::{absolute_path, volume_folder};
 use longshore_volumes::{RealVolume, SINGLE_FILE, SingleFile, VolumeFiles};
+use rustix::fs::{CWD, RenameFlags};
 
 use super::host_paths;
 use super::project_files::make_private;
@@ -118,6 +119,11 @@ impl Folders {
             .parent()
             .into_iter()
             .try_for_each(|folder| rustix::fs::syncfs(fs::File::open(folder)?).map_err(Into::into))
+    }
+
+    pub(super) fn exchange(&self, volume: &str, other: &str) -> io::Result<()> {
+        rustix::fs::renameat_with(CWD, self.entry(volume)?, CWD, self.entry(other)?, RenameFlags::EXCHANGE)?;
+        Ok(rustix::fs::syncfs(fs::File::open(&self.0)?)?)
     }
 
     /// Of a folder in place, only the link goes.

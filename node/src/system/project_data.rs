@@ -86,6 +86,11 @@ impl DataHost for LocalData {
         Box::pin(self.with_folders(folder, move |folders, folder| folders.link(folder, path.as_deref())))
     }
 
+    fn exchange<'a>(&'a self, folder: &'a str, other: &'a str) -> HostResult<'a, ()> {
+        let other = other.to_owned();
+        Box::pin(self.with_folders(folder, move |folders, folder| folders.exchange(folder, &other)))
+    }
+
     fn sees<'a>(&'a self, path: &'a str, identity: &'a str) -> HostResult<'a, bool> {
         let identity = identity.to_owned();
         let is_same =

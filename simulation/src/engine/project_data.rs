@@ -72,6 +72,10 @@ impl DataHost for SimulatedHost {
         if path.is_some() { self.unsimulated("folders of users") } else { self.with(|_| Ok(())) }
     }
 
+    fn exchange<'a>(&'a self, _: &'a str, _: &'a str) -> HostResult<'a, ()> {
+        self.unsimulated("folders of users")
+    }
+
     fn sees<'a>(&'a self, _: &'a str, _: &'a str) -> HostResult<'a, bool> {
         self.with(|_| Ok(false))
     }

@@ -106,9 +106,10 @@ fn folder_in_place(hosts: &Hosts) {
     assert_eq!(read(&old.with_file_name("late")), "late", "a restore never writes to the user's folder");
     let moved = hosts.run(0, "session move place --to p2");
     assert!(moved.ok().contains("./uploads has data, at p2:"), "{moved}");
+    hosts.write("place/uploads/mine", "mine");
     let again = hosts.deploy(0, &file).env("VERSION", "2").run();
-    assert!(again.code == 0 && again.stderr.contains("./uploads here is not used"), "{again}");
-    assert_eq!(shell(hosts, "place-app", "echo $(ls /up)"), "new old");
+    assert!(again.code == 0 && again.stderr.contains("it gets 1 changed file"), "{again}");
+    assert_eq!(shell(hosts, "place-app", "echo $(ls /up)"), "mine new old");
 }
 
 fn copied_folder(hosts: &Hosts) {

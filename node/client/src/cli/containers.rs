@@ -12,7 +12,7 @@ use super::attach::{self, AttachOptions};
 use super::docker_run::DockerRunArgs;
 use super::engines::render_runs;
 use super::error::{CliError, Exit};
-use super::points::ScheduleArgs;
+use super::points::{ScheduleArgs, confirm_expiry};
 use super::session::Session;
 use super::streams::{self, Printer, without_dashes};
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
@@ -22,7 +22,7 @@ use longshore_api::config::units::{parse_memory, parse_seconds};
 use longshore_api::run_options::RunOptions;
 use longshore_api::types::{
     Action, BackupEdit, CopyStateView, ExecRequest, FailoverMode, OutputStream, PointSchedule, RunChange,
-    RunRequest, RunView, SessionEdit,
+    RunRequest, RunView, SessionEdit, SessionView,
 };
 
 #[derive(Debug, Args)]
@@ -198,9 +198,10 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
         options: docker_run.with_files()?,
         keep: restart_on_failure,
     };
-    match (points.schedule(), points.failover()?) {
+    let unscheduled = SessionView::default();
+    match (points.schedule(&unscheduled)?, points.failover()?) {
         (Some(schedule), failover) => {
-            protect(session, (schedule, failover, points.backup()), &request, &mut how).await?
+            protect(session, (schedule, failover, points.backup(&unscheduled)), &request, &mut how).await?
         }
         (None, Some(FailoverMode::Auto { .. })) => {
             return Err(
@@ -240,6 +241,10 @@ async fn protect(
         keep_schedule: true,
         ..SessionEdit::default()
     };
+    if let Ok(present @ SessionView { schedule: None, .. }) = session.client.inspect_session(name).await {
+        let confirmed = confirm_expiry(session, &present, &edit, false).await;
+        confirmed.map_err(|error| error.hint("give --points a longer `keep`"))?;
+    }
     let view = session.client.edit_session(name, &edit).await?;
     let has =
         view.failover.map_or(FailoverMode::Manual, |it| FailoverMode::Auto { max_loss_ms: it.max_loss_ms });

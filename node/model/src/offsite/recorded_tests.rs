@@ -91,6 +91,8 @@ fn check_backups(records: &mut Records) {
         ("applied", BackupChange::Applied { node, point: Box::new(point()) }),
         ("drop-warm", BackupChange::DropWarm),
         ("forget-copy", BackupChange::ForgetCopy),
+        ("keep-last", BackupChange::KeepLast { point: id, volume: "data".into(), fate: VolumeFate::Shrunk }),
+        ("omit", BackupChange::Omit(Some("what".into()))),
     ]);
     let archived = copy.clone().map(|copy| OffsiteCopy { archived_packs: 1034.into(), ..copy });
     records.check_stored(vec![("archived-copy", archived)]);
@@ -99,6 +101,8 @@ fn check_backups(records: &mut Records) {
     };
     let volumes = [("data".to_owned(), "data.g2".to_owned())].into();
     let backup = Backup {
+        last_points: Default::default(),
+        omitted: Default::default(),
         settings: BackupSettings {
             pause_ms: 1028,
             retention: RETENTION,

@@ -241,9 +241,16 @@ impl Stored {
 
     /// What stays of a removed session while [`Self::names_are_needed`]. None of its volumes expire.
     pub(super) fn into_names(self, now: LogTime) -> Self {
-        let Session { name, home, switches, volumes, generations, .. } = self.session;
-        let session =
-            Session { changed: now, home, switches, volumes, generations, ..Session::named(name.clone()) };
+        let Session { name, home, switches, volumes, folders, generations, .. } = self.session;
+        let session = Session {
+            changed: now,
+            home,
+            switches,
+            volumes,
+            folders,
+            generations,
+            ..Session::named(name.clone())
+        };
         Self { session, archive: self.archive, ..Self::new(name) }
     }
 }

@@ -10,6 +10,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::job::{JobId, JobProgress};
+use super::last_point::{LastPoint, VolumeFate};
 use super::point::{Point, PointId};
 use crate::added::Added;
 use crate::offsite::{Retention, Writer};
@@ -138,6 +139,10 @@ pub struct WarmStandby {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Backup {
     pub settings: BackupSettings,
+    /// The points that the fleet has pinned. Since release 0.26.0, like `omitted`.
+    pub last_points: Added<BTreeMap<PointId, LastPoint>, 8>,
+    /// What the dumps in the newest point have left out, in words.
+    pub omitted: Added<Option<String>, 9>,
     /// What a point has read before it gave up. It is never listed; the next one shares its packs.
     pub draft: Option<Point>,
     /// The newest one.
@@ -187,6 +192,14 @@ pub enum BackupChange {
     DropWarm,
     /// The copy is that of a deploy, and the project has data by now, or is removed.
     ForgetCopy,
+    /// Pins the last point with a volume's data. Since release 0.26.0, like the next one.
+    KeepLast {
+        point: PointId,
+        volume: String,
+        fate: VolumeFate,
+    },
+    /// Sets [`Backup::omitted`].
+    Omit(Option<String>),
 }
 
 impl BackupSettings {

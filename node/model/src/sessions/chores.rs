@@ -5,7 +5,7 @@ use longshore_core::machine::LogTime;
 
 use super::backup::*;
 use super::command::{SessionError, SessionReply, invalid};
-use super::job::{JobId, JobProgress, Task};
+use super::job::{JobId, JobProgress};
 use super::jobs::{check_point, clipped};
 use super::point::{POINTS_MAX, PointId};
 use super::record::{Retained, Session};
@@ -68,6 +68,8 @@ impl Session {
                 (backup.copy, backup.last_copy, backup.last_drill, backup.proved_ms) = Default::default();
             }
             BackupChange::DropWarm => self.drop_warm(now),
+            BackupChange::KeepLast { point, volume, fate } => self.keep_last(context, point, volume, fate)?,
+            BackupChange::Omit(omitted) => *backup.omitted = omitted.map(clipped),
         }
         Ok(SessionReply::Done)
     }
@@ -90,8 +92,7 @@ impl Session {
         mut volumes: Vec<String>,
         afresh: bool,
     ) -> Replied {
-        let is_busy = self.job.as_ref().is_some_and(|job| !matches!(job.task, Task::Point { .. }));
-        if is_busy || !self.backup.settings.is_warm || self.point(point).is_none() {
+        if self.is_switching() || !self.backup.settings.is_warm || self.point(point).is_none() {
             return Err(SessionError::Changed);
         }
         volumes.sort();

@@ -7,6 +7,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{Blob, FormatLevel, NodeId};
 
 use super::backup::{BackupChange, BackupSetting};
+use super::folder::FolderChange;
 use super::job::{JobId, JobProgress, Task};
 use super::point::{Point, PointChange, PointId};
 use super::record::{Consistency, PointPolicy, Session, Values};
@@ -87,6 +88,11 @@ pub enum SessionChange {
         generation: u32,
         request: Box<JobRequest>,
     },
+    /// Changes the record of the folder with this name on the engine.
+    Folder {
+        on_engine: String,
+        change: FolderChange,
+    },
 }
 
 impl SessionChange {
@@ -97,6 +103,9 @@ impl SessionChange {
         match self {
             Self::BeginWith { .. } => FormatLevel::V0_26,
             Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. }) if *copy.archived_packs > 0 => {
+                FormatLevel::V0_26
+            }
+            Self::Folder { .. } | Self::Backup(BackupChange::KeepLast { .. } | BackupChange::Omit(_)) => {
                 FormatLevel::V0_26
             }
             Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,

@@ -18,7 +18,8 @@ impl Encode for Session {
         }
         (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
-        (&self.retained, &self.previous, &self.points, &self.covered, &self.backup).encode(encoder)?;
+        (&self.retained, &self.previous, &self.points, &self.folders, &self.covered, &self.backup)
+            .encode(encoder)?;
         self.generations.encode(encoder)?;
         (&self.last_attempt, &self.job, &self.ended).encode(encoder)
     }
@@ -44,6 +45,7 @@ impl<Context> Decode<Context> for Session {
             retained: Decode::decode(decoder)?,
             previous: Decode::decode(decoder)?,
             points: Decode::decode(decoder)?,
+            folders: Decode::decode(decoder)?,
             covered: Decode::decode(decoder)?,
             backup: Decode::decode(decoder)?,
             generations: Decode::decode(decoder)?,

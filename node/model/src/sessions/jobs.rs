@@ -6,10 +6,9 @@ use longshore_core::FormatLevel;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use super::backup::ChoreKind;
 use super::command::*;
 use super::job::{EndedJob, Job, JobId, JobProgress, Step, Task};
-use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, POINTS_MAX, Point, PointId, PointReason};
+use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, Point, PointId, PointReason};
 use super::record::*;
 use super::table::{Context, Replied, Stored, check_values};
 use crate::operations::CopyState;
@@ -198,7 +197,9 @@ impl Stored {
             }
             (Step::Capture | Step::Spread, Report::Captured(point)) => self.captured(context, *point)?,
             (Step::Switch, Report::Switch(runs)) => {
+                let replaced = self.session.volumes.clone();
                 self.switch(context, runs)?;
+                self.session.detach_folders(context, &replaced);
                 self.advance(context);
             }
             (Step::Verify, Report::SwitchBack { error }) if job.holds_runs => {
@@ -244,37 +245,17 @@ impl Stored {
             self.advance(context);
             return Ok(());
         }
-        let is_own = point.reason.is_own();
-        let keep_ms = session.policy.filter(|_| is_own).map(|policy| policy.keep_ms);
-        // Otherwise the schedule would replace every good point by one of emptied volumes.
-        let before = session.points.iter_mut().rfind(|old| old.reason.is_own());
-        if let Some(old) = before.filter(|_| context.level >= FormatLevel::V0_16) {
-            old.is_pinned |= is_own && point.is_far_smaller_than(old);
-        }
-        let own = session.points.iter().filter(|old| old.reason.is_own()).chain([&point]);
-        let thinned = session.backup.settings.retention.keep(own.map(|it| it.unix_ms), point.unix_ms);
-        let thins = session.backup.settings.retention.total() > 0;
-        let copied = session.backup.chore.as_ref().map(|chore| chore.kind);
-        let stays = |old: &Point| match old.reason {
-            _ if old.is_pinned || copied == Some(ChoreKind::Copy(old.id)) => true,
-            PointReason::Deploy(_) => point.reason == PointReason::Import,
-            reason if thins && reason.is_own() && thinned.contains(&old.unix_ms) => true,
-            _ => keep_ms.is_none_or(|keep| point.taken.0 < old.taken.0.saturating_add(keep)),
-        };
-        if session.points.iter().filter(|old| stays(old)).count() >= POINTS_MAX {
-            return Err(invalid("the session has 1,000 recovery points, its limit: remove some"));
-        }
-        session.points.retain(stays);
+        let Job { home, began, .. } = *job;
+        session.add_point(context, point.clone())?;
         if point.reason != PointReason::Import {
-            (session.home, session.backup.draft) = (job.home.or(session.home), None);
+            session.home = home.or(session.home);
+            session.backup.draft = None;
             // A project's first data must not wait for the time that a point of its deploy has set.
-            session.last_attempt = is_own.then_some(PointAttempt { began: job.began, error: None });
+            session.last_attempt = point.reason.is_own().then_some(PointAttempt { began, error: None });
         }
-        job.source = Some(point.clone());
-        if context.level >= FormatLevel::V0_16 && is_own {
-            session.cover_with(&point, context.operations);
+        if let Some(job) = &mut session.job {
+            job.source = Some(point);
         }
-        session.points.push(point);
         self.advance(context);
         Ok(())
     }

@@ -13,17 +13,21 @@ mod backup;
 mod choices;
 mod chores;
 mod command;
+mod detaching;
 mod encoding;
 mod failover;
+mod folder;
 mod generations;
 mod job;
 mod jobs;
+mod last_point;
 mod leaving;
 mod mounts;
 mod point;
 mod record;
 #[cfg(test)]
 pub(crate) mod recorded_tests;
+mod retention;
 mod switch;
 mod table;
 #[cfg(test)]
@@ -36,10 +40,12 @@ pub use command::{
     SessionReply, SessionUpdate,
 };
 pub use failover::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
+pub use folder::{DetachedFolder, FolderChange, FolderUpdate, returned_copy};
 pub use generations::{VolumePlaces, is_external};
 pub use job::{EndedJob, FetchedPoint, Job, JobId, JobProgress, Step, Task};
+pub use last_point::{LastPoint, VolumeFate, volume_in_words};
 pub use leaving::{Vantage, common_home};
 pub use mounts::{rename_volume, volume_with, without_copying};
-pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason};
+pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason, is_far_smaller};
 pub use record::*;
 pub use table::Sessions;

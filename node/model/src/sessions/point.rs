@@ -138,14 +138,20 @@ pub enum PointChange {
     },
 }
 
+/// Whether nothing is left, or less than a tenth of a MiB or more.
+pub fn is_far_smaller(bytes: u64, earlier_bytes: u64) -> bool {
+    let is_emptied = bytes == 0 && earlier_bytes > 0;
+    is_emptied || (earlier_bytes >= 1 << 20 && bytes < earlier_bytes / 10)
+}
+
 impl Point {
     pub fn holder(&self, node: NodeId) -> Option<&Holder> {
         self.holders.iter().find(|holder| holder.node == node)
     }
 
-    /// Whether it has nothing, or less than a tenth of a point of some size.
+    /// Compares the bytes of all volumes together.
     pub fn is_far_smaller_than(&self, earlier: &Self) -> bool {
-        self.bytes < earlier.bytes / 10 && earlier.bytes >= 1 << 20 || self.bytes == 0 && earlier.bytes > 0
+        is_far_smaller(self.bytes, earlier.bytes)
     }
 
     /// The holders that have all of it.

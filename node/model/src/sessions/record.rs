@@ -7,6 +7,7 @@ use longshore_core::machine::LogTime;
 use longshore_core::{Blob, NodeId};
 
 use super::backup::Backup;
+use super::folder::DetachedFolder;
 use super::job::{EndedJob, Job, JobId, Task};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use crate::added::Added;
@@ -201,6 +202,8 @@ pub struct Session {
     pub points: Vec<Point>,
     /// For each volume of the newest point: since when all points have it. Since release 0.16.0.
     pub covered: Added<BTreeMap<String, LogTime>, 2>,
+    /// By the keys of `volumes`. Since release 0.26.0.
+    pub folders: Added<BTreeMap<String, DetachedFolder>, 8>,
     /// Since release 0.21.0.
     pub backup: Added<Box<Backup>, 3>,
     /// Since release 0.26.0.
@@ -230,6 +233,7 @@ impl Session {
             retained: Vec::new(),
             previous: None,
             points: Vec::new(),
+            folders: Added::default(),
             covered: Added::default(),
             backup: Added::default(),
             generations: Added::default(),
@@ -289,7 +293,9 @@ impl Session {
     /// A pinned point, and the one after it that is far smaller. The volumes may have been emptied.
     pub fn shrinkage(&self) -> Option<(&Point, &Point)> {
         let mut pairs = self.own_points().skip(1).zip(self.own_points());
-        pairs.find(|(before, after)| before.is_pinned && after.is_far_smaller_than(before))
+        let lacks_reason =
+            |point: &Point| point.is_pinned && !self.backup.last_points.contains_key(&point.id);
+        pairs.find(|(before, after)| lacks_reason(before) && after.is_far_smaller_than(before))
     }
 
     /// The name that users know a volume of the engine by.

@@ -107,6 +107,7 @@ fn session() -> Session {
             LogTime(436),
         )),
         points: vec![point()],
+        folders: Default::default(),
         covered: Default::default(),
         backup: Default::default(),
         generations: Default::default(),
@@ -139,6 +140,7 @@ fn check_commands(records: &mut Records) {
         ("begin", SessionChange::Begin(Box::new(request))),
         ("cancel", SessionChange::Cancel { job: JOB, why: "why".into() }),
         ("retarget", SessionChange::Retarget { job: JOB, node: NODE }),
+        ("folder", SessionChange::Folder { on_engine: "e".into(), change: FolderChange::Returning }),
         ("claim", SessionChange::Claim { node: NODE }),
         ("report", SessionChange::Report { job: JOB, token: 440, report: Report::Done }),
         ("points", SessionChange::Points { points: vec![PointId(JOB)], change: PointChange::Check }),
@@ -204,6 +206,22 @@ fn check_generations(records: &mut Records) {
     records.check_standard(vec![("save", Task::Save)]);
 }
 
+/// Since release 0.26.0.
+fn check_last_points_and_folders(records: &mut Records) {
+    let fates = [VolumeFate::Left, VolumeFate::Replaced, VolumeFate::Shrunk, VolumeFate::BeganAnew];
+    let volumes = ["a", "b", "c", "d"].map(str::to_owned).into_iter().zip(fates).collect();
+    let last = LastPoint { unix_ms: 480, volumes, noted: LogTime(481), stays_pinned: true };
+    let update = FolderUpdate { origin: [5; 32], scanned_ms: 482 };
+    let folder =
+        DetachedFolder { detached_ms: 483, last_update: Some(update.clone()), returned: Some("e".into()) };
+    let mut session = session();
+    session.backup.last_points.insert(PointId(JOB), last);
+    *session.backup.omitted = Some("what".into());
+    session.folders.insert("shop/data/d".into(), folder);
+    records.check_stored(vec![("last-points-and-folders", session)]);
+    records.check_standard(vec![("folder-updated", FolderChange::Updated(update))]);
+}
+
 /// Since release 0.11.0.
 fn check_failover(records: &mut Records) {
     let (lease, happened) = (Some((NODE, 450)), vec![LogTime(451)]);
@@ -222,6 +240,7 @@ fn formats_of_sessions_match_the_records() {
     use Step::*;
     let mut records = Records::beside(file!());
     check_commands(&mut records);
+    check_last_points_and_folders(&mut records);
     check_failover(&mut records);
     check_generations(&mut records);
     let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };

@@ -170,6 +170,9 @@ impl Sessions {
                     .and_then(|_| changed.session.configure(settings));
                 replied.inspect(|_| stored = changed)
             }
+            SessionChange::Folder { on_engine, change } => {
+                stored.session.change_folder(context, on_engine, change)
+            }
             SessionChange::Backup(change) => stored.session.change_backup(context, change),
         };
         if replied.is_ok() {
@@ -410,6 +413,9 @@ impl Stored {
                 }
                 _ => {}
             }
+        }
+        if let PointChange::Pin(is_pinned) = change {
+            ids.iter().for_each(|id| session.follow_pin(*id, is_pinned));
         }
         let ids: BTreeSet<&PointId> = ids.iter().collect();
         session.points.retain(|point| change != PointChange::Remove || !ids.contains(&point.id));

@@ -56,7 +56,7 @@ use tokio::sync::{Notify, Semaphore};
 pub(crate) use longshore_model::container::PROJECT_LABEL;
 
 pub(crate) use self::agent::ProxyState;
-pub(crate) use self::data::{Survey, VolumeOwner};
+pub(crate) use self::data::{Found, Survey, VolumeOwner};
 pub(crate) use self::failed::ServiceNames;
 pub(crate) use self::ingress::{FrontState, LoggedRequest, RoutedName};
 pub(crate) use self::logs::{ContainerLog, LogFilter, newest_within};

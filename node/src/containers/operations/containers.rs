@@ -77,6 +77,9 @@ impl RunAttempt<'_> {
         labels.extend(
             (is_confined && spec.service.is_some()).then(|| (CHECKED_LABEL.to_owned(), String::new())),
         );
+        if let Some(setup) = &spec.service {
+            Box::pin(self.hosting.follow_renames(setup)).await?;
+        }
         if kept.is_some() {
             self.hosting.check_volumes(&spec.named_volumes()).await?;
         }

@@ -112,6 +112,9 @@ impl OperationService for Service {
             }
         };
         self.permit_nodes(need, Some(session.as_str()), parts.iter().map(|part| part.node)).await?;
+        if let (RequestedWork::Run(run), Some(_), [part]) = (&requested, &request.session, &parts[..]) {
+            Box::pin(self.pin_before_run(&session, run, part.node)).await?;
+        }
         let kind = requested.into_kind(parts.len() as u32);
         let strategy = match strategy {
             Strategy::Local => model::Strategy::Local,

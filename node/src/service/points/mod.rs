@@ -38,6 +38,14 @@ impl PointService for Service {
         Ok(info.session.points.iter().map(|point| self.point_view(&info, point)).collect())
     }
 
+    async fn point_notes(&self, session: String) -> Result<PointNotes, ApiError> {
+        let backup = self.known_session(&parse_session(&session)?, false).await?.session.backup;
+        let view = |(id, last): (&PointId, &LastPoint)| {
+            LastPointView::new(id.to_string(), last.unix_ms, last.describe(), last.has_new_beginning())
+        };
+        Ok(PointNotes::new(backup.last_points.iter().map(view).collect(), backup.omitted.0.clone()))
+    }
+
     async fn inspect_point(&self, id: String) -> Result<PointView, ApiError> {
         self.known_point(&id).await.map(|(info, point)| self.point_view(&info, &point))
     }

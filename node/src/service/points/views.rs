@@ -174,6 +174,7 @@ impl Service {
             (&self.work.points, &session.backup.settings, session.backup.warm.as_ref());
         let gaps = [
             points.gap(&session.name, Some(session), &runs, info.now),
+            crate::points::lacking_data(session).into_iter().next(),
             points.offsite_gap(session, info.is_project(), info.now),
         ];
         SessionView {

@@ -63,6 +63,23 @@ impl DailyService for Service {
         this.inspect_project(name).await
     }
 
+    async fn compare_folder(&self, name: String, query: FolderQuery) -> Result<DetachedFolderView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        this.compare_detached(&info.project, query).await
+    }
+
+    async fn update_folder(&self, name: String, files: FolderFiles) -> Result<ProjectView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        this.update_detached(&info.project, files).await?;
+        this.inspect_project(name).await
+    }
+
+    async fn return_folder(&self, name: String, request: FolderReturn) -> Result<ProjectView, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        this.return_detached(&info.project, request).await?;
+        this.inspect_project(name).await
+    }
+
     async fn run_one_off(&self, name: String, request: OneOffRequest) -> Result<OneOffView, ApiError> {
         let (this, ProjectInfo { project, .. }) =
             self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;

@@ -42,6 +42,14 @@ pub(super) fn is_absolute(folder: &DeployFolder) -> bool {
     absolute_path(&folder.path).as_ref() == Some(&folder.local)
 }
 
+/// What to do about a file that both the user and a container on `node` have changed.
+pub(super) fn conflict_hint(node: &str) -> String {
+    format!(
+        "fetch the container's version with `longshore cp`, deploy, and change it again; or give the mount \
+         `x-longshore: {{data: true}}`, which keeps what {node} has"
+    )
+}
+
 fn names(all: &[String]) -> String {
     list_names(&all.iter().map(String::as_str).collect::<Vec<_>>())
 }
@@ -88,13 +96,14 @@ impl DataPlan<'_> {
     }
 
     /// Refuses a change after which a service would start without data that it has.
-    fn check_stores(&mut self, services: &[model::Service]) -> Result<(), ApiError> {
+    fn check_stores(&self, services: &[model::Service]) -> Result<(), ApiError> {
         let Some(known) = self.known else { return Ok(()) };
         for (old, new) in services.iter().filter_map(|new| Some((known.service(&new.name)?, new))) {
             let lost =
                 old.setup().data.stores.iter().filter(|it| new.setup().data.volume_at(&it.spot).is_none());
             for store in lost {
-                let (name, spot, pin) = (&new.name, &store.spot, Pin::of_volume(&store.volume));
+                let name = &new.name;
+                let spot = &store.spot;
                 let hint = match spot {
                     Spot::Volume(target) => format!(
                         "keep one container; or, if the data is disposable, give {name} \
@@ -107,9 +116,6 @@ impl DataPlan<'_> {
                         format!("service {name} has data in {spot}, which its other containers would lack");
                     return Err(conflict(message, hint));
                 }
-                self.notes.push(format!(
-                    "{name} does not use its data in {spot} any more; the {pin} stays on its host"
-                ));
             }
         }
         Ok(())
@@ -382,13 +388,46 @@ impl Service {
             let found =
                 survey.folders.iter().find(|(path, _)| *path == source.path).map_or(&unknown, |(_, it)| it);
             let theirs = of_compose.get(&source.path).map(String::as_str);
+            let renamed = self.renamed_folder(plan, source, found).await;
             plan.settle(source, found, (home.unwrap_or(self.core.me), theirs));
+            source.in_place = renamed.or(source.in_place.take());
             if let (Some(home), true) = (home, source.is_data && source.in_place.is_some() && !is_placed) {
                 deployment.found.push((Pin::of_volume(&volume), home));
             }
         }
         plan.give_stores(services);
         Ok(())
+    }
+
+    /// The new place of a data folder that the user has renamed. If the old path still has files,
+    /// the client is in a second checkout, and the containers stay with their data.
+    async fn renamed_folder(
+        &self,
+        plan: &mut DataPlan<'_>,
+        source: &FolderSource,
+        found: &Located,
+    ) -> Option<(NodeId, String)> {
+        let (node, local) = source.in_place.clone()?;
+        let has_other_path = found.state == FolderState::InPlace && found.path != local;
+        if !has_other_path || !plan.has_begun_in_place(&source.path) || !self.router.knows(FormatLevel::V0_26)
+        {
+            return None;
+        }
+        let given = folder_volume(plan.name.as_str(), &source.path);
+        let volume = plan.session.as_ref().and_then(|session| session.volumes.get(&given)).unwrap_or(&given);
+        let at_old_path = self.work.projects.find_volumes(node, vec![volume.clone()]).await;
+        let is_renamed = matches!(at_old_path.as_deref(), Some([content]) if content.is_vacant());
+
+        let folder = written_path(&source.path);
+        let note = if is_renamed {
+            format!("{folder} is used at {local}, since nothing is at {} any more", found.path)
+        } else {
+            format!("{folder} here is not used: its data stays at {}", found.path)
+        };
+        if !plan.notes.contains(&note) {
+            plan.notes.push(note);
+        }
+        is_renamed.then_some((node, local))
     }
 
     fn refuse_others(&self, plan: &mut DataPlan<'_>, survey: &Survey, home: NodeId) -> Result<(), ApiError> {
@@ -414,11 +453,7 @@ impl Service {
             return Err(conflict(message, hint));
         }
         if let Some(first) = survey.conflicts.first() {
-            let hint = format!(
-                "fetch the container's version with `longshore cp`, deploy, and change it again; or give the mount \
-                 `x-longshore: {{data: true}}`, which keeps what {node} has"
-            );
-            return Err(conflict(first.clone(), hint));
+            return Err(conflict(first.clone(), conflict_hint(&node)));
         }
         if let Some(network) = survey.missing_networks.first() {
             let message = format!("{node} lacks the external network {network}");

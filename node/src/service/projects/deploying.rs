@@ -249,6 +249,12 @@ impl Service {
         let open = walls::still_open(name, &deployment.services, &all).into_iter();
         let open = open.filter(|_| self.core.formats.agreed() >= FormatLevel::V0_17);
         let notes = notes.chain(open.map(|(what, remedy)| format!("{what}; {remedy}")));
+        let beginnings =
+            Box::pin(self.beginnings_of_deploy(name, known, &deployment, &request.folders)).await?;
+        data.notes.extend(self.data_notes(known, &deployment, &beginnings));
+        if !request.dry_run {
+            self.pin_last_points(name, beginnings).await?;
+        }
         let new = deployment.services.iter().filter(|it| !it.setup().compose.is_left_alone);
         let changes = changes::changes_of(new, info).into_iter().chain(left).collect();
         Ok((

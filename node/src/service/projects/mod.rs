@@ -4,6 +4,7 @@
 
 mod activity;
 mod automation;
+mod beginnings;
 mod builds;
 mod caches;
 mod changes;
@@ -12,7 +13,9 @@ mod confining;
 mod daily;
 mod data;
 mod deploying;
+mod detached;
 mod images;
+mod left_behind;
 mod listing;
 mod neighbours;
 mod networks;

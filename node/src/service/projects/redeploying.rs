@@ -185,7 +185,13 @@ impl Service {
             patience: Some(patience).into(),
             ..Deployment::default()
         };
-        let notes = self.rollback_notes(project, to).await?;
+        let mut notes = self.rollback_notes(project, to).await?;
+        // The earlier deploy does not know what its containers have written since.
+        let mut with_stores = new.clone();
+        with_stores.services.iter_mut().for_each(|service| project.stores.give_to(service));
+        let beginnings = Box::pin(self.beginnings_of_deploy(name, Some(project), &with_stores, &[])).await?;
+        notes.extend(self.data_notes(Some(project), &with_stores, &beginnings));
+        self.pin_last_points(name, beginnings).await?;
         Ok(DeployView { notes, ..self.put_on_record(info, new, Cause::Rollback { to }, policy).await? })
     }
 

@@ -118,6 +118,8 @@ pub struct Scanner {
     data_bytes: u64,
     /// The tar that is being fed, and its volume.
     tar: Option<(usize, TarReader)>,
+    /// The names with data in that tar's folder, when the tar began.
+    before_tar: tars::TopNames,
     former_blobs: Tree,
     blobs: BTreeMap<String, Vec<Extent>>,
     blob: Option<(String, StreamedFile)>,
@@ -170,6 +172,7 @@ impl Scanner {
             read_bytes: 0,
             data_bytes: 0,
             tar: None,
+            before_tar: BTreeSet::new(),
             former_blobs,
             blobs: BTreeMap::new(),
             blob: None,

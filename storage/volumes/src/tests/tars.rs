@@ -81,7 +81,7 @@ fn output_of_gnu_tar_is_restored() {
 #[test]
 fn tar_replaces_its_folder_and_the_disk_is_not_read_there() {
     let ((source, volume), (copy, filled), mut store) = (folder(), folder(), Store::default());
-    run_shell(source.path(), "mkdir db logs; chmod 710 db; echo old >db/old; echo old >logs/old; echo x >x");
+    run_shell(source.path(), "mkdir db logs; chmod 710 db; echo old | tee db/old db/a logs/x; echo x >x");
     let first = [file("a", b"first"), member(b'1', "./b", "./a", b""), file("a", b"second")];
     let more = [member(b'5', "./", "", b""), file("x//y/z", b"deep"), member(b'2', "link/", "/x", b"")];
     let mut scanner = store.scanner(&volume, None);
@@ -104,6 +104,28 @@ fn tar_replaces_its_folder_and_the_disk_is_not_read_there() {
     let shown =
         run_shell(copy.path(), "cat db/a db/b logs/x/y/z; stat -c ' %a' db; ls db; readlink logs/link");
     assert_eq!(String::from_utf8(shown).unwrap(), "secondfirstdeep 710\na\nb\n/x\n");
+}
+
+#[test]
+fn dump_must_have_data_of_its_folder_and_what_it_leaves_out_is_named() {
+    let (source, volume) = folder();
+    run_shell(source.path(), "mkdir files lost+found; echo x | tee app.db files/a; touch empty");
+    let omitted = |members: &[Vec<u8>]| {
+        let mut scanner = Store::default().scanner(&volume, None);
+        run_shell(source.path(), "echo x >temporary");
+        scanner.begin_tar("data", b"").unwrap();
+        run_shell(source.path(), "rm temporary");
+        scanner.feed_tar(&whole(members)).and_then(|()| scanner.end_tar())
+    };
+    for useless in
+        [member(b'5', "./", "", b""), file("app.db", b""), file("data/app.db", b"x"), file("toc.dat", b"x")]
+    {
+        let error = omitted(&[useless]).unwrap_err().to_string();
+        assert!(error.contains(r#"a folder with "app.db", "files";"#), "{error}");
+    }
+    assert_eq!(omitted(&[file("app.db", b"x")]).unwrap(), ["files"]);
+    assert_eq!(omitted(&[file("app.db", b""), file("files/a", b"x")]).unwrap(), ["app.db"]);
+    assert!(omitted(&[file("app.db", b"x"), member(b'5', "files", "", b"")]).unwrap().is_empty());
 }
 
 #[test]

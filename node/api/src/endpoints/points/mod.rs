@@ -66,6 +66,10 @@ endpoints! {
         GET "/v1/sessions/{session}/points", READ;
         fn list_points(name: Path) -> Vec<PointView>;
 
+        /// Tells which data the newest recovery point of a session lacks.
+        GET "/v1/sessions/{session}/point-notes", READ;
+        fn point_notes(name: Path) -> Json<PointNotes>;
+
         /// Returns a recovery point.
         GET "/v1/points/{id}", READ;
         fn inspect_point(id: Path) -> Json<PointView>;

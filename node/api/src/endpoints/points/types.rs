@@ -165,6 +165,40 @@ pub struct PointView {
     pub damaged: bool,
 }
 
+/// The data that the newest point of a session lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct PointNotes {
+    /// Oldest first.
+    pub last_points: Vec<LastPointView>,
+    /// What its `tar` commands have left out, in words.
+    pub omitted: Option<String>,
+}
+
+impl PointNotes {
+    pub fn new(last_points: Vec<LastPointView>, omitted: Option<String>) -> Self {
+        Self { last_points, omitted }
+    }
+}
+
+/// A point that the fleet has pinned, because it is the last one with a volume's data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct LastPointView {
+    pub point: String,
+    pub taken_at_ms: u64,
+    /// Such as `the volume pgdata began anew`.
+    pub what: String,
+    /// Later points have a volume that began empty in its place.
+    pub began_anew: bool,
+}
+
+impl LastPointView {
+    pub fn new(point: String, taken_at_ms: u64, what: String, began_anew: bool) -> Self {
+        Self { point, taken_at_ms, what, began_anew }
+    }
+}
+
 /// What a holder has of a point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -73,6 +73,21 @@ endpoints! {
         POST "/v1/projects/{project}/run", RUN;
         fn run_one_off(project: Path, request: Json<OneOffRequest>) -> Json<OneOffView>;
 
+        /// Tells which changes a project lacks of a folder that it used in place before a move,
+        /// a restore or a failover.
+        POST "/v1/projects/{project}/folder/compare", RUN;
+        fn compare_folder(project: Path, query: Json<FolderQuery>) -> Json<DetachedFolderView>;
+
+        /// Writes changed files into the project's copy of such a folder.
+        ///
+        /// Nothing is written if a container has changed one of them too.
+        POST "/v1/projects/{project}/folder/update", RUN;
+        fn update_folder(project: Path, files: Json<FolderFiles>) -> Json<ProjectView>;
+
+        /// Lets a stopped project use such a folder in place again. It also needs `host`.
+        POST "/v1/projects/{project}/folder/return", RUN;
+        fn return_folder(project: Path, request: Json<FolderReturn>) -> Json<ProjectView>;
+
         /// Ends a one-off container.
         POST "/v1/projects/{project}/cancel", STOP;
         fn cancel_one_off(project: Path, choice: Json<OneOffChoice>) -> Json<OneOffView>;

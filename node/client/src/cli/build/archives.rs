@@ -37,11 +37,14 @@ pub(in crate::cli) enum Packed {
     /// A file or folder with its owners, and the mount points that it must contain: each relative,
     /// and whether it is a file.
     Mounted(PathBuf, Vec<(PathBuf, bool)>),
+    /// The same with only these relative paths, and the folders above them.
+    Selected(PathBuf, Vec<PathBuf>),
 }
 
 fn scan(packed: Packed) -> Result<Folder, CliError> {
     let (root, dockerfile, replacements) = match packed {
         Packed::Context(root, dockerfile, replacements) => (root, dockerfile, replacements),
+        Packed::Selected(path, selected) => return Ok(Folder::selection(&path, &selected)?),
         Packed::Mounted(path, mount_points) => {
             let mut folder = Folder::with_owners(&path)?;
             mount_points.iter().for_each(|(path, is_file)| add_mount_point(&mut folder, path, *is_file));

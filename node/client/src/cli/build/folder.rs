@@ -5,6 +5,7 @@
 //! that it is in the folder. Docker does the same for the Dockerfile.
 //! Must never: follow any other link, or open an excluded file.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -151,6 +152,33 @@ impl Folder {
 
     /// A file, or a folder with all that it contains, as the only entry at the top.
     pub(super) fn with_owners(path: &Path) -> Result<Self, FolderError> {
+        let (mut folder, top) = Self::around(path)?;
+        if top.what == What::Folder {
+            folder.walk(&top.path, &Ignore::default(), "")?;
+        }
+        folder.entries.insert(0, top);
+        Ok(folder)
+    }
+
+    /// The same with only these relative paths, and the folders above them.
+    pub(super) fn selection(path: &Path, selected: &[PathBuf]) -> Result<Self, FolderError> {
+        let (mut folder, top) = Self::around(path)?;
+        let paths: BTreeSet<&Path> = selected.iter().flat_map(|path| path.ancestors()).collect();
+        if paths.len() > ENTRIES_MAX {
+            return Err(FolderError::TooMany);
+        }
+        for path in paths {
+            let Some((parent, name)) = path.parent().zip(path.file_name().map(Path::new)) else { continue };
+            let listed = folder.root.list(&top.path.join(parent)).map_err(|error| unreadable(path, error))?;
+            let stat = listed.stat(name).map_err(|error| unreadable(path, error))?;
+            folder.entries.push(entry(&listed, name, top.path.join(path), &stat)?);
+        }
+        folder.entries.insert(0, top);
+        Ok(folder)
+    }
+
+    /// The parent of `path` without entries, and the entry for `path`.
+    fn around(path: &Path) -> Result<(Self, Entry), FolderError> {
         let found = path.canonicalize().map_err(|error| unreadable(path, error))?;
         let whole = || unreadable(path, io::Error::other("it is the whole file system"));
         let (parent, name) = found.parent().zip(found.file_name().map(Path::new)).ok_or_else(whole)?;
@@ -162,7 +190,7 @@ impl Folder {
             name.to_owned(),
             &listed.stat(name).map_err(|error| unreadable(path, error))?,
         )?;
-        let mut folder = Self {
+        let folder = Self {
             root,
             entries: Vec::new(),
             prefix: PathBuf::new(),
@@ -170,11 +198,7 @@ impl Folder {
             text: String::new(),
             sockets: Vec::new(),
         };
-        if top.what == What::Folder {
-            folder.walk(name, &Ignore::default(), "")?;
-        }
-        folder.entries.insert(0, top);
-        Ok(folder)
+        Ok((folder, top))
     }
 
     fn context(

@@ -176,13 +176,6 @@ impl Change {
     }
 
     fn is_done(self, service: &ServiceView) -> bool {
-        let has_ended = |it: &ServiceContainerView| {
-            ["stopped", "completed", "exited"].iter().any(|word| it.state.starts_with(word))
-        };
-        if self == Self::Stop {
-            service.containers.iter().all(has_ended)
-        } else {
-            service.ready >= service.wanted
-        }
+        if self == Self::Stop { follow::has_stopped(service) } else { service.ready >= service.wanted }
     }
 }

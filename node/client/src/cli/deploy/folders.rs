@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use longshore_compose::{Project, Source};
 use longshore_model::container::written_path;
 
+use super::detached::UserFolder;
 use crate::cli::build::{Packed, archive};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
@@ -15,6 +16,16 @@ use longshore_api::types::*;
 /// A larger one is hardly configuration, and counts as data at once.
 const IN_PLACE_BYTES_MAX: u64 = 32 << 20;
 const AS_DATA: &str = "give its mount `x-longshore: {data: true}`";
+
+/// What a deploy does with folders that the containers used in place before a move or a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detached {
+    Ignore,
+    /// Sends the user's changes.
+    Update,
+    /// Sends them too, before the data returns to the user's folder.
+    Return,
+}
 
 /// A writable relative path that is in no other one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,6 +181,7 @@ pub(super) async fn add(
     session: &mut Session<'_>,
     (project, known): (&Project, Option<&ProjectView>),
     request: &mut DeployRequest,
+    detached: Detached,
 ) -> Result<Vec<String>, CliError> {
     let all = writable(project, known);
     request.folders = super::absolute::folders(project).collect();
@@ -191,6 +203,20 @@ pub(super) async fn add(
     let (limit, mut notes) = (session.client.list_contexts().await?.context_max_bytes, Vec::new());
     for (writable, folder) in all.iter().zip(&mut request.folders) {
         let Some(plan) = tried.folders.iter().find(|plan| plan.path == folder.path) else { continue };
+        let may_be_detached = !plan.takes_files && !plan.in_place && !writable.is_data;
+        if may_be_detached && detached != Detached::Ignore {
+            let query =
+                FolderQuery::new(folder.path.clone(), request.origin.clone(), request.checkout.clone());
+            let own = UserFolder { project: &project.name, local: PathBuf::from(&folder.local), query };
+            if let Some(view) = own.view(session).await? {
+                let mut note = Box::pin(own.send_changes(session, &view, limit, request.dry_run)).await?;
+                if view.can_return && !folder.is_file {
+                    note += "; with --in-place, the data returns to your folder";
+                }
+                notes.extend((detached == Detached::Update).then_some(note));
+                continue;
+            }
+        }
         notes.extend(writable.pack(session, (folder, plan), (limit, !request.dry_run)).await?);
     }
     Ok(notes)

@@ -210,6 +210,13 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
     }
 }
 
+/// Whether no container of a service runs.
+pub(super) fn has_stopped(service: &ServiceView) -> bool {
+    let has_ended =
+        |state: &str| ["stopped", "completed", "exited"].iter().any(|word| state.starts_with(word));
+    service.containers.iter().all(|container| has_ended(&container.state))
+}
+
 /// Returns when no service lags, or the project has been stuck for too long.
 pub(super) async fn until_none_lags(
     session: &mut Session<'_>,

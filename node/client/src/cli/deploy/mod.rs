@@ -5,10 +5,12 @@ mod automation;
 mod builds;
 mod config;
 mod daily;
+mod detached;
 mod folders;
 mod follow;
 mod hidden_service;
 mod history;
+mod in_place;
 mod local_builds;
 mod logs;
 mod mounts;
@@ -104,6 +106,10 @@ pub(super) struct UpArgs {
     /// If the host with the project's data is away, start on another one with empty volumes
     #[arg(long)]
     move_without_data: bool,
+    /// After a move or a restore, stop the project and return its data to your folders; what they
+    /// have stays beside them
+    #[arg(long, conflicts_with_all = ["services", "move_without_data"])]
+    in_place: bool,
     /// The checkout that no path may leave, when the fleet deploys a commit
     #[arg(long, hide = true)]
     within: Option<std::path::PathBuf>,
@@ -292,7 +298,11 @@ async fn begin(
     args: UpArgs,
     local: &mut LocalBuilds,
 ) -> Result<DeployView, CliError> {
+    let returns_folders = args.in_place;
     let request = prepare(session, &mut project, args, local).await?;
+    if returns_folders {
+        Box::pin(in_place::return_folders(session, &project.name, &request)).await?;
+    }
     let mut begun = session
         .client
         .deploy(&project.name, &request)
@@ -316,8 +326,8 @@ async fn prepare(
     let (mut services, notes) =
         request::services(session, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
     for service in &mut services {
-        service.recreate =
-            args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
+        service.recreate = (args.force_recreate || args.in_place)
+            && (args.services.is_empty() || args.services.contains(&service.name));
         request::drop_absent_needs(service, project, known.as_ref());
     }
     let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
@@ -344,7 +354,14 @@ async fn prepare(
         git,
         ..DeployRequest::default()
     };
-    let of_folders = folders::add(session, (project, known.as_ref()), &mut request)
+    let detached = match args.within {
+        // Each commit is a fresh checkout, in which all files look changed.
+        Some(_) => folders::Detached::Ignore,
+        None if move_without_data => folders::Detached::Ignore,
+        None if args.in_place => folders::Detached::Return,
+        None => folders::Detached::Update,
+    };
+    let of_folders = folders::add(session, (project, known.as_ref()), &mut request, detached)
         .await
         .map_err(|error| request::located(error, project))?;
     project.notes.extend(notes.into_iter().chain(of_folders));

@@ -5,6 +5,7 @@ mod failover;
 mod files;
 mod generations;
 mod jobs;
+mod last_points;
 mod render;
 mod replacing;
 mod schedule;
@@ -17,6 +18,7 @@ use clap::{Args, Subcommand};
 pub(super) use at_url::point_at_url;
 pub(super) use failover::{FenceArgs, fence, take_over};
 pub(super) use jobs::until_done;
+pub(super) use last_points::confirm_expiry;
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};
@@ -206,7 +208,9 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
         }
         PointCommand::Create(CreateArgs { session: name, label, consistency, job, .. }) => {
             let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
-            jobs::run(session, &name, &submission, job).await
+            jobs::run(session, &name, &submission, job).await?;
+            last_points::warn_of_omissions(session, &name).await;
+            Ok(())
         }
         PointCommand::Ls { session: name, from, list } => match from.name()? {
             Some(target) => offsite::list_points(session, target, name, list).await,
@@ -215,6 +219,7 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
         PointCommand::Files(args) => files::list(session, args).await,
         PointCommand::Get(args) => files::get(session, args).await,
         PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, yes, from }) => {
+            last_points::check_choice(session, &source.point, from.name()?, copy.as_deref()).await?;
             if let Some(target) = from.name()? {
                 source.point = offsite::fetch_named(session, target, &source.point, yes).await?;
             }

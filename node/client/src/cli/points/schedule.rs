@@ -6,12 +6,15 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::span;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
 
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
-/// Without `keep`, at least and at most so many points stay.
-const KEPT_BY_DEFAULT: (u64, u64) = (7, 900);
+/// Without `keep`, at least so many points stay.
+const KEPT_BY_DEFAULT_MIN: u64 = 7;
+/// The fleet refuses a schedule that keeps more.
+const KEPT_MAX: u64 = 900;
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(in crate::cli) struct ScheduleArgs {
@@ -19,10 +22,11 @@ pub(in crate::cli) struct ScheduleArgs {
     ///
     /// hourly=N, daily=N and monthly=N also keep the newest backup of so many hours, days and
     /// months. pause=TIME is the longest pause of the containers, up to 60s [default: 5s].
+    /// What you leave out stays as it is.
     #[arg(long, value_name = "every=TIME[,keep=TIME]", value_parser = parse)]
     points: Option<Points>,
     /// How the containers are kept from writing while a backup ends [default: pause]
-    #[arg(long, value_enum, requires = "points")]
+    #[arg(long, value_enum)]
     consistency: Option<PointConsistency>,
     /// What happens when the project's host dies [default: manual]
     #[arg(long, value_enum, ignore_case = true)]
@@ -33,11 +37,51 @@ pub(in crate::cli) struct ScheduleArgs {
 }
 
 /// The value of `--points`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Points {
-    schedule: PointSchedule,
+    every_ms: Option<u64>,
+    keep_ms: Option<u64>,
     pause_ms: Option<u64>,
-    retention: Option<PointRetention>,
+    hourly: Option<u16>,
+    daily: Option<u16>,
+    monthly: Option<u16>,
+}
+
+impl Points {
+    fn retention(self, present: PointRetention) -> PointRetention {
+        PointRetention {
+            hourly: self.hourly.unwrap_or(present.hourly),
+            daily: self.daily.unwrap_or(present.daily),
+            monthly: self.monthly.unwrap_or(present.monthly),
+        }
+    }
+
+    /// The value of `keep` if the user gives none.
+    fn implied_keep_ms(self, every_ms: u64, present: &SessionView) -> Result<u64, CliError> {
+        let PointRetention { hourly, daily, monthly } = self.retention(present.backup.retention);
+        let periodic = u64::from(hourly) + u64::from(daily) + u64::from(monthly);
+        let most = KEPT_MAX.saturating_sub(periodic).max(KEPT_BY_DEFAULT_MIN);
+        let longest_ms = every_ms.saturating_mul(most);
+        let usual_ms = KEEP_DEFAULT_MS.clamp(every_ms.saturating_mul(KEPT_BY_DEFAULT_MIN), longest_ms);
+
+        let Some(PointSchedule { keep_ms, .. }) = present.schedule else { return Ok(usual_ms) };
+        if keep_ms < every_ms {
+            return Ok(usual_ms);
+        }
+        if keep_ms.checked_div(every_ms).is_some_and(|count| count > most) {
+            let message = format!(
+                "`keep` stays at {}, and with a point every {} that is more than {most} points",
+                span(keep_ms),
+                span(every_ms)
+            );
+            let hint = format!(
+                "add keep={}m or less; hourly=N and daily=N keep some older points",
+                longest_ms / 60_000
+            );
+            return Err(CliError::new(Exit::Usage, message).hint(hint));
+        }
+        Ok(keep_ms)
+    }
 }
 
 /// The settings of `project set` that need no new schedule.
@@ -65,14 +109,14 @@ enum StandbyArg {
 }
 
 impl BackupArgs {
-    pub(super) fn edit(&self, schedule: ScheduleArgs) -> BackupEdit {
+    pub(super) fn edit(&self, schedule: ScheduleArgs, present: &SessionView) -> BackupEdit {
         let no_offsite = self.offsite.as_ref().is_some_and(|it| it.target.as_deref() == Some("none"));
         BackupEdit {
             offsite: self.offsite.clone().filter(|_| !no_offsite),
             no_offsite,
             drill_ms: self.drill.map(millis),
             warm: self.standby.map(|it| it == StandbyArg::Warm),
-            ..schedule.backup()
+            ..schedule.backup(present)
         }
     }
 }
@@ -102,17 +146,31 @@ impl ScheduleArgs {
         }
     }
 
-    pub(in crate::cli) fn schedule(self) -> Option<PointSchedule> {
-        self.points.map(|points| PointSchedule {
-            consistency: self.consistency.unwrap_or_default(),
-            ..points.schedule
-        })
+    /// The session's schedule with these changes. `None`: there are none.
+    pub(in crate::cli) fn schedule(self, present: &SessionView) -> Result<Option<PointSchedule>, CliError> {
+        if self.points.is_none() && self.consistency.is_none() {
+            return Ok(None);
+        }
+        let points = self.points.unwrap_or_default();
+        let Some(every_ms) = points.every_ms.or(present.schedule.map(|old| old.every_ms)) else {
+            let error = CliError::new(Exit::Usage, "there is no schedule of recovery points yet");
+            return Err(error.hint("say how often, such as --points every=15m"));
+        };
+        let keep_ms = match points.keep_ms {
+            Some(keep_ms) => keep_ms,
+            None => points.implied_keep_ms(every_ms, present)?,
+        };
+        let consistency =
+            self.consistency.or(present.schedule.map(|old| old.consistency)).unwrap_or_default();
+        Ok(Some(PointSchedule { every_ms, keep_ms, consistency }))
     }
 
     /// The rest of `--points`.
-    pub(in crate::cli) fn backup(self) -> BackupEdit {
-        let (pause_ms, retention) = self.points.map(|it| (it.pause_ms, it.retention)).unwrap_or_default();
-        BackupEdit { pause_ms, retention, ..BackupEdit::default() }
+    pub(in crate::cli) fn backup(self, present: &SessionView) -> BackupEdit {
+        let points = self.points.unwrap_or_default();
+        let retention = points.retention(present.backup.retention);
+        let retention = (retention != present.backup.retention).then_some(retention);
+        BackupEdit { pause_ms: points.pause_ms, retention, ..BackupEdit::default() }
     }
 }
 
@@ -156,20 +214,17 @@ impl<'a> Fields<'a> {
 
 fn parse(text: &str) -> Result<Points, String> {
     let fields = Fields::of(text, &["every", "keep", "pause"])?;
-    let every_ms = fields.ms("every")?.ok_or("say how often, such as every=15m")?;
-    let counts = fields.counts()?;
-    let [hourly, daily, monthly] = counts.map(Option::unwrap_or_default);
-    let retention = counts.iter().any(Option::is_some).then_some(PointRetention { hourly, daily, monthly });
-    let (least, most) = KEPT_BY_DEFAULT;
-    let thinned =
-        retention.map_or(0, |it| u64::from(it.hourly) + u64::from(it.daily) + u64::from(it.monthly));
-    let most = most.saturating_sub(thinned).max(least);
-    let usual = KEEP_DEFAULT_MS.clamp(every_ms.saturating_mul(least), every_ms.saturating_mul(most));
-    let (keep_ms, consistency) = (fields.ms("keep")?.unwrap_or(usual), PointConsistency::Pause);
+    if fields.0.is_empty() {
+        return Err("say how often, such as every=15m".to_owned());
+    }
+    let [hourly, daily, monthly] = fields.counts()?;
     Ok(Points {
-        schedule: PointSchedule { every_ms, keep_ms, consistency },
+        every_ms: fields.ms("every")?,
+        keep_ms: fields.ms("keep")?,
         pause_ms: fields.ms("pause")?,
-        retention,
+        hourly,
+        daily,
+        monthly,
     })
 }
 
@@ -189,16 +244,37 @@ mod tests {
 
     use super::*;
 
+    fn changed(present: &SessionView, text: &str) -> Result<SessionView, String> {
+        let args =
+            ScheduleArgs { points: Some(parse(text)?), consistency: None, failover: None, max_loss: None };
+        let mut view = present.clone();
+        view.schedule = args.schedule(present).map_err(|error| error.message)?;
+        view.backup.retention = args.backup(present).retention.unwrap_or(present.backup.retention);
+        Ok(view)
+    }
+
+    #[test]
+    fn what_is_left_out_stays() {
+        let mut present = changed(&SessionView::default(), "every=1h,keep=30d,daily=60").unwrap();
+        present.schedule.as_mut().unwrap().consistency = PointConsistency::Stop;
+        let later = changed(&present, "every=2h,hourly=48").unwrap();
+        assert_eq!(later.schedule, present.schedule.map(|old| PointSchedule { every_ms: 7_200_000, ..old }));
+        assert_eq!(later.backup.retention, PointRetention { hourly: 48, daily: 60, monthly: 0 });
+        assert_eq!(changed(&present, "daily=0").unwrap().schedule, present.schedule);
+        assert!(changed(&present, "every=30m").unwrap_err().contains("more than 840 points"));
+    }
+
     #[test]
     fn schedules_are_read_as_people_type_them() {
         let minutes = |text| {
-            parse(text).map(|it| it.schedule).map(|read| (read.every_ms / 60_000, read.keep_ms / 60_000))
+            let read = changed(&SessionView::default(), text)?.schedule.unwrap();
+            Ok::<_, String>((read.every_ms / 60_000, read.keep_ms / 60_000))
         };
         assert_eq!(minutes("Keep=2h, every = 15m"), Ok((15, 120)));
         assert_eq!(minutes("15m"), Ok((15, 1_440)));
         assert_eq!(minutes("every=1m"), Ok((1, 900)));
         assert_eq!(minutes("every=24h"), Ok((1_440, 7 * 1_440)));
-        for (text, words) in [("keep=1h", "how often"), ("evry=1h", "evry"), ("1h,every=2h", "twice")] {
+        for (text, words) in [("keep=1h", "no schedule"), ("evry=1h", "evry"), ("1h,every=2h", "twice")] {
             assert!(minutes(text).unwrap_err().contains(words), "{text}");
         }
     }
@@ -207,7 +283,10 @@ mod tests {
     fn targets_and_retention_are_read_as_people_type_them() {
         let retention = Some(PointRetention { hourly: 24, daily: 0, monthly: 3 });
         let points = parse("every=1m,keep=1h,Hourly=24, monthly=3,pause=30s").unwrap();
-        assert_eq!((points.pause_ms, points.retention), (Some(30_000), retention));
+        assert_eq!(
+            (points.pause_ms, Some(points.retention(PointRetention::default()))),
+            (Some(30_000), retention)
+        );
         let vault = OffsiteSchedule {
             target: Some("vault".into()),
             every_ms: Some(60_000),
@@ -226,7 +305,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_a_schedule_or_refused(text in "((every|keep|daily|=|,|[0-9]{1,20}|[smhd]|\\PC)){0,8}") {
-            let _ = (parse(&text), parse_offsite(&text));
+            let _ = (changed(&SessionView::default(), &text), parse_offsite(&text));
         }
     }
 }

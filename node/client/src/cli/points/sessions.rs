@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use super::failover::{FailoverArgs, failover};
 use super::generations::{self, UndoArgs};
 use super::jobs::{self, JobArgs};
+use super::last_points::confirm_expiry;
 use super::schedule::{BackupArgs, ScheduleArgs};
 use super::{render, replacing};
 use crate::cli::args::{FormatArgs, ListArgs};
@@ -14,6 +15,7 @@ use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
+use longshore_api::client::ClientError;
 use longshore_api::config::units::{parse_duration, parse_size};
 use longshore_api::types::*;
 
@@ -185,6 +187,9 @@ pub(in crate::cli) struct EditArgs {
     /// Only if the state has this version
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
+    /// Do not ask before a change that deletes recovery points
+    #[arg(long, short)]
+    yes: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {
@@ -194,7 +199,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl EditArgs {
-    fn edit(&self) -> Result<SessionEdit, CliError> {
+    fn edit(&self, present: &SessionView) -> Result<SessionEdit, CliError> {
         let edits = |set: &[(String, String)], unset: &[String]| {
             let set = set.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
             unset.iter().map(|key| (key.clone(), None)).chain(set).collect()
@@ -203,13 +208,13 @@ impl EditArgs {
             if_version: self.if_version,
             state: edits(&self.state, &self.unset),
             labels: edits(&self.label, &self.label_rm),
-            points: self.schedule.schedule(),
+            points: self.schedule.schedule(present)?,
             failover: self.schedule.failover()?,
             keep_schedule: false,
             no_points: self.no_points,
             quota_bytes: self.quota.map(|bytes| bytes as u64),
             ttl_ms: self.ttl.map(|ttl| ttl.as_millis() as u64),
-            backup: self.backup.edit(self.schedule),
+            backup: self.backup.edit(self.schedule, present),
         })
     }
 }
@@ -247,18 +252,29 @@ pub(in crate::cli) async fn project(
         }
         ProjectCommand::Undo(args) => return generations::undo(session, args).await,
         ProjectCommand::Failover(args) => return failover(session, args).await,
-        ProjectCommand::Set(args) => {
-            // A mistyped name must not look as if the session were protected now.
-            if let Err(unknown) = session.client.inspect_session(&args.name.session).await {
-                // A project without data has no session at first.
-                session.client.inspect_project(&args.name.session).await.map_err(|_| unknown)?;
-            }
-            (session.client.edit_session(&args.name.session, &args.edit()?).await?, args.name.format)
-        }
+        ProjectCommand::Set(args) => (set(session, &args).await?, args.name.format),
         ProjectCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
         ProjectCommand::Cancel(name) => (jobs::cancel(session, &name.session).await?, name.format),
     };
     session.show(format.format, &view, |view, _| render::session(noun, view))
+}
+
+async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+    let name = &args.name.session;
+    let present = match session.client.inspect_session(name).await {
+        Ok(present) => present,
+        // A project without data has no session at first. But a mistyped name must not look as if
+        // it were protected now.
+        Err(unknown) if matches!(&unknown, ClientError::Api { error, .. } if error.code == ErrorCode::NotFound) =>
+        {
+            session.client.inspect_project(name).await.map_err(|_| unknown)?;
+            SessionView::default()
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let edit = args.edit(&present)?;
+    confirm_expiry(session, &present, &edit, args.yes).await?;
+    Ok(session.client.edit_session(name, &edit).await?)
 }
 
 async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
@@ -267,7 +283,10 @@ async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, C
         return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
             .hint(format!("change it with `longshore project set {name}`")));
     }
-    Ok(session.client.edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit()? }).await?)
+    Ok(session
+        .client
+        .edit_session(name, &SessionEdit { if_version: Some(0), ..args.edit(&SessionView::default())? })
+        .await?)
 }
 
 async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod generations;
+mod retention;
 
 use longshore_core::machine::{ApplyContext, LogTime, Queries, StateMachine};
 use longshore_core::{FormatLevel, NodeId};
@@ -401,8 +402,8 @@ fn last_point_before_an_empty_one_is_kept_and_reported() {
     let mut log = Log::new();
     log.arm(HOME, 1).unwrap();
     log.take_point();
-    for _ in 0..3 {
-        log.at.time.0 += 900_000;
+    for _ in 0..100 {
+        log.at.time.0 += 10_000;
         let task = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };
         log.begin(task, HOME).unwrap();
         log.change(SessionChange::Claim { node: HOME }).unwrap();
@@ -410,6 +411,7 @@ fn last_point_before_an_empty_one_is_kept_and_reported() {
     }
     let session = log.info().session;
     let sizes: Vec<_> = session.points.iter().map(|point| (point.bytes, point.is_pinned)).collect();
-    assert_eq!(sizes, [(point().bytes, true), (0, false)]);
+    assert_eq!(sizes[0], (point().bytes, true));
+    assert_eq!(sizes[1..], [(0, false); 90]);
     assert_eq!(session.shrinkage().map(|(before, _)| before.id), Some(session.points[0].id));
 }

@@ -52,7 +52,7 @@ fn conflict(source: &FolderSource, changes: &Changes) -> Option<String> {
     (!names.is_empty()).then(|| format!("both you and a container have changed {names}{more}"))
 }
 
-async fn reading<T: Send + 'static>(
+pub(super) async fn reading<T: Send + 'static>(
     volume: &str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, EngineError> {

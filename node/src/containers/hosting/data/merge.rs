@@ -13,6 +13,19 @@ use longshore_volumes::{Details, Kind, SINGLE_FILE, Stat, VolumeFiles};
 use crate::docker::Confinement;
 
 const BUFFER_BYTES: usize = 256 << 10;
+const NS_PER_MS: i128 = 1_000_000;
+/// The last digits of the mtime of a file that the user has sent. A container's write changes them.
+/// Unlike a ledger, they go with the file through points and moves.
+const SENT_MARK_NS: i128 = 314_159;
+
+fn marked_as_sent(time_ns: i128) -> i128 {
+    time_ns - time_ns.rem_euclid(NS_PER_MS) + SENT_MARK_NS
+}
+
+/// Whether a container has written to a file after this time.
+fn is_written_after(stat: &Stat, unix_ms: u64) -> bool {
+    stat.mtime_ns > i128::from(unix_ms) * NS_PER_MS && stat.mtime_ns != marked_as_sent(stat.mtime_ns)
+}
 
 /// What a path is. Owners and modes do not count: entrypoints change them at every start.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -189,6 +202,43 @@ impl<'a> Present<'a> {
         Ok(changes)
     }
 
+    /// Like [`Self::changes`], if `new` has only what the user has changed after `detached_ms`.
+    pub(super) fn additions(
+        &self,
+        new: &Manifest,
+        detached_ms: u64,
+        begun: Vec<Vec<u8>>,
+    ) -> io::Result<Changes> {
+        let mut differing = Manifest::new();
+        let mut replaceable = begun;
+        for (path, entry @ (wanted, _)) in new {
+            if self.content(path, [Some(wanted), None])?.as_ref() == Some(wanted) {
+                continue;
+            }
+            differing.insert(path.clone(), entry.clone());
+            if self.listed.get(path).is_some_and(|stat| !is_written_after(stat, detached_ms)) {
+                replaceable.push(path.clone());
+            }
+        }
+        replaceable.retain(|path| differing.contains_key(path));
+        self.changes(&Manifest::new(), &differing, &replaceable)
+    }
+
+    /// Notes that the user has the containers' version of these files, and so may replace them.
+    pub(super) fn adopt<'p>(
+        &self,
+        paths: impl Iterator<Item = &'p Vec<u8>>,
+        detached_ms: u64,
+    ) -> io::Result<()> {
+        for (path, stat) in paths.filter_map(|path| self.listed.get_key_value(path)) {
+            if stat.kind != Kind::Folder && is_written_after(stat, detached_ms) {
+                let marked = Stat { mtime_ns: marked_as_sent(stat.mtime_ns), ..*stat };
+                self.volume.set_metadata(path, &marked, &self.volume.details(path, stat.kind)?)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Gives `paths` the state that they have in the archive, whose manifest is `new`.
     pub(super) fn apply(
         &self,
@@ -216,7 +266,7 @@ impl<'a> Present<'a> {
             if !paths.contains(&path) {
                 return Ok(());
             }
-            stat.mtime_ns = now_ns;
+            stat.mtime_ns = marked_as_sent(now_ns);
             (stat.uid, stat.gid) = confinement.on_host(stat.uid, stat.gid);
             // An entrypoint may have given it to the user of its container.
             kept.get(&path).into_iter().for_each(|(old, _)| (stat.uid, stat.gid) = (old.uid, old.gid));

@@ -5,6 +5,7 @@
 //! | [`anonymous`] | gives anonymous volumes to the next container |
 //! | [`folders`] | provides the relative paths of a compose file |
 //! | [`merge`] | brings the user's changes into a folder that containers write to |
+//! | [`detached`] | connects a project to the user's folder again, after a switch or a rename |
 //! | [`watch`] | reports writes to the project's group |
 //! | [`strangers`] | finds other containers that write to a project's data |
 //! | [`handover`] | stops the containers of Compose, and removes them or starts them again |
@@ -14,6 +15,7 @@
 //! Must never: remove what a container has written.
 
 mod anonymous;
+mod detached;
 mod folders;
 mod handover;
 mod ledger;
@@ -34,7 +36,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 pub(crate) use self::strangers::Survey;
-pub(crate) use self::vanished::VolumeOwner;
+pub(crate) use self::vanished::{Found, VolumeOwner};
 use super::Hosting;
 use crate::docker::EngineError;
 use crate::ports::DataHost;

@@ -51,5 +51,8 @@ fn ledgers_and_surveys_are_encoded_as_recorded() {
         "wanted",
         crate::containers::leases::Wanted { restarts_max: Some(903), secrets: Vec::new() },
     )]);
+    // Since release 0.26.0.
+    use super::Found::*;
+    records.check_stored(vec![("found", [Missing, Empty, Filled, Unreadable])]);
     records.finish();
 }

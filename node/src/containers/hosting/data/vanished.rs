@@ -22,6 +22,7 @@ use super::{failed, undecided};
 use crate::containers::hosting::{Hosting, PROJECT_LABEL, SERVICE_LABEL};
 use crate::core::stored::{Stored, file_of};
 use crate::docker::{Container, EngineError};
+use crate::ports::FolderState;
 
 const VOLUMES: Stored = Stored { dir: "volumes", magic: b"LSV1", bytes_max: 1 << 20 };
 /// Between two looks at a volume that is gone, and at first at one without data.
@@ -63,13 +64,19 @@ pub(super) struct VolumeNote {
 }
 
 /// What the engine has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum Found {
     Missing,
     Empty,
     Filled,
     /// Such as a volume on another machine.
     Unreadable,
+}
+
+impl Found {
+    pub(crate) fn is_vacant(self) -> bool {
+        matches!(self, Self::Missing | Self::Empty)
+    }
 }
 
 /// When a volume is looked at.
@@ -161,7 +168,15 @@ impl Hosting {
         written.map_err(|error| failed(format!("cannot note the volume {volume}"), error))
     }
 
-    async fn find(&self, volume: &str) -> Result<Found, EngineError> {
+    pub(crate) async fn find_all(&self, volumes: &[String]) -> Result<Vec<Found>, EngineError> {
+        let mut found = Vec::new();
+        for volume in volumes {
+            found.push(self.find(volume).await?);
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn find(&self, volume: &str) -> Result<Found, EngineError> {
         let files = match self.data_host().files(volume).await {
             Ok(Some(files)) => files,
             Ok(None) => return Ok(Found::Missing),
@@ -176,7 +191,7 @@ impl Hosting {
     }
 
     /// Whether a container of the fleet runs with it.
-    async fn is_in_use(&self, volume: &str) -> Result<bool, EngineError> {
+    pub(super) async fn is_in_use(&self, volume: &str) -> Result<bool, EngineError> {
         let (source, users) = (self.source_of(volume).await?, self.data_host().mount_users().await?);
         let mut running = users.iter().filter(|user| user.is_up && self.is_of_the_fleet(user));
         Ok(running.any(|user| user.mounts.iter().any(|mount| mount.is_of(&source))))
@@ -319,12 +334,17 @@ impl Hosting {
             (None, Some(run)) => format!("`longshore rm {run}`, and run it again"),
             _ => format!("`longshore down {name}`, and deploy it again"),
         };
-        let remedy = match info.as_ref().and_then(|info| info.session.restorable().next()) {
+        let mut remedy = match info.as_ref().and_then(|info| info.session.restorable().next()) {
             Some(_) => format!("mount Docker's disk, or run `longshore point restore {name} --force`"),
             None => {
                 format!("there is no recovery point: mount Docker's disk; or, to begin empty, run {anew}")
             }
         };
+        if volume.contains('/') && self.locate(volume).await?.state == FolderState::InPlace {
+            remedy = format!(
+                "if you have renamed the project's folder, deploy there with --take-over; otherwise {remedy}"
+            );
+        }
         self.data.volumes.problems.lock().insert(volume.to_owned(), (what.clone(), remedy.clone()));
         Ok(Some((what, remedy)))
     }

@@ -1,0 +1,183 @@
+//! `longshore up --in-place`: returns a project's data to the user's own folders.
+//!
+//! The node's unit forbids it to write there, so this process copies the data. The node compares
+//! the copy with its own before it switches.
+//!
+//! Must never: remove what the user's folder had.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, io};
+
+use longshore_api::client::ClientError;
+use longshore_api::types::*;
+use longshore_core::Runtime;
+use longshore_model::container::written_path;
+
+use super::detached::{FOLDER_TIMEOUT, UserFolder};
+use super::follow;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+
+/// A folder that can return.
+struct Return {
+    /// As [`DeployFolder::path`].
+    path: String,
+    /// Where the node has the data.
+    data: PathBuf,
+    local: PathBuf,
+    /// Where the present content of `local` stays.
+    former: PathBuf,
+}
+
+impl Return {
+    fn failed(&self, why: impl std::fmt::Display) -> CliError {
+        CliError::new(
+            Exit::Failed,
+            format!("{} cannot return to {}: {why}", written_path(&self.path), self.local.display()),
+        )
+    }
+
+    /// Finds what would fail, before the project is stopped.
+    fn check(&self, checkout: Option<&Checkout>) -> Result<(), CliError> {
+        if let Err(error) = fs::read_dir(&self.data) {
+            return Err(self
+                .failed(format!("{}: {error}", self.data.display()))
+                .hint("run the command as root"));
+        }
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let is_mount_point =
+            self.local.exists() && device(&self.local) != self.local.parent().and_then(device);
+        let has_project = checkout.is_some_and(|checkout| Path::new(&checkout.path).starts_with(&self.local));
+        if is_mount_point || has_project {
+            let error =
+                self.failed("it is a mount point or contains the compose file, so it cannot be set aside");
+            return Err(error.hint("leave out --in-place: the project's copy gets your changes"));
+        }
+        Ok(())
+    }
+
+    fn staged(&self) -> PathBuf {
+        self.former.with_added_extension("incomplete")
+    }
+
+    /// Puts a copy of the data at the user's path.
+    fn copy(&self) -> io::Result<()> {
+        let staged = self.staged();
+        let copied = Command::new("cp").arg("-a").arg(&self.data).arg(&staged).output()?;
+        if !copied.status.success() {
+            // The disk may be full. The error of `cp` says more than one of this removal.
+            let _ = fs::remove_dir_all(&staged);
+            let complaint = String::from_utf8_lossy(&copied.stderr);
+            return Err(io::Error::other(complaint.lines().next().unwrap_or("cp has failed").to_owned()));
+        }
+        fs::create_dir_all(&self.local)?;
+        fs::rename(&self.local, &self.former)?;
+        fs::rename(&staged, &self.local)
+    }
+
+    /// Undoes [`Self::copy`]. Otherwise the next deploy would take the copy for the user's changes.
+    fn put_back(&self) -> io::Result<()> {
+        fs::rename(&self.local, self.staged())?;
+        fs::rename(&self.former, &self.local)
+    }
+
+    async fn run(self, session: &Session<'_>, project: &str) -> Result<(), CliError> {
+        let copied = Runtime::blocking(move || (self.copy(), self)).await;
+        let (copied, this) = copied.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
+        copied.map_err(|error| this.failed(error))?;
+
+        let request = FolderReturn::new(
+            this.path.clone(),
+            this.local.display().to_string(),
+            this.former.display().to_string(),
+        );
+        let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+        let Err(error) = client.return_folder(project, &request).await else { return Ok(()) };
+        // The node has replaced its folder by a link if it has switched after all.
+        if matches!(error, ClientError::Api { .. }) && !this.data.is_symlink() {
+            this.put_back().map_err(|error| this.failed(error))?;
+        }
+        Err(error.into())
+    }
+}
+
+async fn plan(
+    session: &Session<'_>,
+    project: &ProjectView,
+    request: &DeployRequest,
+) -> Result<Vec<Return>, CliError> {
+    let name = &project.name;
+    let now = chrono::DateTime::from_timestamp_millis(Runtime::unix_time_ms() as i64).unwrap_or_default();
+    let suffix = format!("before-{}", now.format("%Y%m%d-%H%M%S"));
+    let mut returns = Vec::new();
+    for folder in request.folders.iter().filter(|folder| !folder.is_file) {
+        let written = written_path(&folder.path);
+        let is_copy = |store: &&StoreView| store.mount == written && !store.is_volume && !store.in_place;
+        let Some(store) = project.stores.iter().find(is_copy) else { continue };
+        let query = FolderQuery::new(folder.path.clone(), request.origin.clone(), request.checkout.clone());
+        let local = PathBuf::from(&folder.local);
+        let Some(view) = UserFolder { project: name, local: local.clone(), query }.view(session).await?
+        else {
+            continue;
+        };
+
+        let former = local.with_added_extension(&suffix);
+        let planned =
+            Return { path: folder.path.clone(), data: PathBuf::from(&store.location), local, former };
+        if !view.can_return {
+            let hint = format!(
+                "run the command there as an admin, or first `longshore project move {name} --to self`"
+            );
+            return Err(planned.failed(format!("its data is on {}", store.node)).hint(hint));
+        }
+        if project.services.is_empty() || store.location.is_empty() {
+            return Err(planned
+                .failed("the project is not deployed")
+                .hint("first deploy it without --in-place"));
+        }
+        planned.check(request.checkout.as_ref())?;
+        returns.push(planned);
+    }
+    Ok(returns)
+}
+
+/// Stops the project and returns its folders. The deploy must then replace all containers.
+pub(super) async fn return_folders(
+    session: &mut Session<'_>,
+    name: &str,
+    request: &DeployRequest,
+) -> Result<(), CliError> {
+    let project = session.client.inspect_project(name).await?;
+    let is_deployed = |service: &ServiceView| request.services.iter().any(|asked| asked.name == service.name);
+    if let Some(other) = project.services.iter().find(|service| !is_deployed(service)) {
+        let message =
+            format!("--in-place replaces all containers, but this deploy leaves out {}", other.name);
+        return Err(
+            CliError::new(Exit::Usage, message).hint("add its --profile, or first deploy with --prune")
+        );
+    }
+    let returns = plan(session, &project, request).await?;
+    for Return { local, former, .. } in &returns {
+        let note = format!(
+            "note: the data returns to {}; what is there stays as {}\n",
+            local.display(),
+            former.display()
+        );
+        session.terminal.report(&note);
+    }
+    if returns.is_empty() || request.dry_run {
+        return Ok(());
+    }
+
+    let stopping = session.client.stop_project(name, &ServiceChoice { services: Vec::new() }).await?;
+    follow::until_none_lags(session, stopping, "stop", |service| !follow::has_stopped(service)).await?;
+    for planned in returns {
+        let hint = format!(
+            "{name} is stopped, and has all its data; repeat the command, or deploy with --force-recreate"
+        );
+        planned.run(session, name).await.map_err(|error| error.hint(hint))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The transitions of a session's [`DetachedFolder`]s.
+
+use std::collections::BTreeMap;
+
+use longshore_core::FormatLevel;
+use longshore_core::machine::LogTime;
+
+use super::command::{SessionError, SessionReply};
+use super::folder::{DetachedFolder, FolderChange, returned_copy};
+use super::job::Task;
+use super::record::{RETAINED_MS, Retained, Session};
+use super::table::{Context, Replied};
+use crate::container::volume_folder;
+
+impl Session {
+    /// Follows the switch of the present job. `before`: [`Session::volumes`] until then.
+    pub(super) fn detach_folders(&mut self, context: &Context<'_>, before: &BTreeMap<String, String>) {
+        let Some(job) = &self.job else { return };
+        if context.level < FormatLevel::V0_26 {
+            return;
+        }
+        let is_move = job.task == Task::Move;
+        let point_ms = job.source.as_ref().map_or(0, |point| point.unix_ms);
+        // A move takes its point after the stop, by the clock that has stamped the files.
+        let detached_ms = if is_move { point_ms } else { context.unix_ms };
+
+        self.folders.retain(|given, folder| self.volumes.contains_key(given) || folder.returned.is_some());
+        for (given, on_engine) in &self.volumes {
+            let replaced = before.get(given);
+            if volume_folder(given).is_none() || replaced == Some(on_engine) {
+                continue;
+            }
+            let first = DetachedFolder { detached_ms, ..DetachedFolder::default() };
+            let folder = self.folders.entry(given.clone()).or_insert(first);
+            let was_in_place = replaced.is_none() || replaced == folder.returned.as_ref();
+            if was_in_place {
+                folder.detached_ms = detached_ms;
+            }
+            // Older data lacks the files that came later, so the next deploy sends them again.
+            folder.last_update.take_if(|update| !is_move && update.scanned_ms > point_ms);
+        }
+    }
+
+    /// Whether a job may be about to replace the volumes.
+    pub fn is_switching(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| !matches!(job.task, Task::Point { .. }))
+    }
+
+    /// Fails unless `on_engine` is the present generation of a folder, and stays so.
+    pub(super) fn change_folder(
+        &mut self,
+        context: &Context<'_>,
+        on_engine: String,
+        change: FolderChange,
+    ) -> Replied {
+        let given = self.given_name(&on_engine).to_owned();
+        if self.is_switching() {
+            return Err(SessionError::Busy);
+        }
+        if given == on_engine {
+            return Err(SessionError::Changed);
+        }
+        match change {
+            FolderChange::Updated(update) => {
+                // An earlier release has not noted the time of its switch.
+                let first = DetachedFolder { detached_ms: update.scanned_ms, ..DetachedFolder::default() };
+                self.folders.entry(given).or_insert(first).last_update = Some(update);
+            }
+            FolderChange::Returning => {
+                let node = self.home.ok_or(SessionError::Changed)?;
+                let volume = returned_copy(&on_engine);
+                let first = DetachedFolder { detached_ms: context.unix_ms, ..DetachedFolder::default() };
+                self.folders.entry(given).or_insert(first).returned = Some(on_engine);
+                self.retained.retain(|retained| retained.volume != volume);
+                self.retained.push(Retained {
+                    node,
+                    volume,
+                    until: Some(LogTime(context.now.0 + RETAINED_MS)),
+                });
+            }
+        }
+        Ok(SessionReply::Done)
+    }
+}

@@ -1,0 +1,221 @@
+//! Which points stay when a new one is complete.
+//!
+//! Must never: expire the last point that has a volume's data, or count time without points.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use longshore_core::FormatLevel;
+use longshore_core::machine::LogTime;
+
+use super::backup::ChoreKind;
+use super::command::{SessionError, invalid};
+use super::job::{Step, Task};
+use super::last_point::{LastPoint, VolumeFate};
+use super::point::{POINTS_MAX, Point, PointId, PointReason};
+use super::record::{PointPolicy, Session};
+use super::table::Context;
+use crate::operations::Kept;
+
+/// Limits of the reasons on record, which keep a session small. The pins stay beyond them.
+const LAST_POINTS_MAX: usize = 64;
+const NAMED_BYTES_MAX: usize = 2_048;
+/// An inbox or a cache shrinks again and again. Its pins must not use up the session's points.
+const SHRINKAGES_MAX: usize = 3;
+/// More than this many intervals between two points are an outage.
+const OUTAGE_INTERVALS: u64 = 2;
+
+fn time_between(older: &Point, newer: &Point) -> u64 {
+    // Points that a recovery has brought back have no log time.
+    if newer.taken == LogTime(0) {
+        newer.unix_ms.saturating_sub(older.unix_ms)
+    } else {
+        newer.taken.0.saturating_sub(older.taken.0)
+    }
+}
+
+/// The points that are older than `keep`, if `new` follows them.
+///
+/// An outage counts as nothing when it ends, and later as one interval. If it never counted, points
+/// that always take longer than their interval would never expire.
+fn beyond_keep<'a>(points: &'a [Point], new: &Point, policy: PointPolicy) -> &'a [Point] {
+    let mut age_ms: u64 = 0;
+    let mut newer = new;
+    for (at, older) in points.iter().enumerate().rev().filter(|(_, point)| point.reason.is_own()) {
+        let gap_ms = time_between(older, newer);
+        if gap_ms <= policy.every_ms.saturating_mul(OUTAGE_INTERVALS) {
+            age_ms = age_ms.saturating_add(gap_ms);
+        } else if newer.id != new.id {
+            age_ms = age_ms.saturating_add(policy.every_ms);
+        }
+        if age_ms >= policy.keep_ms {
+            return &points[..=at];
+        }
+        newer = older;
+    }
+    &[]
+}
+
+/// Whether a fleet has the rules of release 0.26.0.
+fn protects_last_points(context: &Context<'_>) -> bool {
+    longshore_core::mutant!("expire-the-last-point-of-a-volume" => return false);
+    context.level >= FormatLevel::V0_26
+}
+
+impl Session {
+    /// Lists a complete point, and removes those that it expires.
+    pub(super) fn add_point(&mut self, context: &Context<'_>, new: Point) -> Result<(), SessionError> {
+        let guards_volumes = new.reason.is_own() && context.level >= FormatLevel::V0_16;
+        if guards_volumes && let Some(previous) = self.points.iter_mut().rfind(|old| old.reason.is_own()) {
+            // Otherwise the schedule would replace every good point by one of emptied volumes.
+            previous.is_pinned |= new.is_far_smaller_than(previous);
+        }
+        if protects_last_points(context) && new.reason != PointReason::Import {
+            self.follow_volumes(context)?;
+        }
+
+        let expired = self.expired_by(context, &new);
+        if self.points.len() - expired.len() >= POINTS_MAX {
+            return Err(invalid("the session has 1,000 recovery points, its limit: remove some"));
+        }
+        self.points.retain(|old| !expired.contains(&old.id));
+
+        if guards_volumes {
+            self.cover_with(&new, context.operations);
+            self.release_returned_volumes();
+        }
+        self.points.push(new);
+        Ok(())
+    }
+
+    fn expired_by(&self, context: &Context<'_>, new: &Point) -> BTreeSet<PointId> {
+        let too_old: BTreeSet<PointId> = match self.policy {
+            Some(policy) if new.reason.is_own() && protects_last_points(context) => {
+                beyond_keep(&self.points, new, policy).iter().map(|old| old.id).collect()
+            }
+            Some(policy) if new.reason.is_own() => {
+                let is_too_old = |old: &&Point| new.taken.0 >= old.taken.0.saturating_add(policy.keep_ms);
+                self.points.iter().filter(is_too_old).map(|old| old.id).collect()
+            }
+            _ => BTreeSet::new(),
+        };
+        let retention = self.backup.settings.retention;
+        let times = self.own_points().chain([new]).map(|point| point.unix_ms);
+        let periodic =
+            if retention.total() > 0 { retention.keep(times, new.unix_ms) } else { BTreeSet::new() };
+        let chore = self.backup.chore.as_ref().map(|chore| chore.kind);
+
+        let expires = |old: &&Point| match old.reason {
+            _ if old.is_pinned || chore == Some(ChoreKind::Copy(old.id)) => false,
+            PointReason::Deploy(_) => new.reason != PointReason::Import,
+            reason if reason.is_own() && periodic.contains(&old.unix_ms) => false,
+            _ => too_old.contains(&old.id),
+        };
+        self.points.iter().filter(expires).map(|old| old.id).collect()
+    }
+
+    /// Pins the previous point for the volumes that the present runs no longer have.
+    fn follow_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
+        let restored = self.restore_since_newest();
+        if let Some(restored) = restored {
+            // The user has chosen which data counts. The pins stay.
+            let only_left = |last: &LastPoint| last.volumes.values().all(|fate| *fate == VolumeFate::Left);
+            self.backup.last_points.retain(|_, last| last.noted > restored || only_left(last));
+        }
+
+        let previous = self.points.iter().rfind(|old| old.reason != PointReason::Import);
+        if !previous.is_some_and(|previous| previous.reason.has_data()) {
+            return Ok(());
+        }
+        let used = context.operations.stateful(&self.name).flat_map(Kept::volumes);
+        let used: BTreeSet<&str> = used.map(|volume| self.given_name(volume)).collect();
+        let has_new_volume = used.iter().any(|volume| self.last_point_with(volume).is_none());
+        let fate = if has_new_volume && restored.is_none() { VolumeFate::Replaced } else { VolumeFate::Left };
+
+        let left = self.covered.keys().filter(|volume| !used.contains(volume.as_str()));
+        let left = left.filter_map(|volume| Some((self.last_point_with(volume)?.id, volume.clone())));
+        for (point, volume) in Vec::from_iter(left) {
+            self.keep_last(context, point, volume, fate)?;
+        }
+        Ok(())
+    }
+
+    /// When a restore or an undo has replaced the data, if no point was taken since.
+    fn restore_since_newest(&self) -> Option<LogTime> {
+        let newest = self.own_points().next()?;
+        let mut switched = self.ended.iter().filter(|job| job.step == Step::Verify && job.id > newest.id.0);
+        switched.rfind(|job| matches!(job.task, Task::Restore | Task::Undo)).map(|job| job.ended)
+    }
+
+    /// A volume that is back in the points with its data needs no pin.
+    fn release_returned_volumes(&mut self) {
+        for point in &mut self.points {
+            let Some(last) = self.backup.last_points.get_mut(&point.id) else { continue };
+            last.volumes.retain(|volume, fate| !(fate.can_return() && self.covered.contains_key(volume)));
+            if last.volumes.is_empty() {
+                point.is_pinned = last.stays_pinned;
+                self.backup.last_points.remove(&point.id);
+            }
+        }
+    }
+
+    /// The newest point that may have the volume with this given name.
+    pub fn last_point_with(&self, volume: &str) -> Option<&Point> {
+        // After a rebuild no holder has the newest point, but a target may.
+        let newest = self.newest().or(self.own_points().next());
+        if self.covered.contains_key(volume) {
+            return newest;
+        }
+        match self.backup.last_points.iter().rfind(|(_, last)| last.volumes.contains_key(volume)) {
+            Some((id, _)) => self.point(*id),
+            None if self.covered.is_empty() => self.restorable().next(),
+            None => None,
+        }
+    }
+
+    /// Pins a point as the last one with a volume's data.
+    pub(super) fn keep_last(
+        &mut self,
+        context: &Context<'_>,
+        id: PointId,
+        volume: String,
+        fate: VolumeFate,
+    ) -> Result<(), SessionError> {
+        let point = self.points.iter_mut().find(|point| point.id == id).ok_or(SessionError::NoPoint(id))?;
+        let records = &mut *self.backup.last_points;
+        let repeats = records.values().filter(|last| last.volumes.get(&volume) == Some(&fate)).count();
+        let shrinks_often = fate == VolumeFate::Shrunk && repeats >= SHRINKAGES_MAX;
+        if shrinks_often || !protects_last_points(context) {
+            return Ok(());
+        }
+
+        let last = records.entry(id).or_insert(LastPoint {
+            unix_ms: point.unix_ms,
+            volumes: BTreeMap::new(),
+            noted: context.now,
+            stays_pinned: point.is_pinned,
+        });
+        point.is_pinned = true;
+        last.noted = context.now;
+        let named_bytes: usize = last.volumes.keys().map(String::len).sum();
+        if let Some(known) = last.volumes.get_mut(&volume) {
+            *known = fate.max(*known);
+        } else if named_bytes + volume.len() <= NAMED_BYTES_MAX {
+            last.volumes.insert(volume, fate);
+        } else {
+            last.stays_pinned = true;
+        }
+        if records.len() > LAST_POINTS_MAX {
+            records.pop_first();
+        }
+        Ok(())
+    }
+
+    /// A user's pin outlasts the fleet's reasons, and unpinning ends them.
+    pub(super) fn follow_pin(&mut self, id: PointId, is_pinned: bool) {
+        if !is_pinned {
+            self.backup.last_points.remove(&id);
+        } else if let Some(last) = self.backup.last_points.get_mut(&id) {
+            last.stays_pinned = true;
+        }
+    }
+}

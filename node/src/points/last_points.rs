@@ -1,0 +1,108 @@
+//! Notices that a new point lacks data, and says so in `longshore status`.
+
+use std::sync::Arc;
+
+use longshore_core::FormatLevel;
+use longshore_model::sessions::*;
+use longshore_volumes::Root;
+
+use super::Points;
+use super::failure::Failure;
+use super::uncovered::Gap;
+
+/// Files that only a running database needs. A dump rightly leaves them out.
+const TRANSIENT_SUFFIXES: [&str; 10] = [
+    ".pid",
+    ".opts",
+    ".lock",
+    ".log",
+    "-wal",
+    "-shm",
+    "-journal",
+    "ibtmp1",
+    "ib_buffer_pool",
+    "_upgrade_info",
+];
+/// Most names in the sentence about one dump.
+const NAMED_MAX: usize = 8;
+
+/// A sentence about the names in the folder `path` that a service's dump lacks, if any matter.
+pub(super) fn omission(service: &str, path: &str, mut names: Vec<String>) -> Option<String> {
+    names.retain(|name| !TRANSIENT_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)));
+    if names.is_empty() {
+        return None;
+    }
+    let mut listed = Vec::from_iter(names.iter().take(NAMED_MAX).map(|name| format!("{name:?}"))).join(", ");
+    if names.len() > NAMED_MAX {
+        listed += &format!(" and {} more", names.len() - NAMED_MAX);
+    }
+    Some(format!("the `tar` command of {service} leaves out {listed} of {path}"))
+}
+
+/// What the newest point of a session lacks.
+pub(crate) fn lacking_data(session: &Session) -> Vec<Gap> {
+    let name = &session.name;
+    let gap = |what: String, hint: String| Gap { session: name.to_string(), what, hint, is_failure: false };
+    let mut gaps = Vec::new();
+    if let Some(omitted) = &*session.backup.omitted {
+        let hint = "add them to the tar; a folder that needs no backup may be empty there";
+        gaps.push(gap(format!("{name}: {omitted}"), hint.to_owned()));
+    }
+    for (id, last) in session.backup.last_points.iter().rev() {
+        let what = format!(
+            "{name}: {} after the recovery point {id}, which stays pinned until `longshore point pin --off {id}`",
+            last.describe()
+        );
+        gaps.push(gap(what, format!("longshore point restore {id} --dry-run")));
+    }
+    gaps
+}
+
+impl Points {
+    /// Puts on record what a new point lacks. Call it before that point can expire others.
+    pub(super) async fn note_losses(
+        self: &Arc<Self>,
+        session: &Session,
+        new: &Root,
+        omissions: &[String],
+    ) -> Result<(), Failure> {
+        if !self.router.knows(FormatLevel::V0_26) {
+            return Ok(());
+        }
+        let mut changes = self.shrinkages(session, new).await;
+        let omitted = (!omissions.is_empty()).then(|| omissions.join("; "));
+        if omitted != *session.backup.omitted {
+            changes.push(BackupChange::Omit(omitted));
+        }
+        for change in changes {
+            self.change(&session.name, SessionChange::Backup(change)).await?;
+        }
+        Ok(())
+    }
+
+    /// Compares each volume on its own, since a large one would hide the loss of a small one.
+    async fn shrinkages(self: &Arc<Self>, session: &Session, new: &Root) -> Vec<BackupChange> {
+        let Some(previous) = session.newest() else { return Vec::new() };
+        // Lost holders must not prevent a new point. The log still compares the totals.
+        let Ok(source) = self.source(previous).await else { return Vec::new() };
+        let mut changes = Vec::new();
+        for old in source.root.data_volumes() {
+            let now = new.data_volumes().iter().find(|volume| volume.name == old.name);
+            if now.is_some_and(|now| is_far_smaller(now.bytes, old.bytes)) {
+                let volume = old.name.clone();
+                changes.push(BackupChange::KeepLast { point: previous.id, volume, fate: VolumeFate::Shrunk });
+            }
+        }
+        changes
+    }
+
+    /// The names of the volumes that have files in a point. `None`: no holder can tell.
+    pub(crate) async fn filled_volumes(self: &Arc<Self>, point: &Point) -> Option<Vec<String>> {
+        if !point.complete().any(|node| self.responds(node)) {
+            return None;
+        }
+        let source = self.source(point).await.ok()?;
+        let filled = source.root.data_volumes().iter().filter(|volume| volume.files > 0);
+        Some(filled.map(|volume| volume.name.clone()).collect())
+    }
+}

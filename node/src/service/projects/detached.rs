@@ -1,0 +1,131 @@
+//! Keeps the user's own folder connected to a project whose data a switch has put elsewhere.
+
+use longshore_api::types::*;
+use longshore_core::{FormatLevel, NodeId};
+use longshore_model::access::Permission;
+use longshore_model::container::{folder_volume, written_path};
+use longshore_model::projects::Project;
+use longshore_model::sessions::*;
+
+use super::{conflict, invalid};
+use crate::projects::SUBFOLDERS_MAX;
+use crate::service::Service;
+use crate::service::points::sessions::session_error;
+use crate::service::views::list_names;
+
+/// The present generation of a folder that began in place.
+struct Replacement {
+    session: Session,
+    node: NodeId,
+    on_engine: String,
+    record: Option<DetachedFolder>,
+}
+
+fn hashed(origin: &str) -> [u8; 32] {
+    blake3::hash(origin.as_bytes()).into()
+}
+
+/// A confined container never gets a folder of the host.
+fn is_confined(project: &Project) -> bool {
+    project.services.iter().any(|service| service.container.is_confined())
+}
+
+impl Service {
+    async fn replacement(&self, project: &Project, path: &str) -> Result<Replacement, ApiError> {
+        let name = &project.name;
+        let unknown =
+            || ApiError::new(ErrorCode::NotFound, format!("{name} has not left the folder {path:?}"));
+        if !project.stores.began_in_place.contains(path) || !self.router.knows(FormatLevel::V0_26) {
+            return Err(unknown());
+        }
+        let session = self.session(name, false).await?.ok_or_else(unknown)?.session;
+        let given = folder_volume(name.as_str(), path);
+        let on_engine = session.volumes.get(&given).ok_or_else(unknown)?.clone();
+        let node = session.home.or(project.home).ok_or_else(unknown)?;
+        self.permit_nodes(Permission::Run, Some(name.as_str()), vec![node]).await?;
+        Ok(Replacement { record: session.folders.get(&given).cloned(), session, node, on_engine })
+    }
+
+    fn unusable_folder(&self, path: &str, node: NodeId, why: &str) -> ApiError {
+        let message = format!("cannot update {} on {}: {why}", written_path(path), self.node_name(node));
+        conflict(message, "nothing was deployed; see `longshore health`, and try again")
+    }
+
+    pub(super) async fn compare_detached(
+        &self,
+        project: &Project,
+        query: FolderQuery,
+    ) -> Result<DetachedFolderView, ApiError> {
+        if query.subfolders.len() > SUBFOLDERS_MAX {
+            return Err(invalid("`subfolders` has at most 1,000 paths"));
+        }
+        let Replacement { node, on_engine, record, .. } = self.replacement(project, &query.path).await?;
+        let mut missing = Vec::new();
+        if !query.subfolders.is_empty() {
+            let found = self.work.projects.missing_subfolders(node, on_engine, query.subfolders).await;
+            missing = found.map_err(|why| self.unusable_folder(&query.path, node, &why))?;
+        }
+        let may_use_host = self.deployer(&project.name)?.limits.is_none() && !is_confined(project);
+        let can_return = match &query.checkout {
+            Some(Checkout { path, identity }) if node == self.core.me && may_use_host => {
+                self.work.projects.sees(path, identity).await
+            }
+            _ => false,
+        };
+        let updated_at_ms = record.map(|record| record.news_after_ms(hashed(&query.origin)));
+        Ok(DetachedFolderView::new(updated_at_ms, missing, can_return))
+    }
+
+    pub(super) async fn update_detached(
+        &self,
+        project: &Project,
+        files: FolderFiles,
+    ) -> Result<(), ApiError> {
+        let Replacement { session, node, on_engine, record } = self.replacement(project, &files.path).await?;
+        if session.is_switching() {
+            return Err(session_error(&project.name, SessionError::Busy));
+        }
+        if let Some(digest) = &files.archive {
+            let archive = self.context_named(digest).await?;
+            let detached_ms = record.map_or(0, |record| record.detached_ms);
+            let added = self.work.projects.add_files(node, on_engine.clone(), archive, detached_ms).await;
+            let conflicts = added.map_err(|why| self.unusable_folder(&files.path, node, &why))?;
+            if !conflicts.is_empty() {
+                let names = list_names(&Vec::from_iter(conflicts.iter().map(String::as_str)));
+                let message =
+                    format!("both you and a container have changed {names} in {}", written_path(&files.path));
+                return Err(conflict(message, super::data::conflict_hint(&self.node_name(node))));
+            }
+        }
+        let update = FolderUpdate { origin: hashed(&files.origin), scanned_ms: files.scanned_ms };
+        let change = SessionChange::Folder { on_engine, change: FolderChange::Updated(update) };
+        self.change_session(&project.name, "update folder", change).await.map(drop)
+    }
+
+    pub(super) async fn return_detached(
+        &self,
+        project: &Project,
+        request: FolderReturn,
+    ) -> Result<(), ApiError> {
+        let name = &project.name;
+        self.permit_nodes(Permission::Host, Some(name.as_str()), vec![self.core.me]).await?;
+        let Replacement { node, on_engine, record, .. } = self.replacement(project, &request.path).await?;
+        if !request.local.starts_with('/') || !request.former.starts_with('/') {
+            return Err(invalid("`local` and `former` must be absolute paths"));
+        }
+        if node != self.core.me || is_confined(project) {
+            let message = format!("{name} cannot use a folder of this host");
+            return Err(conflict(message, format!("deploy it as an admin on {}", self.node_name(node))));
+        }
+
+        // The log comes first: the next switch must know that containers have written to the folder.
+        let change = SessionChange::Folder { on_engine: on_engine.clone(), change: FolderChange::Returning };
+        self.change_session(name, "return folder", change).await?;
+        // Only these generations can stand for the user's folder.
+        let mut earlier = vec![folder_volume(name.as_str(), &request.path)];
+        earlier.extend(record.and_then(|record| record.returned));
+        let hosting = self.work.projects.hosting();
+        let returned = hosting.return_folder(&on_engine, &request.local, &request.former, &earlier).await;
+        returned.map_err(|error| self.unusable_folder(&request.path, node, &error.to_string()))
+    }
+}
