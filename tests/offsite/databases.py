@@ -45,9 +45,13 @@ def set_up(hosts):
 
 def check_restore_has_what_was_committed_before_the_point(hosts):
     before = at_once(lambda name: count(hosts, name), CLIENTS)
-    says(hosts.type("point create dbs"), "paused 0.00 s")
+    hosts.run_in("dbs", "sqlite", "sh", "-c", "mkdir /data/files; echo attached >/data/files/a")
+    created = hosts.type("point create dbs")
+    says(created, "paused 0.00 s")
+    assert "leaves out" not in created, created
     at_once(lambda name: query(hosts, name, "insert into sums values (3, 7)"), CLIENTS)
     hosts.type("point restore dbs")
+    same(hosts.run_in("dbs", "sqlite", "cat", "/data/files/a"), "attached\n")
     for name, committed in zip(CLIENTS, before, strict=True):
         until_it_answers(hosts, name)
         same(query(hosts, name, "select sum(n) from sums"), ["0"])

@@ -34,7 +34,7 @@ def check_cache_replaces_a_container_and_a_rollback_brings_that_back(hosts):
     eventually(lambda: "old/redis was sent RPUSH" in hosts.attempt_on(1, "health").stdout)
     for line in ["deploy logs old redis", "deploy exec old redis redis-cli"]:
         says(hosts.attempt_on(1, *line.split()).stderr, "redis is a cache", "cache ns inspect old.redis")
-    hosts.type("rollback old")
+    says(hosts.type("rollback old"), "returns to older data", "starts without the keys of its cache")
     eventually(lambda: ask(hosts, "old", "LRANGE jobs 0 -1") == "a")
     eventually(lambda: "RPUSH" not in hosts.attempt_on(1, "health").stdout)
     hosts.type("down old")
