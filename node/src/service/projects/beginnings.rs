@@ -22,6 +22,8 @@ pub(super) struct Beginning {
     /// The rest of a sentence about the volume.
     what: String,
     last_point: Option<PointId>,
+    /// The target to fetch that point from, if no member has it.
+    target: Option<String>,
 }
 
 /// A volume that is about to be used again.
@@ -36,9 +38,10 @@ struct Candidate {
 impl Beginning {
     pub(super) fn note(&self) -> String {
         let note = format!("{} {}", volume_in_words(&self.volume), self.what);
+        let from = self.target.as_ref().map(|target| format!(" --target {target}")).unwrap_or_default();
         match self.last_point {
             Some(id) => format!(
-                "{note}; its last backup {id} is pinned, and `longshore point restore {id} --force` brings it back"
+                "{note}; its last backup {id} is pinned, and `longshore point restore {id} --force{from}` brings it back"
             ),
             None => note,
         }
@@ -175,7 +178,8 @@ impl Service {
             // Without a backup, nothing shows that an empty volume has ever had data.
             let is_certain = found == Some(Found::Missing) || was_on != host;
             if last_point.is_some() || is_certain {
-                beginnings.push(Beginning { volume, what, last_point });
+                let target = last_point.and_then(|id| self.only_target_of(session, id));
+                beginnings.push(Beginning { volume, what, last_point, target });
             }
         }
         beginnings
@@ -185,6 +189,14 @@ impl Service {
         let point = session.last_point_with(volume)?;
         let filled = self.work.points.filled_volumes(point).await;
         filled.is_none_or(|names| names.iter().any(|name| name == volume)).then_some(point.id)
+    }
+
+    /// After a rebuild, the points of a project that was down are only in its target.
+    fn only_target_of(&self, session: &Session, id: PointId) -> Option<String> {
+        if session.point(id)?.complete().any(|node| self.work.points.is_member(node)) {
+            return None;
+        }
+        session.backup.copy.as_ref().map(|copy| copy.target.clone())
     }
 
     /// `None`: the volume goes on with its data.

@@ -2,15 +2,13 @@
 
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
+use longshore_core::Runtime;
 use longshore_model::offsite::Retention;
 use longshore_model::sessions::PointId;
 
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, one_line, time};
 use crate::cli::session::Session;
-
-/// A target keeps all copies of the last day, whatever its retention.
-const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
 async fn notes_of(session: &Session<'_>, name: &str) -> Result<PointNotes, ClientError> {
@@ -127,11 +125,11 @@ async fn expiring_copies(
         return Ok(Some(format!("up to {} in {target}", count(old.points as usize, "recovery point"))));
     };
     copies.retain(|copy| copy.current);
-    let mut kept = rules(retention).keep(copies.iter().map(|copy| copy.taken_at_ms), u64::MAX);
+    let times = Vec::from_iter(copies.iter().map(|copy| copy.taken_at_ms));
+    let mut kept = rules(retention).keep_in_target(&times, Runtime::unix_time_ms());
     let points = session.client.list_points(&present.name).await?;
     kept.extend(points.iter().filter(|point| point.pinned).map(|point| point.taken_at_ms));
-    let expiring =
-        copies.iter().filter(|copy| copy.age_ms >= DAY_MS && !kept.contains(&copy.taken_at_ms)).count();
+    let expiring = copies.iter().filter(|copy| !kept.contains(&copy.taken_at_ms)).count();
     Ok((expiring > 0).then(|| format!("{} in {target}", count(expiring, "recovery point"))))
 }
 
