@@ -72,15 +72,17 @@ def set_up(hosts):
 def check_original_is_within_reach_after_two_restores(hosts):
     first = deploy(hosts, "shop")
     second = back_up(hosts, "shop", "second")
+    hosts.up("shop", {"web": web(hosts, environment={"PASSWORD": "newest"})})
     write(hosts, "shop", "newest")
-    hosts.type(f"point restore {first}")
+    hosts.type(f"point restore {first} --force")
     hosts.type(f"point restore {second}")
     same(numbers(hosts, "shop"), [1, 2, 3])
     same([note_of(hosts, "shop", number) for number in (1, 2)], ["newest", "old"])
     same(hosts.view("project inspect shop")["newest"]["id"], second)
 
     hosts.type(f"point restore {save(hosts, 'shop', 1)} --as look")
-    same(hosts.type(f"point get {hosts.view('point create look')['id']} data:/note").strip(), "newest")
+    same(note(hosts, "look"), "newest")
+    says(hosts.run_in("look", "web", "busybox", "env"), "PASSWORD=newest")
     says(hosts.type("project undo shop --dry-run"), "LACKS WRITES SINCE", "generation 2 lacks", "Nothing was changed")
     says(hosts.type("project undo shop --to 3", 1), "uses generation 3")
     says(hosts.type("project undo shop --to 9", 1), "no generation 9", "project generations shop")
@@ -106,7 +108,7 @@ def check_restore_and_undo_ask_on_a_terminal(hosts):
 def check_project_keeps_its_restored_volume_without_a_session(hosts):
     hosts.type(f"point restore {deploy(hosts, 'bare')}")
     hosts.type("session rm bare --force")
-    hosts.type("restart -p bare")
+    hosts.type("restart bare web")
     same(note(hosts, "bare"), "old")
     hosts.type("down bare")
     hosts.type("session rm bare --force")
@@ -123,7 +125,7 @@ def check_external_volume_never_expires(hosts):
         hosts.type(f"up -f {file} --on p2")
     point = back_up(hosts, "owner", "old")
     write(hosts, "owner", "new")
-    says(hosts.type(f"point restore {point}").splitlines()[0], "external volume mine on p2", "never deleted", "reader")
+    says(hosts.command("point", "restore", point).stderr.splitlines()[0], "external volume mine on p2", "never deleted", "reader")
     same([note(hosts, "owner"), note(hosts, "reader")], ["old", "new"])
     same(hosts.view("project inspect owner")["retained"], [])
     hosts.type("project undo owner")
@@ -135,8 +137,21 @@ def check_data_of_a_project_that_was_down_is_retained(hosts):
     hosts.type("down asleep")
     says(hosts.type(f"point restore {point}"), "writes of up to")
     same([note(hosts, "asleep"), note_of(hosts, "asleep", 1)], ["old", "new"])
+    hosts.type("down asleep")
     hosts.type("project undo asleep")
-    same(note(hosts, "asleep"), "new")
+    same([note(hosts, "asleep"), note_of(hosts, "asleep", 2)], ["new", "old"])
+
+
+def check_generation_without_one_of_its_volumes_can_be_read(hosts):
+    hosts.up("half", {"web": web(hosts) | {"volumes": ["data:/data", "more:/more"]}}, "--on p2")
+    point = back_up(hosts, "half", "old")
+    write(hosts, "half", "new")
+    hosts.type("down half")
+    hosts.docker(2, "volume", "rm", "half_more")
+    hosts.type(f"point restore {point}")
+    says(hosts.type("project undo half", 1), "half_more", "nothing was changed")
+    same(note_of(hosts, "half", 1), "new")
+    says(hosts.type("point ls half"), "only 1 of 2 volumes")
 
 
 def check_interrupted_restore_of_unhealthy_data_leaves_both(hosts):

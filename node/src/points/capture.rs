@@ -183,6 +183,10 @@ impl Attempt {
     }
 
     async fn project(&self) -> Result<Option<ProjectInfo>, Failure> {
+        let session = &self.info.session;
+        if let Some(chosen) = session.generations.chosen {
+            return Ok(self.points.router.replaced_project(&session.name, chosen.switch).await?);
+        }
         match self.points.router.knows(FormatLevel::V0_21) {
             true => Ok(self.points.router.project(&self.info.session.name).await?),
             false => Ok(None),

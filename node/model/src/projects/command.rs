@@ -202,6 +202,11 @@ pub enum ProjectRead {
     One(SessionId),
     /// The first one after this name.
     After(Option<SessionId>),
+    /// The project as a switch has replaced it, without runs. Since release 0.26.0.
+    Replaced {
+        name: SessionId,
+        switch: u32,
+    },
 }
 
 /// A project with all that its plan depends on in its group.

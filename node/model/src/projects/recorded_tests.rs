@@ -279,6 +279,7 @@ fn projects_are_encoded_as_recorded() {
     ]);
     records.check_standard(each![
         ("read.one", ProjectRead::One(project().name)),
+        ("read.replaced", ProjectRead::Replaced { name: project().name, switch: 482 }),
         ("read.after", ProjectRead::After(None))
     ]);
     use Phase::*;

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use super::command::{Deployment, ProjectError, ProjectReply};
+use super::command::{Deployment, ProjectError, ProjectInfo, ProjectReply};
 use super::history::{Cause, Provenance};
-use super::record::Project;
+use super::record::{Phase, Project};
 use super::restoring::as_restored;
 use super::saved::SavedProject;
 use super::scaling::keep_replicas;
@@ -23,6 +23,10 @@ use super::table::{Projects, Surroundings};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::operations::{CopyId, Kept, Operations, SessionId, UpkeepChange};
 use crate::sessions::{Job, JobId, Session, Step, Task};
+
+/// Most retained generations whose services are kept, each with up to 512 KiB. An undo to an older
+/// one fits the present services to its runs.
+const REPLACED_MAX: usize = 32;
 
 /// Why the group keeps a [`SavedProject`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
@@ -81,6 +85,28 @@ impl Projects {
         self.saved.get(name)?.get(&Slot::Replaced(switch))
     }
 
+    /// The same as a record, for the point of a retained generation.
+    pub(super) fn replaced_info(&self, name: &SessionId, switch: u32, now: LogTime) -> Option<ProjectInfo> {
+        let saved = self.replaced(name, switch)?;
+        let mut project = Project::named(name.clone());
+        project.phase = Phase::Deployed;
+        project.services = saved.services_with_stores();
+        project.origin.clone_from(&saved.origin);
+        project.daily.repository.clone_from(&saved.repository);
+        project.owner.0.clone_from(&saved.owner);
+        project.take_progress(saved.clone(), now);
+
+        Some(ProjectInfo {
+            project: project.into(),
+            runs: Vec::new(),
+            holders: Default::default(),
+            has_job: false,
+            one_offs: Default::default(),
+            is_held: false,
+            now,
+        })
+    }
+
     /// # Errors
     /// If the project could not follow the switch. Nothing has changed then.
     pub(crate) fn before_switch(
@@ -123,7 +149,8 @@ impl Projects {
     ) {
         let BeforeSwitch { job, switches, present, wanted } = before;
         let name = &session.name;
-        if let Some(present) = present {
+        // The volumes of a project that was down get the services that replace them.
+        if let Some(present) = present.or_else(|| wanted.clone()) {
             self.saved.entry(name.clone()).or_default().insert(Slot::Replaced(switches), present);
         }
 
@@ -237,7 +264,9 @@ impl Slot {
     fn is_needed_by(self, session: &Session) -> bool {
         match self {
             Self::Staged(id) => session.job.as_ref().is_some_and(|job| job.id == id),
-            Self::Replaced(switch) => session.generations.retained.iter().any(|it| it.switch == switch),
+            Self::Replaced(switch) => {
+                session.generations.retained.iter().rev().take(REPLACED_MAX).any(|it| it.switch == switch)
+            }
         }
     }
 }

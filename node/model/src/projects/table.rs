@@ -415,6 +415,7 @@ impl Projects {
     ) -> Option<ProjectInfo> {
         let project = match read {
             ProjectRead::One(name) => self.records.get(name)?,
+            ProjectRead::Replaced { name, switch } => return self.replaced_info(name, *switch, now),
             ProjectRead::After(name) => {
                 let from = name.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
                 self.records.range((from, Bound::Unbounded)).next()?.1

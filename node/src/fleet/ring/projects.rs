@@ -50,6 +50,18 @@ impl PartitionRouter {
         self.read_project(name.partition(), ProjectRead::One(name.clone())).await
     }
 
+    /// The project as this switch has replaced it, if that is kept.
+    pub(crate) async fn replaced_project(
+        &self,
+        name: &SessionId,
+        switch: u32,
+    ) -> Result<Option<ProjectInfo>, PartitionRouterError> {
+        if !self.knows(FormatLevel::V0_26) {
+            return Ok(None);
+        }
+        self.read_project(name.partition(), ProjectRead::Replaced { name: name.clone(), switch }).await
+    }
+
     /// What a deploy has run, if that is kept.
     pub(crate) async fn release(
         &self,

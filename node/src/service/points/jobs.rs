@@ -383,9 +383,11 @@ impl Service {
 
         let runs =
             self.work.points.runs_of_undo(&draft.info.session, Some(chosen.number)).await.map_err(failed)?;
+        let replaced = self.router.replaced_project(name, chosen.switch).await.map_err(router_error)?;
+        let project = replaced.and_then(|info| SavedProject::of(&info.project, &[]));
         let discards = self.losses_of_undo(&draft.info, &chosen).await?;
         let generation = self.router.knows(FormatLevel::V0_26).then_some(chosen.number);
-        Ok(Draft { targets: vec![node], runs, discards, generation, ..draft })
+        Ok(Draft { targets: vec![node], runs, project, discards, generation, ..draft })
     }
 
     async fn draft_save(&self, info: SessionInfo, number: u32) -> Result<Draft, ApiError> {
