@@ -9,9 +9,13 @@ from image_hosts import at_once
 SLOW_S = 75
 
 
+def set_up(hosts):
+    hosts.publish("shell:1", "1")
+
+
 def busybox(hosts, script="exec sleep 99999", check="true", **keys):
     health = {"test": check, "interval": "60s", "start_period": "5m"}
-    image = f"{hosts.registry}/library/busybox"
+    image = f"{hosts.registry}/shell:1"
     return {"image": image, "init": True, "restart": "always", "command": ["sh", "-c", script], "healthcheck": health, **keys}
 
 
@@ -139,5 +143,5 @@ def check_move_returns_if_nothing_could_start(hosts):
 
 def check_plain_container_with_a_rare_check_moves(hosts):
     options = "--name plain --on p1 -v plain:/d --restart-on-failure --session plain --health-cmd true --health-interval 10m --init"
-    hosts.type(f"run {options} {hosts.registry}/library/busybox sleep 99999")
+    hosts.type(f"run {options} {hosts.registry}/shell:1 sleep 99999")
     says(hosts.type("project move plain --to p2"), "runs on p2")
