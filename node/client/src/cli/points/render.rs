@@ -114,7 +114,13 @@ pub(super) fn replaces_data(plan: &JobPlan) -> bool {
 /// `None`: the job replaces no data.
 pub(super) fn data_at(name: &str, job: &JobView) -> Option<String> {
     let switch = job.steps.iter().position(|step| step == "switch").filter(|_| job.kind != JobKind::Test)?;
-    Some(if job.step as usize > switch {
+    let has_switched = job.step as usize > switch;
+    Some(if has_switched && !job.running {
+        format!(
+            "`longshore project generations {name}` lists the old and the new volumes; \
+             if the new ones are in use, `longshore project undo {name}` returns to the old"
+        )
+    } else if has_switched {
         format!(
             "{name} has switched its volumes, and `longshore project generations {name}` lists the old and the new ones"
         )
