@@ -91,8 +91,6 @@ pub struct VolumeUser {
     /// Its main process on the host; 0 if it has none.
     pub pid: u32,
     pub may_write: bool,
-    /// `None`: it has no health check. False also before the first check has passed.
-    pub is_healthy: Option<bool>,
 }
 
 /// A container with what it has mounted.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_model::projects::Health;
 use longshore_node::docker::{BoxFuture, ContainerState, VolumeUser};
 use longshore_node::ports::{GuardReport, LeaseOrder, Pause, VolumeError, VolumeHost, VolumeResult};
 use longshore_volumes::{MemoryVolume, VolumeFiles};
@@ -138,12 +137,6 @@ impl HostEngine {
         }));
     }
 
-    fn with_health(&self, user: VolumeUser) -> VolumeUser {
-        let health =
-            self.server(&user.id).map(|server| server.health()).filter(|it| *it != Health::Unchecked);
-        VolumeUser { is_healthy: health.map(|it| it == Health::Healthy), ..user }
-    }
-
     async fn call(&self) -> Result<(), VolumeError> {
         sleep_global(CALL_TIME).await;
         if self.shared.fake.is_down() { Err(connection::interrupted().into()) } else { Ok(()) }
@@ -202,7 +195,7 @@ impl VolumeHost for HostEngine {
             let all = self.shared.fake.volume_users().into_iter();
             Ok(all
                 .filter(|(_, used)| used.iter().any(|name| volumes.contains(name)))
-                .map(|(user, _)| self.with_health(user))
+                .map(|(user, _)| user)
                 .collect())
         })
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use bollard::errors::Error as BollardError;
-use bollard::models::{ContainerInspectResponse, HealthStatusEnum, Volume, VolumeCreateRequest};
+use bollard::models::{ContainerInspectResponse, Volume, VolumeCreateRequest};
 use bollard::query_parameters::RemoveVolumeOptions;
 use longshore_model::container::SESSION_LABEL;
 
@@ -35,8 +35,6 @@ fn user_of(mut found: ContainerInspectResponse, volumes: &[String]) -> Option<Vo
     let mut mounts = mounts.filter(|mount| volumes.iter().any(|source| mount.is_of(source))).peekable();
     mounts.peek()?;
     let state = found.state.clone().unwrap_or_default();
-    let health = state.health.and_then(|health| health.status);
-    let health = health.filter(|status| !matches!(status, HealthStatusEnum::NONE | HealthStatusEnum::EMPTY));
     let image_id = found.image.clone().unwrap_or_default();
     let container = convert::container(found);
     Some(VolumeUser {
@@ -46,7 +44,6 @@ fn user_of(mut found: ContainerInspectResponse, volumes: &[String]) -> Option<Vo
         image_id,
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0),
         may_write: mounts.any(|mount| mount.is_writable),
-        is_healthy: health.map(|status| status == HealthStatusEnum::HEALTHY),
     })
 }
 

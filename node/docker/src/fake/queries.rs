@@ -35,7 +35,6 @@ impl FakeEngine {
                 image_id: container.image.id.clone(),
                 pid: container.run as u32,
                 may_write: true,
-                is_healthy: None,
             };
             all.extend((!volumes.is_empty()).then_some((user, volumes)));
         }
