@@ -62,6 +62,7 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_generations(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -77,6 +78,7 @@ fn assert_usable(archive: &Path) {
     assert_monitoring(&peer.http(), has_mutes);
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
+    assert_generations(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -166,6 +168,16 @@ fn assert_points(peer: &Peer, folder: &Path) {
         let note = Command::new("tar").arg("-xOf").arg(&tar).arg("data/note").output().expect("tar runs");
         assert_eq!(note.stdout, b"saved\n");
     }
+}
+
+/// Releases before 0.26.0 keep no list of generations.
+fn assert_generations(peer: &Peer, folder: &Path) {
+    if !folder.join("notes.yaml").exists() {
+        return;
+    }
+    let listed = peer.cli(["project", "generations", "notes", "--format", "json"]).run();
+    assert!(listed.ok().contains("\"notes_data\"") && listed.ok().contains("notes_data.g2-"), "{listed}");
+    assert_eq!(peer.cli(["point", "get", "notes", "data:/starts"]).run().ok(), "started\n");
 }
 
 fn pushed_image(peer: &Peer) -> Option<serde_json::Value> {
@@ -334,7 +346,7 @@ fn assert_complete(http: &Http, is_scaled: bool) {
     let mut operations = http.operations(100).expect("the node answers");
     // See `assert_policy`, `assert_monitoring` and `assert_points`.
     operations.retain(|operation| {
-        !["ci-1", "traced", "shop", "queue", "wiki"].contains(&operation.session.as_str())
+        !["ci-1", "traced", "shop", "queue", "wiki", "notes"].contains(&operation.session.as_str())
     });
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
