@@ -323,14 +323,21 @@ fn host_port_range(text: &str) -> Option<(&str, String)> {
     is_range.then(|| (range, format!("{ip}{first}:{port}")))
 }
 
+/// Such a range counts only as its text towards the size of a container.
+const SCTP_RANGE_MAX: usize = 256;
+
 /// A port for which [`is_rare_port`] holds.
 pub(super) fn rare_port(text: &str) -> Parsed {
     let range = host_port_range(text);
     let text = range.as_ref().map_or(text, |(_, text)| text);
     let is_sctp = text.to_lowercase().ends_with("/sctp");
     let mappings = PortMapping::all_of(if is_sctp { &text[..text.len() - "/sctp".len()] } else { text });
+    let mappings = mappings.map_err(|error| error.to_string())?;
+    if mappings.len() > SCTP_RANGE_MAX {
+        return Err(format!("a range can have {SCTP_RANGE_MAX} SCTP ports at most; publish several ranges"));
+    }
     let mut request = json!({ "ExposedPorts": {}, "HostConfig": { "PortBindings": {} } });
-    for mapping in mappings.map_err(|error| error.to_string())? {
+    for mapping in mappings {
         let protocol = match mapping.protocol {
             _ if is_sctp => "sctp",
             Protocol::Tcp => "tcp",

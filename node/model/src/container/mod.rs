@@ -5,6 +5,7 @@
 mod compose;
 mod data;
 mod encoding;
+mod limits;
 mod owners;
 mod parse;
 #[cfg(test)]
@@ -17,9 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bincode::{Decode, Encode};
+use longshore_core::FormatLevel;
 
 pub use self::compose::*;
 pub use self::data::*;
+use self::limits::OLD_ITEMS_MAX;
+pub use self::limits::{PORTS_MAX, TEXT_BYTES_MAX};
 pub use self::owners::*;
 pub use self::service::*;
 use crate::image::ImageReference;
@@ -42,12 +46,6 @@ const OWN_LABELS: [&str; 4] = [ACTOR_LABEL, SESSION_LABEL, CONFINED_LABEL, PINNE
 /// Longest container name that a user may choose. The fleet adds a suffix, and the result must fit
 /// into a DNS label.
 pub const NAME_BYTES_MAX: usize = 48;
-/// Most items of each kind in one container: words of its command, variables, ports, mounts,
-/// labels.
-pub const ITEMS_MAX: usize = 256;
-/// Most bytes of all texts of one container. They are in the log, and in every snapshot as long as
-/// the operation is on record.
-pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Smallest memory limit of a container. Source: Docker's own limit.
 pub const MEMORY_MIN: u64 = 6 * 1024 * 1024;
 
@@ -176,12 +174,12 @@ pub enum SpecError {
     Label,
     #[error("two of the container's {0} are the same: {1}")]
     Twice(&'static str, String),
-    #[error("a container can have {ITEMS_MAX} {0} at most")]
+    #[error("a container can have {OLD_ITEMS_MAX} {0} at most")]
     TooMany(&'static str),
-    #[error(
-        "the texts of a container (command, variables, labels, options) can have {TEXT_BYTES_MAX} bytes at most"
-    )]
-    TooLong,
+    #[error("the texts of a container (command, variables, labels, options) can have {0} bytes at most")]
+    TooLong(usize),
+    #[error("a container can publish {PORTS_MAX} ports at most; for more, use the host's network")]
+    TooManyPorts,
     #[error("a container needs 6 MiB of memory at least")]
     Memory,
     #[error("a container needs some processor time")]
@@ -231,10 +229,13 @@ impl ContainerSpec {
 
     /// Checks the specification in a client's request.
     pub fn check_request(&self) -> Result<(), SpecError> {
-        match self.labels.keys().any(|key| key.starts_with(LABEL_PREFIX)) {
-            true => Err(SpecError::Label),
-            false => self.check(),
+        if self.labels.keys().any(|key| key.starts_with(LABEL_PREFIX)) {
+            return Err(SpecError::Label);
         }
+        if self.text_bytes() > TEXT_BYTES_MAX {
+            return Err(SpecError::TooLong(TEXT_BYTES_MAX));
+        }
+        self.check()
     }
 
     /// Marks the container of a client without the permission `host`: the node that creates it must
@@ -308,24 +309,10 @@ impl ContainerSpec {
 
     /// Checks the limits, and what every engine would refuse.
     pub fn check(&self) -> Result<(), SpecError> {
-        let counts = [
-            ("words in its command", self.command.len()),
-            ("words in its entrypoint", self.entrypoint.as_ref().map_or(0, Vec::len)),
-            ("variables", self.env.len()),
-            ("ports", self.ports.len()),
-            ("volumes", self.mounts.len()),
-            ("labels", self.labels.len()),
-            ("options", self.more.options.values().map(Vec::len).sum()),
-        ];
-        if let Some((what, _)) = counts.iter().find(|(_, count)| *count > ITEMS_MAX) {
-            return Err(SpecError::TooMany(what));
-        }
+        self.check_size(FormatLevel::LATEST)?;
         let is_foreign = |key: &String| key.starts_with(LABEL_PREFIX) && !OWN_LABELS.contains(&&**key);
         if self.labels.keys().any(is_foreign) {
             return Err(SpecError::Label);
-        }
-        if self.text_bytes() > TEXT_BYTES_MAX {
-            return Err(SpecError::TooLong);
         }
         if self.memory_bytes.is_some_and(|bytes| bytes < MEMORY_MIN) {
             return Err(SpecError::Memory);
@@ -365,22 +352,6 @@ impl ContainerSpec {
             .as_ref()
             .and_then(|setup| crate::codec::encode(setup).ok())
             .map_or(0, |bytes| bytes.len())
-    }
-
-    /// Bytes of all texts except the image reference.
-    pub fn text_bytes(&self) -> usize {
-        let words = self.command.iter().chain(self.entrypoint.iter().flatten());
-        let env = self.env.iter().flat_map(|var| [&var.name, &var.value]);
-        let labels = self.labels.iter().flat_map(|(key, value)| [key, value]);
-        let mounts = self.mounts.iter().map(|mount| &mount.target);
-        let sources = self.mounts.iter().filter_map(|mount| match &mount.source {
-            MountSource::Host(text) | MountSource::Volume(text) => Some(text),
-            MountSource::Anonymous => None,
-        });
-        let single = [&self.user, &self.working_dir, &self.network].into_iter().flatten();
-        let options = self.more.options.iter().flat_map(|(name, values)| std::iter::once(name).chain(values));
-        let texts = words.chain(env).chain(labels).chain(mounts).chain(sources).chain(single).chain(options);
-        texts.map(String::len).sum()
     }
 }
 

@@ -5,9 +5,21 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use super::{EnvVar, ITEMS_MAX, Mount, MountSource, PortMapping, Protocol, RestartPolicy, SpecError};
+use super::{EnvVar, Mount, MountSource, PORTS_MAX, PortMapping, Protocol, RestartPolicy, SpecError};
 
 impl PortMapping {
+    /// Parses mappings and ranges. A few bytes can name thousands of ports, so it stops at the limit.
+    pub fn all_of_each(texts: &[String]) -> Result<Vec<Self>, SpecError> {
+        let mut all = Vec::new();
+        for text in texts {
+            all.extend(Self::all_of(text)?);
+            if all.len() > PORTS_MAX {
+                return Err(SpecError::TooManyPorts);
+            }
+        }
+        Ok(all)
+    }
+
     /// Parses one mapping, or a range (`8000-8010:8000-8010`) into one mapping for each port.
     pub fn all_of(text: &str) -> Result<Vec<Self>, SpecError> {
         let invalid = || SpecError::Port(text.to_owned());
@@ -33,8 +45,8 @@ impl PortMapping {
         if host_ports.as_ref().is_some_and(|host| host.len() != ports.len()) {
             return Err(invalid());
         }
-        if ports.len() > ITEMS_MAX {
-            return Err(SpecError::TooMany("ports"));
+        if ports.len() > PORTS_MAX {
+            return Err(SpecError::TooManyPorts);
         }
         let first = host_ports.map(|host| *host.start());
         let mapping = |port: u16| Self {

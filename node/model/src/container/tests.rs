@@ -39,7 +39,7 @@ fn port_range_gives_one_mapping_per_port() {
     assert_eq!(shown("80-81"), of(&["80", "81"]));
     assert_eq!(shown("127.0.0.1::80-81"), of(&["127.0.0.1::80", "127.0.0.1::81"]));
     assert_eq!(shown("65534-65535:1-2"), of(&["65534:1", "65535:2"]));
-    assert_eq!(PortMapping::all_of("1-65535:1-65535"), Err(SpecError::TooMany("ports")));
+    assert_eq!(PortMapping::all_of("1-65535:1-65535"), Err(SpecError::TooManyPorts));
     for bad in ["81-80", "80-", "-80", "80-82:80-81", "0-1:0-1", "1-2-3"] {
         assert_eq!(PortMapping::all_of(bad), Err(SpecError::Port(bad.to_owned())), "{bad}");
     }
@@ -92,8 +92,8 @@ fn invalid_specifications_are_refused() {
     let mount = |text: &str| text.parse::<Mount>().unwrap();
     let own = BTreeMap::from([(format!("{LABEL_PREFIX}token"), "1".to_owned())]);
     let cases = [
-        (ContainerSpec { env: env(257, 0), ..spec() }, "256 variables"),
-        (ContainerSpec { env: env(2, TEXT_BYTES_MAX / 2), ..spec() }, "65536 bytes"),
+        (ContainerSpec { env: env(20_000, 0), ..spec() }, "262144 bytes"),
+        (ContainerSpec { env: env(2, TEXT_BYTES_MAX / 2), ..spec() }, "262144 bytes"),
         (ContainerSpec { labels: own, ..spec() }, "the fleet's own"),
         (ContainerSpec { memory_bytes: Some(MEMORY_MIN - 1), ..spec() }, "6 MiB"),
         (ContainerSpec { cpu_millis: Some(0), ..spec() }, "processor"),
@@ -101,7 +101,7 @@ fn invalid_specifications_are_refused() {
         (ContainerSpec { mounts: vec![mount("data:/x"), mount("b1:/x")], ..spec() }, "the same: /x"),
     ];
     for (spec, why) in cases {
-        assert!(spec.check().unwrap_err().to_string().contains(why), "{why}");
+        assert!(spec.check_request().unwrap_err().to_string().contains(why), "{why}");
     }
     let udp =
         ContainerSpec { ports: vec![port("53:53"), port("53:53/udp"), port("80"), port("80")], ..spec() };
@@ -128,4 +128,21 @@ fn port_conflicts_on_the_same_address_and_protocol_only() {
     ] {
         assert_eq!(port(wanted).is_taken_by(published), is_taken, "{wanted} and {published}");
     }
+}
+
+#[test]
+fn only_bytes_are_limited_once_all_nodes_agree() {
+    let variable = |number| EnvVar { name: format!("V{number}"), value: "x".repeat(200) };
+    let labels = (0..300).map(|number| (format!("l{number}"), String::new())).collect();
+    let ports = PortMapping::all_of("49152-49500:49152-49500/udp").unwrap();
+    for (large, old_limit) in [
+        (ContainerSpec { env: (0..548).map(variable).collect(), ..spec() }, "256 variables"),
+        (ContainerSpec { labels, ..spec() }, "256 labels"),
+        (ContainerSpec { ports, ..spec() }, "256 ports"),
+        (ContainerSpec { command: vec!["x".repeat(100_000)], ..spec() }, "65536 bytes"),
+    ] {
+        assert_eq!(large.check_request(), Ok(()));
+        assert!(large.check_size(FormatLevel::V0_23).unwrap_err().to_string().contains(old_limit));
+    }
+    assert_eq!(PortMapping::all_of_each(&vec!["1-9000".to_owned(); 2]), Err(SpecError::TooManyPorts));
 }

@@ -128,6 +128,7 @@ impl OperationKind {
     /// The lowest format level that can encode it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Run(run) if run.container.exceeds_old_limits() => FormatLevel::V0_26,
             Self::Run(run) if run.container.service.is_some() => FormatLevel::V0_14,
             Self::Run(run) if run.container.more.options.contains_key("health-exec") => FormatLevel::V0_14,
             Self::Probe => FormatLevel::V0_13,

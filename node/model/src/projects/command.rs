@@ -133,6 +133,7 @@ impl ProjectChange {
     /// The lowest format level that includes it.
     pub fn level(&self) -> FormatLevel {
         match self {
+            Self::Deploy(new) if new.services.iter().any(exceeds_old_limits) => FormatLevel::V0_26,
             Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
             Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,
             Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,
@@ -147,6 +148,11 @@ impl ProjectChange {
             _ => FormatLevel::V0_14,
         }
     }
+}
+
+fn exceeds_old_limits(service: &Service) -> bool {
+    let mut hooks = service.routine.pre_start.iter();
+    service.container.exceeds_old_limits() || hooks.any(|hook| service.one_off(hook).exceeds_old_limits())
 }
 
 fn is_of_0_19(service: &Service) -> bool {

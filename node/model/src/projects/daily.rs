@@ -149,7 +149,9 @@ impl Project {
                 self.daily.stopping.extend(names);
             }
             DailyChange::Start { services, .. } => self.start(around, services)?,
-            DailyChange::Run { service, overrides, .. } => reply = self.ask_for_run(service, overrides)?,
+            DailyChange::Run { service, overrides, .. } => {
+                reply = self.ask_for_run(service, overrides, around.level)?
+            }
             DailyChange::Cancel(number) => self.cancel_by_hand(around, number)?,
             DailyChange::Automation(change) => self.daily.automation.change(change)?,
         }

@@ -350,12 +350,21 @@ impl Project {
             .retain(|it| it.end.is_none() || self.services.iter().any(|service| service.name == it.service));
     }
 
-    pub(super) fn ask_for_run(&mut self, name: String, overrides: Overrides) -> Result<u64, ProjectError> {
+    pub(super) fn ask_for_run(
+        &mut self,
+        name: String,
+        overrides: Overrides,
+        level: FormatLevel,
+    ) -> Result<u64, ProjectError> {
         let (service, one_offs) = (self.service(&name).ok_or(ProjectError::Outdated)?, &self.daily.one_offs);
         if !codec::encode(&overrides).is_ok_and(|bytes| bytes.len() <= OVERRIDES_BYTES_MAX) {
             return Err(invalid("the command and the variables of a run can have 16 KiB at most"));
         }
-        service.one_off(&overrides).check().map_err(|error| invalid(error.to_string()))?;
+        let container = service.one_off(&overrides);
+        container
+            .check_size(level)
+            .and_then(|()| container.check())
+            .map_err(|error| invalid(error.to_string()))?;
         if one_offs.open().filter(|it| it.trigger == Trigger::Hand).count() >= BY_HAND_MAX {
             return Err(invalid("the project has 16 unfinished runs, its limit"));
         }

@@ -233,14 +233,13 @@ pub(in crate::service) fn run_spec(run: RunRequest, copies: u32) -> Result<RunSp
     run_options::check(&options, run.network.as_deref()).map_err(invalid)?;
     let volumes_named = run_options::volumes(&options).into_iter().collect();
     let env: Result<_, _> = env.iter().map(|text| text.parse::<EnvVar>()).collect();
-    let ports: Result<Vec<_>, _> = ports.iter().map(|text| PortMapping::all_of(text)).collect();
     let mounts: Result<_, _> = volumes.iter().map(|text| text.parse::<Mount>()).collect();
     let container = ContainerSpec {
         image: parse_image(&run.image)?,
         command: run.command,
         entrypoint: run.entrypoint,
         env: env.map_err(invalid)?,
-        ports: ports.map_err(invalid)?.concat(),
+        ports: PortMapping::all_of_each(&ports).map_err(invalid)?,
         mounts: mounts.map_err(invalid)?,
         restart: restart.unwrap_or_default(),
         memory_bytes: run.memory_bytes,
