@@ -27,6 +27,10 @@ pub struct Rehearsal {
     pub restarts: Vec<(String, LogTime)>,
 }
 
+fn container_id(part: SubOperationId) -> String {
+    format!("{part:?}")
+}
+
 impl Rehearsal {
     /// `session` has the version 0 if there is no record of it.
     pub fn new(session: Session, project: Option<Project>, runs: Vec<Kept>, now: LogTime) -> Self {
@@ -85,7 +89,7 @@ impl Rehearsal {
 
     /// The id of a copy's container in [`Self::answers`].
     pub fn id_of(copy: &KeptCopy) -> String {
-        format!("{:?}", copy.part)
+        container_id(copy.part)
     }
 
     /// What the hosts would answer that the project uses, and `more`: they have its images, and its
@@ -95,26 +99,38 @@ impl Rehearsal {
         let empty = Seen { containers: Vec::new(), prepared };
         let mut all = BTreeMap::from_iter(more.map(|node| (node, empty.clone())));
         for copy in info.runs.iter().flat_map(|run| &run.copies) {
-            let CopyState::Up { token, since, .. } = copy.state else { continue };
-            let id = Self::id_of(copy);
-            let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
-            all.entry(copy.node).or_insert_with(|| empty.clone()).containers.push(SeenContainer {
-                requests: Default::default(),
-                listening: Default::default(),
-                origin: Origin { sub: copy.part, token, kept: None },
-                id,
-                created_unix_s: 0.into(),
-                restarts: 0.into(),
-                awaits_name: false,
-                running_ms: Some(self.at.time.0.saturating_sub(since.0)),
-                has_exited: false,
-                exit_code: None,
-                health: Health::Unchecked,
-                health_limit_ms: 0,
-                exposed: Vec::new(),
-            });
+            let mut show =
+                |node, container| all.entry(node).or_insert_with(|| empty.clone()).containers.push(container);
+            if let Some(old) = copy.previous.filter(|old| old.serves_alone) {
+                show(old.node, self.running_container(old.part, old.token, LogTime(0)));
+            }
+            if let CopyState::Up { token, since, .. } = copy.state {
+                show(copy.node, self.running_container(copy.part, token, since));
+            }
         }
         all
+    }
+
+    fn running_container(&self, part: SubOperationId, token: u32, since: LogTime) -> SeenContainer {
+        let id = container_id(part);
+        let since = self.restarts.iter().rfind(|it| it.0 == id).map_or(since, |it| it.1);
+        SeenContainer {
+            requests: Default::default(),
+            listening: Default::default(),
+            knows_listening: Default::default(),
+            watched_ms: Default::default(),
+            origin: Origin { sub: part, token, kept: None },
+            id,
+            created_unix_s: 0.into(),
+            restarts: 0.into(),
+            awaits_name: false,
+            running_ms: Some(self.at.time.0.saturating_sub(since.0)),
+            has_exited: false,
+            exit_code: None,
+            health: Health::Unchecked,
+            health_limit_ms: 0,
+            exposed: Vec::new(),
+        }
     }
 
     /// Does what the group's leader does with a plan.

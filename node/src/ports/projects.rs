@@ -127,7 +127,8 @@ pub trait ProjectHost: Send + Sync + 'static {
     /// The process that has a port, such as `nginx (process 812)`, if the proxy can tell.
     fn port_user(&self, port: u16) -> BoxFuture<'_, Option<String>>;
     /// The TCP ports on which a container takes connections from others, if this host can tell.
-    fn listening_ports(&self, container: &str, details: &ContainerDetails) -> BoxFuture<'_, Vec<u16>>;
+    fn listening_ports(&self, container: &str, details: &ContainerDetails)
+    -> BoxFuture<'_, Option<Vec<u16>>>;
     /// Whether another host's proxy answers this host's. False if this host has none.
     fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool>;
     /// Gives the proxy the certificates that its status has asked for. It asks again after a

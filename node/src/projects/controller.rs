@@ -301,9 +301,10 @@ impl Projects {
             Some(before.runs.iter().find(|run| run.run == id.run)?.copies.get(id.copy as usize)?.node)
         };
         let left = steps.iter().filter_map(|step| match step {
-            Step::Release(copy) | Step::OneOff(OneOffStep::Shelve(copy)) | Step::Replace { copy, .. } => {
-                node_of(copy)
-            }
+            Step::Release(copy)
+            | Step::OneOff(OneOffStep::Shelve(copy))
+            | Step::Replace { copy, .. }
+            | Step::Relocate { copy, .. } => node_of(copy),
             Step::OneOff(OneOffStep::End { number, .. }) => {
                 Some(before.project.daily.one_offs.get(*number)?.launch?.node)
             }

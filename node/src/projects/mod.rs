@@ -141,6 +141,7 @@ impl Projects {
     fn hosts_with(&self, outages: &Outages) -> Hosts {
         let (core, mut hosts) = (&self.parts.core, Hosts::default());
         hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
+        hosts.know_0_26 = core.formats.agreed() >= FormatLevel::V0_26;
 
         hosts.unix_ms = self.fleet_unix_ms();
         let open = open_parts(core, &self.parts.replicas);

@@ -40,6 +40,8 @@ fn seen() -> Seen {
     let container = |health| SeenContainer {
         requests: Default::default(),
         listening: Default::default(),
+        knows_listening: Default::default(),
+        watched_ms: Default::default(),
         origin: Origin { sub: part(), token: 810, kept: None },
         id: "id".into(),
         created_unix_s: 0.into(),
@@ -150,6 +152,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
         (ServiceRoutes { web, ..with_site(Hold::Data) }, counted, front),
     )]);
     let listens = SeenContainer { listening: vec![835].into(), ..seen().containers.remove(0) };
-    records.check_stored(vec![("listening", listens)]);
+    let watched =
+        SeenContainer { knows_listening: true.into(), watched_ms: Some(836).into(), ..listens.clone() };
+    records.check_stored(vec![("listening", listens), ("watched", watched)]);
     records.finish();
 }

@@ -12,8 +12,9 @@ const LISTENS: &str = "0A";
 /// Blocks. `None`: the process is not the container's, as for a node in a container of its own.
 pub(super) fn ports_of(container: &str, pid: u32) -> Option<Vec<u16>> {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).ok().filter(|it| it.contains(container))?;
-    let tables =
-        ["tcp", "tcp6"].into_iter().filter_map(|it| File::open(format!("/proc/{pid}/net/{it}")).ok());
+    let open = |table: &str| File::open(format!("/proc/{pid}/net/{table}")).ok();
+    // A kernel without IPv6 lacks the second table.
+    let tables = [open("tcp")?].into_iter().chain(open("tcp6"));
     let rows = tables.flat_map(|it| BufReader::new(it).lines().map_while(Result::ok).take(ROWS_MAX));
     Some(rows.filter_map(|row| open_port(&row)).collect())
 }

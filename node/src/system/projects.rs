@@ -230,11 +230,15 @@ impl ProjectHost for LocalHost {
         Box::pin(self.proxy.port_user(port))
     }
 
-    fn listening_ports(&self, container: &str, details: &ContainerDetails) -> BoxFuture<'_, Vec<u16>> {
+    fn listening_ports(
+        &self,
+        container: &str,
+        details: &ContainerDetails,
+    ) -> BoxFuture<'_, Option<Vec<u16>>> {
         // In the network of the host or of another container, the listener may be another program.
         let (id, pid) = (container.to_owned(), details.pid.filter(|_| !details.endpoints.is_empty()));
         let read = move || listening::ports_of(&id, pid?);
-        Box::pin(async { Runtime::blocking(read).await.ok().flatten().unwrap_or_default() })
+        Box::pin(async { Runtime::blocking(read).await.ok().flatten() })
     }
 
     fn proxy_answers(&self, address: std::net::SocketAddr) -> BoxFuture<'_, bool> {

@@ -240,13 +240,17 @@ impl ProjectHost for SimulatedHost {
         Box::pin(std::future::ready(None))
     }
 
-    fn listening_ports(&self, container: &str, _: &ContainerDetails) -> BoxFuture<'_, Vec<u16>> {
-        let mut servers = self.0.iter().flat_map(|engine| engine.running_with(SERVER_LABEL));
-        let listens = match self.0.as_ref().and_then(|engine| engine.server(container)) {
-            Some(server) => server.listens(),
-            None => servers.any(|(id, _, running_ms)| id == container && running_ms >= LISTENS_AFTER_MS),
-        };
-        Box::pin(std::future::ready(Vec::from_iter(listens.then_some(80))))
+    /// Only servers have ports. Of other containers, the host cannot tell.
+    fn listening_ports(&self, container: &str, _: &ContainerDetails) -> BoxFuture<'_, Option<Vec<u16>>> {
+        let listens = self.0.as_ref().and_then(|engine| {
+            if let Some(server) = engine.server(container) {
+                return Some(server.listens());
+            }
+            let (.., running_ms) =
+                engine.running_with(SERVER_LABEL).into_iter().find(|(id, ..)| id == container)?;
+            Some(running_ms >= LISTENS_AFTER_MS)
+        });
+        Box::pin(std::future::ready(listens.map(|listens| Vec::from_iter(listens.then_some(80)))))
     }
 
     fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool> {

@@ -1,6 +1,6 @@
 //! The list of mutants.
 
-use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, rotation};
+use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, projects, restores, rotation};
 use super::{applications, images, ingress, offsite, points, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
@@ -550,4 +550,6 @@ pub const MUTANTS: &[Mutant] = &[
     transactions::IGNORE_WATCHED_KEYS,
     transactions::READ_A_WHOLE_NAMESPACE_UNCONFIRMED,
     applications::COUNT_A_DEAD_HOLDER,
+    restores::ADMIT_WITHOUT_A_LISTENER,
+    restores::DRAIN_WITHOUT_A_GATE,
 ];

@@ -16,6 +16,7 @@ mod list;
 mod offsite;
 mod points;
 mod projects;
+mod restores;
 mod rotation;
 mod transactions;
 

@@ -85,11 +85,14 @@ pub struct KeptCopy {
 }
 
 /// A previous container of a copy. It may run until its replacement is up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PreviousContainer {
     pub part: SubOperationId,
     pub token: u32,
     pub node: NodeId,
+    /// It stays, with all connections, until its replacement has passed the health gate of a
+    /// project. Since release 0.26.0.
+    pub serves_alone: bool,
 }
 
 /// A kept run.
@@ -185,6 +188,11 @@ impl KeptCopy {
         self.node != NO_NODE
     }
 
+    /// Whether its previous container serves in its place.
+    pub fn is_relocating(&self) -> bool {
+        self.previous.is_some_and(|previous| previous.serves_alone)
+    }
+
     /// Whether the run cannot rely on this copy: it is starting, or has not been healthy since its
     /// last restart.
     pub(super) fn is_recovering(&self, now: LogTime) -> bool {
@@ -209,6 +217,8 @@ impl KeptCopy {
 /// Before release 0.3.0 the format ended with `previous`, whose first byte is 0 or 1. A 2 in its
 /// place means that `health_failures` comes first.
 const HEALTH_FAILURES_FOLLOW: u8 = 2;
+/// In place of the 1 before a `previous` that serves alone.
+const PREVIOUS_SERVES_ALONE: u8 = 3;
 
 impl Encode for KeptCopy {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
@@ -220,7 +230,11 @@ impl Encode for KeptCopy {
             HEALTH_FAILURES_FOLLOW.encode(encoder)?;
             health_failures.encode(encoder)?;
         }
-        self.previous.encode(encoder)
+        let Some(PreviousContainer { part, token, node, serves_alone }) = self.previous else {
+            return 0_u8.encode(encoder);
+        };
+        let first = if serves_alone { PREVIOUS_SERVES_ALONE } else { 1 };
+        (first, part, token, node).encode(encoder)
     }
 }
 
@@ -235,7 +249,10 @@ impl<Context> Decode<Context> for KeptCopy {
         }
         let previous = match first {
             0 => None,
-            1 => Some(Decode::decode(decoder)?),
+            1 | PREVIOUS_SERVES_ALONE => {
+                let (part, token, node) = Decode::decode(decoder)?;
+                Some(PreviousContainer { part, token, node, serves_alone: first == PREVIOUS_SERVES_ALONE })
+            }
             other => {
                 return Err(DecodeError::OtherString(format!("invalid byte {other} before `previous`")));
             }

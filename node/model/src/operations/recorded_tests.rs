@@ -197,7 +197,7 @@ fn copies() -> Vec<(&'static str, CopyState)> {
 }
 
 fn kept() -> Kept {
-    let previous = PreviousContainer { part: part(349), token: 350, node: NodeId(351) };
+    let previous = PreviousContainer { part: part(349), token: 350, node: NodeId(351), serves_alone: false };
     let copy = KeptCopy {
         part: part(352),
         node: NodeId(353),
@@ -417,6 +417,9 @@ fn operation_formats_match_the_records() {
     let mut unhealthy = kept();
     unhealthy.copies[0].health_failures = Some(health_failures);
     records.check_stored(vec![("kept", kept()), ("kept.ailing", unhealthy)]);
+    let mut relocating = kept();
+    relocating.copies[0].previous.as_mut().unwrap().serves_alone = true;
+    records.check_stored(vec![("kept.relocating", relocating)]);
     records.check_stored(commands());
     records.check_stored(replies());
     records.check_stored(submit_errors());

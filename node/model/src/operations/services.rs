@@ -123,6 +123,24 @@ impl Operations {
         self.repair(id, now, submission, Replaced { copy: of, part }).transpose().map(drop)
     }
 
+    /// Sets [`serves_alone`](super::PreviousContainer::serves_alone), if the copy has such a container.
+    pub(crate) fn let_previous_serve_alone(&mut self, of: CopyId, serves_alone: bool) {
+        if let Some(previous) = self.copy_mut(of).and_then(|copy| copy.previous.as_mut()) {
+            previous.serves_alone = serves_alone;
+        }
+    }
+
+    /// The host of the copy's previous container then removes that.
+    pub(crate) fn forget_previous(&mut self, of: CopyId) {
+        if let Some(copy) = self.copy_mut(of) {
+            copy.previous = None;
+        }
+    }
+
+    fn copy_mut(&mut self, of: CopyId) -> Option<&mut KeptCopy> {
+        self.kept.get_mut(&of.run)?.copies.get_mut(of.copy as usize)
+    }
+
     /// Makes the copies of a project that could not start due at once.
     pub(crate) fn forget_failures(&mut self, project: &SessionId, now: LogTime) {
         let runs = self.kept.values_mut().filter(|run| run.session == *project && run.service().is_some());

@@ -165,7 +165,7 @@ impl Operations {
             match &sub.state {
                 SubState::Assigned { .. } | SubState::Running(_) => {}
                 SubState::Succeeded { result } => {
-                    copy.previous = None;
+                    copy.previous.take_if(|previous| !previous.serves_alone);
                     copy.state = CopyState::Up { token: sub.attempts, container: result.clone(), since: now };
                 }
                 SubState::Failed { error } => copy.go_down(error.clone(), now),
@@ -292,8 +292,8 @@ impl Operations {
         let health_failures =
             known.health_failures.map(|_| HealthFailures { last_restart: now, count: 0, recovering: true });
         let previous = match known.state {
-            CopyState::Up { token, .. } => {
-                Some(PreviousContainer { part: known.part, token, node: known.node })
+            CopyState::Up { token, .. } if !known.is_relocating() => {
+                Some(PreviousContainer { part: known.part, token, node: known.node, serves_alone: false })
             }
             _ => known.previous,
         };

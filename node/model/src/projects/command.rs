@@ -7,6 +7,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::daily::DailyChange;
 use super::history::Provenance;
+use super::listening::Listened;
 use super::one_offs::OneOffStep;
 use super::record::{Failure, Project, Standby, Trial};
 use super::restoring::Patience;
@@ -127,6 +128,17 @@ pub enum Step {
     Open(CopyId),
     /// The start after a switch has ended. Since release 0.26.0.
     Started,
+    /// Notes where this service listens. Since release 0.26.0, like the next two.
+    Listened(String, Listened),
+    /// Like [`Self::Replace`], but the old container keeps all connections until [`Self::Open`].
+    Relocate {
+        copy: CopyId,
+        part: SubOperationId,
+        node: NodeId,
+        why: String,
+    },
+    /// Removes the container that a relocated copy has left behind.
+    Retire(CopyId),
 }
 
 impl ProjectChange {
@@ -178,7 +190,7 @@ impl Step {
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
             Self::Canary(..) => FormatLevel::V0_19,
             Self::Open(_) => FormatLevel::V0_23,
-            Self::Started => FormatLevel::V0_26,
+            Self::Started | Self::Listened(..) | Self::Relocate { .. } | Self::Retire(_) => FormatLevel::V0_26,
         }
     }
 }

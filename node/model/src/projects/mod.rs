@@ -13,6 +13,7 @@ mod command;
 mod daily;
 mod history;
 mod jobs;
+mod listening;
 mod neighbours;
 mod one_offs;
 mod plan;
@@ -45,6 +46,7 @@ pub use automation::*;
 pub use command::*;
 pub use daily::*;
 pub use history::*;
+pub use listening::Listened;
 pub use neighbours::{Hold, Neighbour, Neighbourhood, Site};
 pub use one_offs::*;
 pub use plan::{

@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::daily::Daily;
+use super::listening::Listened;
 use super::restoring::Continuity;
 use super::service::{Copies, Pin, Service, set_versions};
 use super::stores::Stores;
@@ -138,6 +139,8 @@ pub struct Project {
     pub scaled: Added<super::ScaledServices, 9>,
     /// `None`: no job has switched its volumes. Since release 0.26.0.
     pub startup: Added<Option<super::Startup>, 21>,
+    /// By service. Since release 0.26.0.
+    pub listened: Added<BTreeMap<String, Listened>, 20>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -178,6 +181,7 @@ impl Project {
             canaries: Added::default(),
             scaled: Added::default(),
             startup: Added::default(),
+            listened: Added::default(),
             refusal: None,
             home: None,
             standby: None,
@@ -201,6 +205,14 @@ impl Project {
     /// The service with this name, as it should run.
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.name == name)
+    }
+
+    /// The service with this name as it was before the deploy that is under way.
+    pub(super) fn replaced_service(&self, name: &str) -> Option<&Service> {
+        if self.phase != Phase::Deploying {
+            return None;
+        }
+        self.previous.iter().flatten().find(|service| service.name == name)
     }
 
     /// Whether a whole namespace answers for one of its services.

@@ -165,6 +165,9 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("finish", Step::Finish),
         ("step.canary", Step::Canary("web".into(), CANARY)),
         ("step.open", Step::Open(COPY)),
+        ("step.listened", Step::Listened("web".into(), Listened { version: 761, ports: [762].into() })),
+        ("step.relocate", Step::Relocate { copy: COPY, part, node: NODE, why: why() }),
+        ("step.retire", Step::Retire(COPY)),
         ("step.stop", Step::Stop("web".into())),
         ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
     ];
@@ -318,6 +321,9 @@ fn projects_are_encoded_as_recorded() {
     served.canaries.insert("web".into(), CANARY);
     served.scaled.insert("web".into(), Scaled { id: COPY.run, scaling: Default::default() });
     records.check_stored(vec![("project.web", served)]);
+    let mut listening = project();
+    listening.listened.insert("web".into(), Listened { version: 763, ports: [764].into() });
+    records.check_stored(vec![("project.listened", listening)]);
     let tar_hook = Some(TarHook { command: vec!["tar".into()], user: None, path: "/d".into() }).into();
     records.check_stored(vec![(
         "service.cache",

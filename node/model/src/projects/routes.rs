@@ -79,13 +79,17 @@ impl Project {
         site_of: impl Fn(&Service) -> Site,
     ) -> Option<ServiceRoutes> {
         let (mut admitted, mut versions) = (Vec::new(), BTreeSet::new());
+        let mut has_passed = false;
         for run in runs.iter().filter(|run| !run.stopped) {
             let Some(setup) = run.service().filter(|setup| setup.service == name) else { continue };
             for (index, copy) in run.wanted() {
                 let trial = self.trials.get(&CopyId { run: run.run, copy: index as u32 });
                 if trial.is_none_or(|trial| !trial.is_hidden) {
                     let may_run = matches!(copy.state, CopyState::Starting | CopyState::Up { .. });
-                    admitted.extend(may_run.then_some((copy.node, copy.part)));
+                    if may_run && !copy.is_relocating() {
+                        admitted.push((copy.node, copy.part));
+                    }
+                    has_passed |= trial.is_none();
                     admitted.extend(copy.previous.map(|previous| (previous.node, previous.part)));
                     versions.insert(setup.version);
                 }
@@ -94,7 +98,15 @@ impl Project {
         admitted.sort_unstable();
         // The ports of a new version apply once one of its containers serves.
         let serving = self.all_services().find(|it| it.name == name && versions.contains(&it.version()));
-        let service = serving.or(self.service(name))?;
+        let mut service = serving.or(self.service(name))?;
+        // Another port of the same containers applies once one of them has passed the gate with it.
+        if let Some(old) = self.replaced_service(name)
+            && !has_passed
+            && old.version() == service.version()
+            && service.changes_ports_of(old)
+        {
+            service = old;
+        }
         let of_image = self.exposed.get(name).into_iter().flatten();
         let targets = service.published.iter().map(|port| &port.target);
         let mut exposed: BTreeSet<u16> =

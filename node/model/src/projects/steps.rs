@@ -6,7 +6,7 @@ use super::command::*;
 use super::record::*;
 use super::service::{Copies, Pin, Service};
 use super::table::Surroundings;
-use crate::operations::{CopyId, Occasion, OperationId, POSITION_SHIFT, RunSpec, Upkeep};
+use crate::operations::{CopyId, Occasion, OperationId, POSITION_SHIFT, RunSpec, SubOperationId, Upkeep};
 
 /// Most bytes of the reason of a failure.
 const WHY_BYTES_MAX: usize = 2_560;
@@ -46,19 +46,23 @@ impl Project {
                 let service = self.service(&service).ok_or(ProjectError::Outdated)?.clone();
                 self.add(around, &service, (node, why), trial)?;
             }
-            Step::Replace { copy, part, node, why } => {
-                let run = around.operations.kept_run(copy.run).ok_or(ProjectError::Outdated)?;
-                let is_same = run.copies.get(copy.copy as usize).is_some_and(|known| known.part == part);
-                let service = run.service().and_then(|setup| self.service(&setup.service)).cloned();
-                if is_same && !around.sessions.holds(run) {
-                    service.iter().try_for_each(|service| self.claim_data(service, node))?;
-                    around.operations.place_copy(copy, (node, why), around.occasion)?;
-                    self.try_restarted(copy);
-                }
+            Step::Replace { copy, part, node, why } => self.replace(around, copy, part, node, why)?,
+            Step::Relocate { copy, part, node, why } => {
+                self.replace(around, copy, part, node, why)?;
+                around.operations.let_previous_serve_alone(copy, true);
             }
+            Step::Retire(copy) => around.operations.forget_previous(copy),
             Step::Release(copy) => self.release(around, copy)?,
             Step::Admit(copy) => drop(self.trials.remove(&copy)),
-            Step::Open(copy) => self.trials.get_mut(&copy).into_iter().for_each(|it| it.is_hidden = false),
+            Step::Open(copy) => {
+                self.trials.entry(copy).and_modify(|trial| trial.is_hidden = false);
+                around.operations.let_previous_serve_alone(copy, false);
+            }
+            Step::Listened(service, listened) => {
+                if self.service(&service).is_some() && listened.ports.len() <= EXPOSED_MAX {
+                    self.listened.insert(service, listened);
+                }
+            }
             Step::Expose { service, mut ports } => {
                 ports.truncate(EXPOSED_MAX);
                 self.exposed.extend(self.service(&service).is_some().then_some((service, ports)));
@@ -77,6 +81,25 @@ impl Project {
             Step::Standby(standby) => self.standby = Some(standby),
             Step::Started => self.end_startup(),
             Step::Finish => self.finish(),
+        }
+        Ok(())
+    }
+
+    fn replace(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        copy: CopyId,
+        part: SubOperationId,
+        node: NodeId,
+        why: String,
+    ) -> Result<(), ProjectError> {
+        let run = around.operations.kept_run(copy.run).ok_or(ProjectError::Outdated)?;
+        let is_same = run.copies.get(copy.copy as usize).is_some_and(|known| known.part == part);
+        let service = run.service().and_then(|setup| self.service(&setup.service)).cloned();
+        if is_same && !around.sessions.holds(run) {
+            service.iter().try_for_each(|service| self.claim_data(service, node))?;
+            around.operations.place_copy(copy, (node, why), around.occasion)?;
+            self.try_restarted(copy);
         }
         Ok(())
     }
@@ -201,8 +224,9 @@ impl Project {
         self.vacated.clear();
         self.stores.take_over = None;
         self.previous.take_if(|services| services.is_empty());
-        let Self { services, addresses, exposed, .. } = self;
+        let Self { services, addresses, exposed, listened, .. } = self;
         addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
+        listened.retain(|name, _| addresses.contains_key(name));
         exposed.retain(|name, _| addresses.contains_key(name));
     }
 }

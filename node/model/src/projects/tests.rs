@@ -2,6 +2,7 @@
 
 mod continuity;
 mod daily;
+mod gate;
 mod jobs;
 
 use std::collections::BTreeMap;
@@ -24,7 +25,8 @@ mod stores;
 mod web;
 
 const STEP_MS: u64 = 1_000;
-/// Every container listens on this port after two rounds.
+/// A container listens on this port after two rounds; one of the image `late` after 45, and one of
+/// `deaf` never. With the tag `checked`, it passes a health check at once.
 const LISTENED: u16 = 4_711;
 
 /// A container of the image `bad` exits at once; the image `missing` cannot be pulled.
@@ -64,12 +66,29 @@ fn after_db(service: Service) -> Service {
     Service { needs: vec![("db".into(), Condition::Healthy)], ..service }
 }
 
+/// Lets a container behave as its image says.
+fn behave(seen: &mut SeenContainer, image: &str) {
+    if image.starts_with("bad") {
+        (seen.running_ms, seen.has_exited, seen.exit_code) = (None, true, Some(3));
+        return;
+    }
+    let rounds = if image.starts_with("late") { 45 } else { 2 };
+    if seen.running_ms >= Some(rounds * STEP_MS) && !image.starts_with("deaf") {
+        seen.listening.push(LISTENED);
+    }
+    *seen.knows_listening = true;
+    if image.ends_with(":checked") {
+        seen.health = Health::Healthy;
+    }
+}
+
 struct Fleet {
     copy: Rehearsal,
     states: BTreeMap<NodeId, HostState>,
     neighbours: Vec<Neighbour>,
     /// Changes what the plan knows of the hosts.
     adjust: fn(&mut Hosts),
+    adjust_seen: fn(&mut SeenContainer),
     /// What the hosts have done with the containers of Compose.
     handed_over: Vec<Handover>,
     /// After each round: see [`Self::running`], and how many containers got connections.
@@ -103,6 +122,7 @@ impl Fleet {
             states: (1..=hosts).map(|id| (NodeId(id), HostState::Ready)).collect(),
             neighbours: Vec::new(),
             adjust: |_| {},
+            adjust_seen: |_| {},
             handed_over: Vec::new(),
             history: Vec::new(),
         }
@@ -149,6 +169,7 @@ impl Fleet {
             candidates,
             states: self.states.clone(),
             know_0_15: true,
+            know_0_26: true,
             unix_ms: Some(self.unix_ms),
             projects: self.neighbours.clone().into(),
             ..Hosts::default()
@@ -165,19 +186,18 @@ impl Fleet {
         };
         let handed_over = self.handed_over.iter().map(|it| (handover_key(*it), Preparation::Ready));
         let prepared = BTreeMap::from_iter(info.project.services.iter().map(prepare).chain(handed_over));
-        let bad = Vec::from_iter(
-            info.runs.iter().filter(|run| is(&run.spec.container, "bad")).flat_map(|run| &run.copies),
-        );
+        let mut images = BTreeMap::new();
+        for run in &info.runs {
+            let parts = run.copies.iter().flat_map(|copy| [Some(copy.part), copy.previous.map(|it| it.part)]);
+            images.extend(parts.flatten().map(|part| (part, run.spec.container.image.familiar())));
+        }
         let mut all = self.answers(info, self.states.keys().copied());
         for seen in all.values_mut() {
             seen.prepared.clone_from(&prepared);
-            for it in seen.containers.iter_mut().filter(|it| it.running_ms >= Some(2 * STEP_MS)) {
-                it.listening.push(LISTENED);
-            }
-            for it in
-                seen.containers.iter_mut().filter(|it| bad.iter().any(|copy| copy.part == it.origin.sub))
-            {
-                (it.running_ms, it.has_exited, it.exit_code) = (None, true, Some(3));
+            for container in &mut seen.containers {
+                let image = &images[&container.origin.sub];
+                behave(container, image);
+                (self.adjust_seen)(container);
             }
         }
         all.retain(|node, _| self.states[node] != HostState::Lost);

@@ -11,7 +11,7 @@ use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::{Health, OUTPUT_BYTES_MAX, Requests, SeenContainer};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 
 use super::exits::ExitCounts;
 use super::{Hosting, LOOPBACK_LABEL, PROJECT_LABEL};
@@ -25,6 +25,8 @@ use crate::ports::proxy;
 const LISTING_AGE_MAX: Duration = Duration::from_secs(30);
 /// The same for those of a project that a leader or a client looks at.
 const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
+/// A leader looks at a container on trial many times a second. A longer gap means an outage.
+const LOOK_GAP_MAX: Duration = Duration::from_secs(10);
 /// An engine that hangs must not keep the proxy from getting routes.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most changed containers that are remembered one by one.
@@ -43,6 +45,15 @@ pub(super) struct Hosted {
     /// Its age when this node first saw it run. An engine counts from before it creates the
     /// process, which takes seconds on a busy host, so that time proves nothing.
     start_ms: u64,
+    /// Read when first asked for. `None`: this host cannot tell.
+    listening: Arc<OnceCell<Option<Vec<u16>>>>,
+}
+
+/// Looks at projects that this host has answered without a break.
+#[derive(Clone, Copy)]
+struct Watch {
+    first: Instant,
+    last: Instant,
 }
 
 #[derive(Default)]
@@ -55,9 +66,19 @@ pub(super) struct Local {
     /// See [`proxy::Routes::default_ip`]. As of the last complete reading.
     pub(super) default_ip: Mutex<Option<IpAddr>>,
     version: AtomicU64,
+    watch: Mutex<Option<Watch>>,
 }
 
 impl Local {
+    /// Notes a look, and returns [`SeenContainer::watched_ms`].
+    fn note_look(&self) -> u64 {
+        let mut watch = self.watch.lock();
+        let last = Instant::now();
+        let first = watch.filter(|it| it.last.elapsed() < LOOK_GAP_MAX).map_or(last, |it| it.first);
+        *watch = Some(Watch { first, last });
+        first.elapsed().as_millis() as u64
+    }
+
     /// Rises after each reading, unless there was no container before it and after it.
     pub(super) fn version(&self) -> u64 {
         self.version.load(Ordering::SeqCst)
@@ -67,7 +88,7 @@ impl Local {
 impl Hosted {
     pub(super) fn just_read(mut container: Container, origin: Origin, details: ContainerDetails) -> Self {
         container.state = details.state;
-        Self { container, origin, details, read: Instant::now(), start_ms: 0 }
+        Self { container, origin, details, read: Instant::now(), start_ms: 0, listening: Arc::default() }
     }
 
     pub(super) fn label(&self, name: &str) -> &str {
@@ -135,6 +156,8 @@ impl Hosted {
             restarts: restarts.into(),
             requests: requests.into(),
             listening: Default::default(),
+            knows_listening: Default::default(),
+            watched_ms: Default::default(),
             awaits_name: self.awaited_name().is_some(),
             running_ms: details.running_ms.map(|ms| ms.saturating_sub(self.start_ms)),
             has_exited: details.has_exited,
@@ -270,7 +293,14 @@ impl Hosting {
             });
             let first_age = details.running_ms.filter(|ms| *ms < START_MS_MAX).unwrap_or_default();
             let start_ms = same_start.map_or(first_age, |it| it.start_ms);
-            all.push(Hosted { container, origin, details, read: Instant::now(), start_ms });
+            all.push(Hosted {
+                container,
+                origin,
+                details,
+                read: Instant::now(),
+                start_ms,
+                listening: Arc::default(),
+            });
         }
         all.sort_by_key(|it| std::cmp::Reverse(it.container.created_unix_s));
         let exists = |id: &str| all.iter().any(|it| it.container.id == id);
@@ -288,16 +318,34 @@ impl Hosting {
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
         let hosted = self.look_at(project).await?;
         let (level, mut all) = (self.parts.core.formats.agreed(), Vec::new());
+        let watched_ms = self.local.note_look();
         for it in &hosted {
             let id = &it.container.id;
             let mut seen = it.seen(self.exit_counts(id), self.requests_of(id), level >= FormatLevel::V0_18);
-            let is_unchecked = it.is_healthy() && it.details.health == Health::Unchecked;
-            if is_unchecked && level >= FormatLevel::V0_23 && !self.is_admitted(project, it.origin.sub) {
-                *seen.listening = self.parts.host.listening_ports(id, &it.details).await;
+            if level >= FormatLevel::V0_26 {
+                let listening = self.listening_ports(project, it).await;
+                *seen.knows_listening = listening.is_some();
+                *seen.listening = listening.unwrap_or_default();
+                *seen.watched_ms = Some(watched_ms);
+            } else if level >= FormatLevel::V0_23 && it.details.health == Health::Unchecked {
+                // An older leader gives connections to any container that reports its ports.
+                *seen.listening = self.listening_ports(project, it).await.unwrap_or_default();
             }
             all.push(seen);
         }
         Ok(all)
+    }
+
+    /// `None`: the container does not run, or this host cannot tell.
+    async fn listening_ports(&self, project: &str, hosted: &Hosted) -> Option<Vec<u16>> {
+        hosted.details.running_ms?;
+        let read = || self.parts.host.listening_ports(&hosted.container.id, &hosted.details);
+        // The kernel walks all its sockets for a reading. Only a hidden container is in a hurry.
+        if self.is_admitted(project, hosted.origin.sub) {
+            hosted.listening.get_or_init(read).await.clone()
+        } else {
+            read().await
+        }
     }
 
     /// Whether the engine has run ever since the container's last start. Then neither a reboot nor

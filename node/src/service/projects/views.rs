@@ -58,6 +58,28 @@ fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<
     word.to_owned()
 }
 
+/// A warning for each service whose clients find no listener. During a deploy, the gate says that.
+fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
+    if info.project.phase.is_rolling() {
+        return Vec::new();
+    }
+    let warning = |service: &model::Service| {
+        let runs = info.runs_of(&service.name).filter(|run| !run.stopped);
+        let mut serving = runs.flat_map(|run| &run.copies).filter(|copy| !copy.is_relocating());
+        let port = serving.find_map(|copy| {
+            let container = seen.get(&copy.node)?.containers.iter().rfind(|it| it.origin.sub == copy.part)?;
+            container.unserved_port(service)
+        })?;
+        let setting = if service.web.routes.is_empty() { "`ports`" } else { "`x-longshore: {port: NUMBER}`" };
+        Some(format!(
+            "{} does not listen on port {port}; unless it is still starting, let it listen on 0.0.0.0, \
+             or name its port with {setting}",
+            service.name
+        ))
+    };
+    info.project.services.iter().filter_map(warning).collect()
+}
+
 impl Service {
     pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
         let hosts = self.work.projects.hosts();
@@ -145,6 +167,7 @@ impl Service {
                 .cloned()
                 .chain(outdated.iter().map(remark))
                 .chain(unmigrated)
+                .chain(missing_listeners(info, &seen))
                 .collect(),
             unserved_ports: Vec::new(),
             stale: false,
@@ -214,7 +237,9 @@ impl Service {
         for (node, proxy) in proxies {
             let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
             let general = proxy.problems.iter().filter(|_| uses_names || !ports.is_empty()).cloned();
-            let remarks = proxy.remarks.iter().filter(|it| it.project == view.name);
+            let is_known =
+                |what: &str| view.problems.iter().any(|known| known.split(';').next() == Some(what));
+            let remarks = proxy.remarks.iter().filter(|it| it.project == view.name && !is_known(&it.what));
             let remarks = remarks.map(|it| format!("{}; {}", it.what, it.remedy));
             for problem in ports::unserved(proxy, &view.name).into_iter().chain(remarks).chain(general) {
                 problems.entry(problem).or_default().push(self.node_name(*node));

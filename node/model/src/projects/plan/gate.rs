@@ -10,7 +10,7 @@ use crate::projects::service::{Service, Update};
 
 /// How long a container that replaces nothing may keep exiting. Many exit until their database is
 /// ready, and count on being restarted.
-const PATIENCE_MS: u64 = 15_000;
+pub(super) const PATIENCE_MS: u64 = 15_000;
 const PATIENCE_WITH_NEEDS_MS: u64 = 60_000;
 /// A container may be unhealthy until it has run for this many times its `monitor`. Many start for
 /// longer than their retries last, since Compose only displays the result.
@@ -26,6 +26,13 @@ pub enum Gate {
     Failed(String),
 }
 
+impl Gate {
+    /// Asks `next` only about a container that has passed so far.
+    pub(super) fn and_then(self, next: impl FnOnce() -> Self) -> Self {
+        if self == Self::Passed { next() } else { self }
+    }
+}
+
 /// A container on trial.
 pub(super) struct Entrant<'a> {
     pub(super) project: &'a Project,
@@ -39,6 +46,10 @@ pub(super) struct Entrant<'a> {
     pub(super) seen: Option<&'a SeenContainer>,
 }
 
+pub(super) fn slow_start_ms(service: &Service) -> u64 {
+    service.update.monitor_ms.saturating_mul(SLOW_START_FACTOR)
+}
+
 fn exit_of(seen: &SeenContainer) -> String {
     seen.exit_code.map_or_else(|| "exited".to_owned(), |code| format!("exited with code {code}"))
 }
@@ -46,8 +57,7 @@ fn exit_of(seen: &SeenContainer) -> String {
 /// Whether a container without a health check may get connections before its trial ends: it listens
 /// on all ports that the file names, or else on those of its image.
 pub(super) fn can_serve(service: &Service, seen: &SeenContainer) -> bool {
-    let routes = service.web.routes.iter().filter(|it| it.redirect.is_none());
-    let routed = routes.filter_map(|it| it.port.or(seen.exposed.first().copied()));
+    let routed = service.routed_ports(&seen.exposed);
     let published = service.published.iter().map(|it| it.target);
     let named = Vec::from_iter(published.chain(routed).chain(service.exposed.iter().copied()));
     let ports = if named.is_empty() { &seen.exposed } else { &named };
@@ -55,7 +65,7 @@ pub(super) fn can_serve(service: &Service, seen: &SeenContainer) -> bool {
     // A longer time than the usual one is how a file says that its server starts slowly.
     let is_held = service.web.canary.is_some() || service.update.monitor_ms > Update::default().monitor_ms;
     let listens = !ports.is_empty() && ports.iter().all(|port| seen.listening.contains(port));
-    listens && !is_held && !seen.has_exited
+    listens && seen.health == Health::Unchecked && !is_held && !seen.has_exited
 }
 
 impl Entrant<'_> {
@@ -74,7 +84,7 @@ impl Entrant<'_> {
                 seen.exposed.len()
             )),
             (CopyState::Up { since, .. }, Some(seen)) => {
-                let tried_ms = now.0.saturating_sub(since.0.max(self.trial_start_ms()));
+                let tried_ms = seen.watched_part_of(now.0.saturating_sub(since.0.max(self.trial_start_ms())));
                 let may_wait = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
                 match is_job {
                     // Its host is about to report that.
@@ -99,7 +109,9 @@ impl Entrant<'_> {
     }
 
     fn starts_max(&self) -> u32 {
-        if self.is_spread { STARTS_MAX } else { 1 }
+        let usual = if self.is_spread { STARTS_MAX } else { 1 };
+        // After a reboot, a container with secrets counts as failed and is created again.
+        usual + u32::from(self.kind == TrialKind::Unchanged)
     }
 
     fn patience_ms(&self) -> u64 {
@@ -139,7 +151,7 @@ impl Entrant<'_> {
         // Others wait for it, although they can do without it.
         let is_dispensable =
             self.kind != TrialKind::Replacing && self.project.is_optional(&self.service.name);
-        let start_ms = if is_dispensable { 0 } else { monitor_ms.saturating_mul(SLOW_START_FACTOR) };
+        let start_ms = if is_dispensable { 0 } else { slow_start_ms(self.service) };
         let limit_ms = patience_ms + seen.health_limit_ms.max(monitor_ms);
         longshore_core::mutant!("admit-without-a-gate" => return Gate::Passed);
         match (seen.health, seen.running_ms) {

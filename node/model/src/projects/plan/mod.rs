@@ -6,8 +6,10 @@ mod canary;
 mod gate;
 mod handover;
 mod home;
+mod listeners;
 mod one_offs;
 mod plain;
+mod relocation;
 mod renewal;
 mod rollout;
 mod startup;
@@ -108,6 +110,8 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
         if planner.rests(&lineup) {
             continue;
         }
+        planner.note_listeners(&lineup);
+        planner.advance_relocations(&lineup);
         if !planner.has_failed() {
             planner.roll(&mut lineup, may_change);
         }

@@ -114,7 +114,10 @@ impl<'a> Planner<'a> {
         match placed.trial.map(|trial| trial.kind) {
             Some(TrialKind::Replacing) => true,
             _ if self.project.is_optional(&service.name) => false,
-            Some(kind) => kind.is_new(),
+            Some(kind) if kind.is_new() => true,
+            Some(_) => {
+                self.project.replaced_service(&service.name).is_some_and(|old| service.changes_ports_of(old))
+            }
             None => previous.all(|old| old.version() != service.version()),
         }
     }
@@ -128,8 +131,9 @@ impl<'a> Planner<'a> {
             let seen = (placed.trial.is_some() || has_failed).then(|| self.container_of(&placed)).flatten();
             let held = self.renew(lineup, at, seen).map(Gate::Pending);
             let Some(gate) = held.or_else(|| self.judge(lineup, &placed, seen)) else { continue };
-            let gate =
-                if matches!(gate, Gate::Passed) { self.judge_canary(lineup, &placed, seen) } else { gate };
+            let gate = gate
+                .and_then(|| self.judge_listeners(service, &placed, seen))
+                .and_then(|| self.judge_canary(lineup, &placed, seen));
             let known = project.exposed.get(&service.name).map_or(&[][..], Vec::as_slice);
             if let Some(ports) =
                 seen.map(|it| &it.exposed[..it.exposed.len().min(EXPOSED_MAX)]).filter(|it| *it != known)

@@ -58,12 +58,7 @@ impl<'a> Planner<'a> {
                 Ok(node)
                     if lineup.is_spread && !placed.copy.was_started() || self.are_needs_running(service) =>
                 {
-                    self.plan.steps.push(Step::Replace {
-                        copy: placed.id,
-                        part: placed.copy.part,
-                        node,
-                        why,
-                    });
+                    self.plan.steps.push(self.replacement(lineup, placed, node, why));
                     lineup.added.push(node);
                 }
                 Ok(_) => {}

@@ -35,6 +35,8 @@ pub struct Hosts {
     pub states: BTreeMap<NodeId, HostState>,
     /// All know the steps and requests of release 0.15.0.
     pub know_0_15: bool,
+    /// The same for release 0.26.0.
+    pub know_0_26: bool,
     /// At least the companions of the planned project, as of their last routes.
     pub projects: Arc<[Neighbour]>,
     /// For how many ms each member that is [`HostState::Lost`] has been away.
@@ -67,9 +69,12 @@ pub struct SeenContainer {
     pub restarts: Added<u32, 3>,
     /// Since release 0.19.0.
     pub requests: Added<crate::projects::Requests, 4>,
-    /// The TCP ports on which it listens, while it has neither a health check nor connections.
-    /// Since release 0.23.0.
+    /// The TCP ports on which it listens, except on loopback. Since release 0.23.0.
     pub listening: Added<Vec<u16>, 5>,
+    /// It runs, and `listening` is complete. Since release 0.26.0, like the next one.
+    pub knows_listening: Added<bool, 6>,
+    /// For how long its host has answered without a break.
+    pub watched_ms: Added<Option<u64>, 7>,
     /// It still has the name under which it started beside its predecessor.
     pub awaits_name: bool,
     /// Since its last start. `None`: it does not run.
@@ -100,6 +105,13 @@ pub struct Seen {
     pub containers: Vec<SeenContainer>,
     /// By the version of the service, for the project's present revision.
     pub prepared: BTreeMap<u64, Preparation>,
+}
+
+impl SeenContainer {
+    /// An outage of its host does not count against a container: its trial begins anew.
+    pub(super) fn watched_part_of(&self, tried_ms: u64) -> u64 {
+        self.watched_ms.map_or(tried_ms, |watched_ms| tried_ms.min(watched_ms))
+    }
 }
 
 impl HostState {

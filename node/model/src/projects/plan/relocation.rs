@@ -1,0 +1,112 @@
+//! Lets a container that leaves a working host, as in a drain, serve until its successor has passed
+//! the health gate. There is nothing to roll back to, so a successor that fails only holds up the
+//! drain.
+
+use longshore_core::NodeId;
+
+use super::gate::{Entrant, Gate};
+use super::{Health, HostState, Lineup, Placed, Planner, SeenContainer};
+use crate::operations::CopyState;
+use crate::projects::command::Step;
+use crate::projects::record::TrialKind;
+use crate::projects::service::Service;
+
+/// Both containers serve for this long, in which the proxies of all hosts learn of the new one.
+const OVERLAP_MS: u64 = 500;
+
+impl<'a> Planner<'a> {
+    /// The step that gives a copy a new container on `node`.
+    pub(super) fn replacement(
+        &self,
+        lineup: &Lineup<'_>,
+        placed: &Placed<'_>,
+        node: NodeId,
+        why: String,
+    ) -> Step {
+        let copy = placed.id;
+        let part = placed.copy.part;
+        if self.hosts.know_0_26 && node != placed.copy.node && self.can_serve_meanwhile(lineup, placed) {
+            Step::Relocate { copy, part, node, why }
+        } else {
+            Step::Replace { copy, part, node, why }
+        }
+    }
+
+    fn can_serve_meanwhile(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+        longshore_core::mutant!("drain-without-a-gate" => return false);
+        let runs = placed.is_up() && self.hosts.state(placed.copy.node).can_start();
+        let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
+        // Its project's databases have left that host already.
+        let follows_data = !lineup.is_spread && !self.project.pins().is_empty();
+        runs && is_proven && !follows_data && lineup.service.update.stops_first != Some(true)
+    }
+
+    /// The container that a copy is leaving behind, if its host has shown it.
+    pub(super) fn predecessor_of(&self, placed: &Placed<'_>) -> Option<&'a SeenContainer> {
+        let previous = placed.copy.previous?;
+        self.seen.get(&previous.node)?.containers.iter().find(|seen| seen.origin.sub == previous.part)
+    }
+
+    /// Hands the connections to the successors that have passed, and then ends their predecessors.
+    pub(super) fn advance_relocations(&mut self, lineup: &Lineup<'a>) {
+        for placed in lineup.new.iter().chain(&lineup.old).filter(|placed| !placed.run.stopped) {
+            let Some(previous) = placed.copy.previous else { continue };
+            if previous.serves_alone {
+                self.judge_successor(lineup, placed, previous.node);
+            } else if !matches!(placed.copy.state, CopyState::Starting | CopyState::Down { .. }) {
+                self.plan.is_idle = false;
+                let has_overlapped = self.info.now.0 >= self.project.changed.0 + OVERLAP_MS;
+                if has_overlapped && !self.is_needed_on(lineup.service, previous.node) {
+                    self.plan.steps.push(Step::Retire(placed.id));
+                }
+            }
+        }
+    }
+
+    fn judge_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
+        let service = lineup.service;
+        let has_answered = self.seen_on(from).is_some();
+        let seen = self.container_of(placed);
+        if self.plan.look.contains(&from) {
+            return;
+        }
+        let works = |old: &SeenContainer| old.running_ms.is_some() && old.health != Health::Unhealthy;
+        let has_failed = has_answered && !self.predecessor_of(placed).is_some_and(works);
+        if has_failed || self.hosts.state(from) == HostState::Lost {
+            return self.plan.steps.push(Step::Open(placed.id));
+        }
+
+        let entrant = Entrant {
+            project: self.project,
+            service,
+            is_spread: lineup.is_spread,
+            may_restart: false,
+            // It may exit until the services that it uses have arrived too.
+            kind: TrialKind::Added,
+            copy: placed.copy,
+            seen,
+        };
+        let on = self.hosts.name(placed.copy.node);
+        match entrant.judge(self.info.now).and_then(|| self.judge_listeners(service, placed, seen)) {
+            Gate::Passed => self.plan.steps.push(Step::Open(placed.id)),
+            Gate::Pending(why) => self.wait(service, format!("{why} on {on}")),
+            Gate::Failed(why) => {
+                let from = self.hosts.name(from);
+                self.wait(service, format!("stays on {from}, since its new container on {on} {why}"));
+            }
+        }
+    }
+
+    /// Whether a container that depends on `service` still serves on `node`, and is about to leave.
+    fn is_needed_on(&self, service: &Service, node: NodeId) -> bool {
+        let has_project_left = self.home.as_ref().is_ok_and(|home| *home != node);
+        let mut dependants = self.project.services.iter().filter(|other| other.depends_on(&service.name));
+        dependants.any(|dependant| {
+            let lineup = self.lineup(dependant);
+            lineup.new.iter().filter(|placed| !placed.run.stopped).any(|placed| match placed.copy.previous {
+                Some(previous) => previous.node == node,
+                None => has_project_left && !lineup.is_spread && placed.is_up() && placed.copy.node == node,
+            })
+        })
+    }
+}

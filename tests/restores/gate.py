@@ -1,0 +1,109 @@
+"""A container that does not listen never replaces one that did: in an update, in a drain, and after an outage. Needs three hosts."""
+
+import contextlib
+import http.client
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import eventually, same, says
+
+NAME = "lab.test"
+PUBLISHED = 8080
+# With this, a container has 15 s to listen.
+MONITOR = "2s"
+
+
+def server(hosts, listen="80", wait_s=0, **keys):
+    script = f"sleep {wait_s}; exec busybox httpd -f -p {listen} -h /"
+    deploy = {"update_config": {"monitor": MONITOR}}
+    return {"image": hosts.server, "init": True, "restart": "always", "command": ["sh", "-c", script], "deploy": deploy, **keys}
+
+
+def site(hosts, port=80, **keys):
+    return {"web": server(hosts, **keys) | {"x-longshore": {"domain": NAME, "tls": "off", "port": port}}}
+
+
+def shop(hosts, **keys):
+    return {"db": server(hosts, volumes=["data:/data"], ports=[f"{PUBLISHED}:80"], **keys)}
+
+
+def status(hosts, port=80):
+    with contextlib.closing(http.client.HTTPConnection(hosts.addresses[0], port, timeout=5)) as connection:
+        connection.request("GET", "/version", headers={"Host": NAME})
+        return connection.getresponse().status
+
+
+@contextlib.contextmanager
+def served_throughout(hosts):
+    done = threading.Event()
+
+    def ask():
+        while not done.wait(0.1):
+            same(status(hosts), 200)
+
+    with ThreadPoolExecutor() as pool:
+        asking = pool.submit(ask)
+        try:
+            yield
+        finally:
+            done.set()
+        asking.result()
+    same(status(hosts), 200)
+
+
+def set_up(hosts):
+    hosts.server = hosts.publish("server:1", "1").name
+    assert "does not listen" not in hosts.up("lab", site(hosts), "--on p2")
+    eventually(lambda: status(hosts) == 200)
+
+
+def check_first_deploy_without_a_listener_gets_a_warning(hosts):
+    says(hosts.up("first", {"web": server(hosts, "127.0.0.1:80", ports=["8081:80"])}), "warning: web does not listen on port 80")
+    hosts.type("down first")
+
+
+def check_listener_on_loopback_is_rolled_back(hosts):
+    for keys in ({}, {"healthcheck": {"test": "busybox wget -qO- 127.0.0.1/version", "interval": "2s", "timeout": "2s"}}):
+        with served_throughout(hosts):
+            says(hosts.up("lab", site(hosts, listen="127.0.0.1:80", **keys), code=1), "does not listen on port 80")
+
+
+def check_wrong_port_of_a_route_is_rolled_back(hosts):
+    with served_throughout(hosts):
+        says(hosts.up("lab", site(hosts, port=81), code=1), "does not listen on port 81")
+
+
+def check_old_container_serves_until_a_late_one_listens_also_in_a_drain(hosts):
+    with served_throughout(hosts):
+        hosts.up("lab", site(hosts, wait_s=9))
+        hosts.type("node drain p2 --deadline 90s")
+        eventually(lambda: not hosts.running(2, "lab", "web"))
+    hosts.type("node update p2 --availability active")
+
+
+def check_service_with_a_volume_must_listen_again(hosts):
+    hosts.up("shop", shop(hosts), "--on p3")
+    says(hosts.up("shop", shop(hosts, listen="81"), code=1), "does not listen on port 80")
+    same(status(hosts, PUBLISHED), 200)
+
+
+def check_deploy_during_an_outage_succeeds(hosts):
+    hosts.up("shop", shop(hosts), "--on p3")
+    hosts.power_off(3)
+    eventually(lambda: (hosts.view("ls shop") or {}).get("blocked"))
+    hosts.up("shop", shop(hosts), "--detach")
+    # The outage lasts longer than a container may keep exiting.
+    eventually(lambda: time.time() - hosts.view("ls shop")["deployed_at_ms"] / 1000 > 20)
+    hosts.power_on(3)
+    eventually(lambda: (hosts.view("ls shop") or {}).get("state", "deploying") != "deploying")
+    same(hosts.view("ls shop")["failure"], None)
+
+
+def check_hundreds_of_variables_labels_and_ports_are_taken(hosts):
+    variables = {f"V{number}": "x" * 200 for number in range(548)}
+    labels = {f"label{number}": "" for number in range(300)}
+    hosts.up("large", {"web": server(hosts, environment=variables, labels=labels)})
+    same(hosts.run_in("large", "web", "sh", "-c", "echo $V547").strip(), "x" * 200)
+    # The engine would start a process for each port.
+    hosts.up("turn", {"turn": server(hosts, ports=["49152-49500:49152-49500/udp"])}, "--dry-run")
