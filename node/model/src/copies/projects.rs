@@ -39,6 +39,8 @@ impl Copier<'_> {
         project.stopped = scheduled.chain(left_out.clone()).collect();
         project.patience = Patience::Usual;
         project.stores.began_in_place.clear();
+        // Its servers may not listen without the networks of their original.
+        project.listened.clear();
         project.stores.written.values_mut().for_each(|volume| *volume = self.resource_name(volume));
 
         let runs = runs.iter().map(|run| self.run(run, original, &project, &siblings)).collect();

@@ -190,7 +190,9 @@ impl Step {
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
             Self::Canary(..) => FormatLevel::V0_19,
             Self::Open(_) => FormatLevel::V0_23,
-            Self::Started | Self::Listened(..) | Self::Relocate { .. } | Self::Retire(_) => FormatLevel::V0_26,
+            Self::Started | Self::Listened(..) | Self::Relocate { .. } | Self::Retire(_) => {
+                FormatLevel::V0_26
+            }
         }
     }
 }

@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 
 use super::daily::HookProgress;
+use super::listening::Listened;
 use super::record::{Phase, Project};
 use super::restoring::Patience;
 use super::service::Service;
@@ -29,6 +30,8 @@ pub struct SavedProject {
     pub origin: String,
     pub repository: Option<String>,
     pub owner: String,
+    /// See [`Project::listened`].
+    pub listened: BTreeMap<String, Listened>,
     /// See [`Project::secrets_revision`].
     pub secrets_revision: u64,
 }
@@ -43,6 +46,7 @@ impl SavedProject {
             origin: project.origin.clone(),
             repository: project.daily.repository.clone(),
             owner: project.owner.0.clone(),
+            listened: project.listened.0.clone(),
             secrets_revision: project.secrets_revision,
             ..Self::default()
         };

@@ -302,6 +302,7 @@ impl Project {
         self.stores.written.extend(saved.stores.written);
         self.stores.exclusive.extend(saved.stores.exclusive);
         self.stores.began_in_place.extend(saved.stores.began_in_place);
+        *self.listened = saved.listened;
         self.daily.stopping = saved.stopped;
         self.continuity.patience = saved.patience;
         // A database knows its old password, so a newer value of a secret must not replace it.

@@ -111,7 +111,7 @@ impl Entrant<'_> {
     fn starts_max(&self) -> u32 {
         let usual = if self.is_spread { STARTS_MAX } else { 1 };
         // After a reboot, a container with secrets counts as failed and is created again.
-        usual + u32::from(self.kind == TrialKind::Unchanged)
+        usual + u32::from(self.kind == TrialKind::Unchanged && !self.project.is_starting())
     }
 
     fn patience_ms(&self) -> u64 {

@@ -112,10 +112,22 @@ impl<'a> Planner<'a> {
         let longest_ms = usual_ms.saturating_mul(SLOW_STARTS_MAX);
         let has_listened =
             self.project.listened.get(&service.name).is_some_and(|it| it.version == service.version());
-        if has_listened && placed.trial.is_some_and(|trial| trial.kind == TrialKind::Added) {
+        if has_listened && self.role_of(placed) == Some(TrialKind::Added) {
             longest_ms
         } else {
             seen.health_limit_ms.clamp(usual_ms, longest_ms)
+        }
+    }
+
+    /// How a container stands to the one before it. `None`: it is not on trial.
+    fn role_of(&self, placed: &Placed<'_>) -> Option<TrialKind> {
+        if placed.copy.is_relocating() {
+            return Some(TrialKind::Replacing);
+        }
+        match placed.trial?.kind {
+            // A restore or a move has created it again.
+            TrialKind::Unchanged if self.project.is_starting() => Some(TrialKind::Added),
+            kind => Some(kind),
         }
     }
 
@@ -134,13 +146,13 @@ impl<'a> Planner<'a> {
             .or(remembered)
             .unwrap_or_default();
 
-        let kind = if placed.copy.is_relocating() { TrialKind::Replacing } else { placed.trial?.kind };
-        let required = match kind {
+        let required = match self.role_of(placed)? {
             TrialKind::Unchanged | TrialKind::Ended => self.changed_ports(service, seen, &(&before | &open)),
-            TrialKind::Replacing => &(&wanted & &before) | &self.changed_ports(service, seen, &before),
             // Restored data may open other ports than the newest data did, such as a setup page's.
             TrialKind::Added if !wanted.is_disjoint(&open) => Ports::new(),
-            TrialKind::Added => &(&wanted & &before) | &self.changed_ports(service, seen, &before),
+            TrialKind::Added | TrialKind::Replacing => {
+                &(&wanted & &before) | &self.changed_ports(service, seen, &before)
+            }
         };
         required.difference(&open).next().copied()
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ingress::Route;
 
-fn published(service: Service, targets: &[u16]) -> Service {
+pub(super) fn published(service: Service, targets: &[u16]) -> Service {
     let publish =
         |(port, target): (u16, &u16)| Published { ip: None, port, target: *target, proxy_protocol: false };
     Service { published: (8_000..).zip(targets).map(publish).collect(), ..service }

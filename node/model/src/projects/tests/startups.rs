@@ -109,3 +109,22 @@ fn point_from_the_beginning_of_a_deploy_has_the_services_from_before_it() {
     fleet.rounds(3);
     assert_eq!(services(&fleet), fleet.info().project.services);
 }
+
+#[test]
+fn restore_and_failover_end_only_when_a_late_server_listens() {
+    for task in [Task::Restore, FAILOVER] {
+        let services = vec![super::gate::published(database("late:1"), &[LISTENED])];
+        let (mut fleet, runs, _) = backed_up(services.clone());
+        // The first deploy has ended before it listened.
+        fleet.deploy(services);
+        let saved = SavedProject::of(&fleet.info().project, &[]).filter(|_| task == Task::Restore);
+        if saved.is_some() {
+            fleet.change(ProjectChange::Remove { forgets_data: true }).unwrap();
+            fleet.rounds(10);
+        }
+
+        fleet.run_job_with(task, NodeId(2), &runs, saved);
+        assert_eq!(failures(&fleet), [""; 0]);
+        assert!(fleet.copy.session().unwrap().ended.last().unwrap().took_ms >= 45_000);
+    }
+}
