@@ -134,6 +134,7 @@ impl Attempt {
     /// Whether a move or a failover has hit a host on which nothing starts. The old host, or another
     /// one, then does better. The files prove that no client has written.
     async fn can_switch_back(&self) -> Result<bool, Failure> {
+        longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(true).await.map(|_| true));
         let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
         let is_deployed = self.project_info().await?.is_none_or(|it| it.project.phase == Phase::Deployed);
         let has_no_container = self.reread(false).await?.runs.iter().all(|run| !run.is_up(0));

@@ -230,7 +230,7 @@ mod tests {
                 result.elections = 2;
                 result.excused.push(Excused {
                     checker: "data".into(),
-                    reason: Reason::SwitchBack,
+                    reason: Reason::Removal,
                     host: 1,
                     project: "shop".into(),
                     from_ms: 0,
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!((summary.seeds, summary.ran, summary.passed), (6, 6, 3));
         assert_eq!((summary.safety, summary.harness, summary.verdict()), (2, 1, Verdict::Safety));
         assert_eq!((summary.elections, summary.faults["kill"], summary.cpu_ms), (6, 9, 2_500));
-        assert_eq!(summary.excused["switch-back"], 6);
+        assert_eq!(summary.excused["removal"], 6);
         // One run has no report. No run had a partition.
         assert_eq!((summary.with_election, summary.with_crash, summary.with_partition), (3, 3, 0));
         assert_eq!(summary.failures.iter().map(|record| record.seed).collect::<Vec<_>>(), [3, 4, 5]);

@@ -2,7 +2,7 @@
 //!
 //! - A volume loses acknowledged writes only in a command that says so, and only once. A move
 //!   loses none, whether it succeeds or not.
-//! - A restore, a failover and a copy start on their backup. An undo goes back one command.
+//! - A restore, a failover and a copy start on their backup. An undo finds all that its volume had.
 //! - A copy writes to no volume of production.
 //! - The last backup of a volume that began anew stays.
 //! - A container that does not listen never replaces one that did.
@@ -26,9 +26,9 @@ struct Ledger {
     since_backup: BTreeSet<u64>,
     /// The chosen point ends with one of these.
     in_point: BTreeSet<u64>,
-    /// The entries of the present command, and of the one before it, which an undo takes back.
-    of_this_command: BTreeSet<u64>,
-    of_last_command: BTreeSet<u64>,
+    /// The name of production's volume, and the last entry of the volume before it.
+    volume: String,
+    replaced: Option<u64>,
     of_copies: BTreeSet<u64>,
     /// The present command has taken the volume back.
     has_gone_back: bool,
@@ -51,14 +51,20 @@ impl Ledger {
     fn may_go_back(&self, command: Option<Command>, found: Option<u64>) -> bool {
         let is_promised = match (command, found) {
             (Some(Command::Restore | Command::Failover), Some(entry)) => self.in_point.contains(&entry),
-            (Some(Command::Undo), Some(entry)) => self.of_last_command.contains(&entry),
+            (Some(Command::Undo), Some(entry)) => self.replaced == Some(entry),
             (Some(Command::BeginAnew), None) => true,
             _ => false,
         };
         is_promised && !self.has_gone_back
     }
 
-    fn write(&mut self, command: Option<Command>, entry: u64, found: Option<u64>) -> Result<(), String> {
+    fn write(
+        &mut self,
+        command: Option<Command>,
+        volume: &str,
+        entry: u64,
+        found: Option<u64>,
+    ) -> Result<(), String> {
         if found.is_some_and(|found| self.of_copies.contains(&found)) {
             return Err("has a write of a copy in its volume".to_owned());
         }
@@ -70,9 +76,12 @@ impl Ledger {
             }
             self.has_gone_back = true;
         }
+        if self.volume != volume {
+            volume.clone_into(&mut self.volume);
+            self.replaced = self.head;
+        }
         self.head = Some(entry);
         self.since_backup.insert(entry);
-        self.of_this_command.insert(entry);
         Ok(())
     }
 
@@ -86,7 +95,6 @@ impl Ledger {
 
     fn begin(&mut self, command: Command) {
         self.has_gone_back = false;
-        self.of_last_command = std::mem::replace(&mut self.of_this_command, BTreeSet::from_iter(self.head));
         if command == Command::Backup {
             self.since_backup = BTreeSet::from_iter(self.head);
         }
@@ -96,14 +104,14 @@ impl Ledger {
 impl Restores {
     fn check_safety(&mut self, event: &RestoreEvent) -> Result<(), String> {
         match event {
-            RestoreEvent::Wrote { service, is_copy, entry, parent } => {
+            RestoreEvent::Wrote { service, volume, is_copy, entry, parent } => {
                 self.writes += 1;
                 let ledger = self.ledgers.entry(service.clone()).or_default();
                 ledger.parents.insert(*entry, *parent);
                 let written = if *is_copy {
                     ledger.write_in_copy(*entry, *parent)
                 } else {
-                    ledger.write(self.command, *entry, *parent)
+                    ledger.write(self.command, volume, *entry, *parent)
                 };
                 written.map_err(|what| format!("{service} {what}"))?;
             }

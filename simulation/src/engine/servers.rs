@@ -113,6 +113,7 @@ impl HostEngine {
         let entry = self.serial();
         (self.shared.on_seen)(Seen::Restore(RestoreEvent::Wrote {
             service: server.service().to_owned(),
+            volume: writer.name.to_owned(),
             is_copy: server.project() != PRODUCTION,
             entry,
             parent: writer.append(entry),

@@ -36,7 +36,7 @@ struct State {
 pub(super) struct Writer<'a> {
     pub(super) user: VolumeUser,
     /// Of the volume.
-    name: &'a str,
+    pub(super) name: &'a str,
     pub(super) volume: MemoryVolume,
     /// It is the first write of this start of the container.
     pub(super) is_first: bool,

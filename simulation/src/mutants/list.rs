@@ -550,6 +550,9 @@ pub const MUTANTS: &[Mutant] = &[
     transactions::IGNORE_WATCHED_KEYS,
     transactions::READ_A_WHOLE_NAMESPACE_UNCONFIRMED,
     applications::COUNT_A_DEAD_HOLDER,
+    restores::SWITCH_BACK_AFTER_WRITES,
+    restores::FORGET_THE_NAMES_OF_VOLUMES,
+    restores::EXPIRE_REPLACED_VOLUMES_AT_ONCE,
     restores::ADMIT_WITHOUT_A_LISTENER,
     restores::DRAIN_WITHOUT_A_GATE,
 ];

@@ -10,8 +10,6 @@ use super::HostId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
-    /// A move has lost its new volume, and returns to the old one without the writes since.
-    SwitchBack,
     /// A failover has brought the data to a host that was lost before the first start.
     Stranded,
     /// A project with automatic failover may have lost its lease, so its worker starts elsewhere.

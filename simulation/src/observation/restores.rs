@@ -34,6 +34,8 @@ pub enum Command {
     LoseVolumes,
     /// The same with a schedule, and `up` once all points are older than the schedule keeps them.
     BeginAnew,
+    /// `session rm --force`, and `restart`.
+    RemoveSession,
     /// Deploys a version of the last service that never listens.
     DeployWithoutListener,
     /// Drains the host of another project, which has no data.
@@ -46,6 +48,7 @@ pub enum RestoreEvent {
     /// A container has acknowledged an entry of its ledger. `parent`: the last one in its volume.
     Wrote {
         service: String,
+        volume: String,
         is_copy: bool,
         entry: u64,
         parent: Option<u64>,

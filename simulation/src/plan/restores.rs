@@ -107,6 +107,11 @@ pub(super) fn draw(plan: &mut Plan) {
         commands.extend([Command::Backup, Command::Failover]);
     }
 
+    let ending = &mut Dice::new(plan.seed, "restores/ending");
+    if matches!(commands.last(), Some(Command::Restore | Command::Move)) && ending.percent(30) {
+        commands.push(Command::RemoveSession);
+    }
+
     let has_job = dice.percent(30);
     let has_shared_volume = dice.percent(20);
     plan.load.restores = Some(RestoreLoad { chain, has_job, has_shared_volume, commands });

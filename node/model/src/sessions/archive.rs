@@ -233,6 +233,7 @@ impl Stored {
 
     /// Whether a container would start on replaced data without [`Session::volumes`].
     pub(super) fn names_are_needed(&self, context: &Context<'_>) -> bool {
+        longshore_core::mutant!("forget-the-names-of-volumes" => return false);
         let session = &self.session;
         let has_runs = context.operations.stateful(&session.name).next().is_some();
         context.level >= longshore_core::FormatLevel::V0_26

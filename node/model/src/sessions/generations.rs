@@ -130,6 +130,10 @@ impl Session {
     /// Lets these volumes expire at `until`, or with the last generation that has them.
     pub(super) fn retain_volumes(&mut self, node: NodeId, volumes: Vec<String>, until: LogTime) {
         for volume in volumes {
+            longshore_core::mutant!("expire-replaced-volumes-at-once" => {
+                self.retained.push(Retained { node, volume, until: Some(LogTime(0)) });
+                continue;
+            });
             let sharing = self.generations.retained.iter().filter(|it| it.has(node, &volume));
             let until = sharing.map(|it| it.until).fold(until, LogTime::max);
             self.retained.retain(|old| old.node != node || old.volume != volume);

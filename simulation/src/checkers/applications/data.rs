@@ -32,9 +32,8 @@ struct Entry {
 struct Consent {
     project: String,
     back_to: Option<u64>,
-    /// The services that have used it, with the entry that they have left. A job that switches back
-    /// returns to that.
-    used: BTreeMap<String, Option<u64>>,
+    /// The services that have used it.
+    used: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -51,24 +50,11 @@ impl Data {
     }
 
     /// Finds the consent to a loss of everything from `first` on, and uses it up.
-    fn take_consent(
-        &mut self,
-        (project, service): &ServiceId,
-        head: u64,
-        found: Option<u64>,
-        first: u64,
-    ) -> bool {
-        for consent in self.consents.iter_mut().filter(|it| it.project == *project) {
-            let is_covered = match consent.used.get(service) {
-                Some(left) => left.is_some() && *left == found,
-                None => consent.back_to.is_none_or(|at| first + POINT_SLACK_MS >= at),
-            };
-            if is_covered {
-                consent.used.entry(service.clone()).and_modify(|left| *left = None).or_insert(Some(head));
-                return true;
-            }
-        }
-        false
+    fn take_consent(&mut self, (project, service): &ServiceId, first: u64) -> bool {
+        let covers = |consent: &&mut Consent| {
+            consent.project == *project && consent.back_to.is_none_or(|at| first + POINT_SLACK_MS >= at)
+        };
+        self.consents.iter_mut().filter(covers).any(|consent| consent.used.insert(service.clone()))
     }
 
     fn judge(
@@ -101,15 +87,9 @@ impl Data {
             if found.is_none() && writers.any(|it| picture.was_removed(it)) {
                 return Ok(());
             }
-            let has_moved = found.is_some_and(|entry| self.entries[&entry].host != last.host)
-                && lost.iter().all(|entry| self.entries[entry].host == last.host);
-            if has_moved && picture.exemptions.excuses(Reason::SwitchBack, last.host, &service.0, picture.now)
-            {
-                return Ok(());
-            }
         }
 
-        if self.take_consent(service, head, found, first) {
+        if self.take_consent(service, first) {
             return Ok(());
         }
         let why = match project.max_loss {
@@ -154,7 +134,7 @@ impl Promise for Data {
                 self.consents.push(Consent {
                     project: project.clone(),
                     back_to: *back_to_ms,
-                    used: BTreeMap::new(),
+                    used: BTreeSet::new(),
                 });
             }
             AppEvent::Withdrawn { project, back_to_ms } => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::picture::{CATCH_UP_MS, HOST_PATIENCE_MS, Picture, is_sound};
 use crate::checkers::exemptions::{Exemption, FLEET};
 use crate::observation::Seen;
-use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS, Mishap};
+use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS};
 use crate::observation::exemptions::Reason;
 use crate::plan::HostId;
 
@@ -73,13 +73,7 @@ impl Grants {
                 exemptions.close(Reason::Stranded, now + CATCH_UP_MS, |it| it.project == service.0);
             }
 
-            AppEvent::Mishap { host, mishap: Mishap::Prune | Mishap::NewDisk, .. } => {
-                for project in picture.projects.keys().filter(|it| picture.is_busy(it)) {
-                    exemptions.open(Reason::SwitchBack, *host, project, now);
-                }
-            }
             AppEvent::Settled { project, .. } if !picture.is_busy(project) => {
-                exemptions.close(Reason::SwitchBack, now, |it| it.project == *project);
                 exemptions.close(Reason::Removal, now, |it| it.project == *project);
             }
 

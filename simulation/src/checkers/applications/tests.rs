@@ -234,14 +234,14 @@ fn stranded_project_is_excused_until_its_database_starts() {
 }
 
 #[test]
-fn move_switches_back_only_from_a_host_that_has_lost_the_volume() {
+fn move_never_switches_back_after_a_write() {
     let prune = |host| {
         let mut story = Story::new();
         story.tell(AppEvent::Commanded { project: shop() }).write(2, 5, Some(1));
         story.tell(AppEvent::Mishap { host, project: shop(), mishap: Mishap::Prune }).write(1, 9, Some(1));
         story
     };
-    assert_eq!(prune(2).excused(), ["switch-back"]);
+    assert_eq!(prune(2).broken, ["data"]);
     assert_eq!(prune(3).broken, ["data"]);
 }
 

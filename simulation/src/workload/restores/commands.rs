@@ -50,6 +50,7 @@ impl Operator<'_> {
             Command::LoseVolumes => self.lose_volumes().await,
             Command::BeginAnew => self.begin_anew().await,
             Command::DeployWithoutListener => self.deploy_without_listener().await,
+            Command::RemoveSession => self.remove_session().await,
             Command::Drain => self.drain().await,
         }
     }
@@ -147,6 +148,13 @@ impl Operator<'_> {
             require(!runs, format!("the containers of {project} stay"))
         })
         .await
+    }
+
+    async fn remove_session(&self) -> Outcome {
+        self.point.take();
+        self.client()?.remove_session(PRODUCTION, true).await?;
+        self.client()?.restart_project(PRODUCTION, &ServiceChoice::default()).await?;
+        Ok(())
     }
 
     async fn lose_volumes(&self) -> Outcome {
