@@ -75,6 +75,8 @@ pub struct Service {
     pub scratch: Vec<String>,
     /// Absolute paths with `x-longshore: {backup: false}`.
     pub unsaved: Vec<String>,
+    /// The targets of the bind mounts with `create_host_path: false`.
+    pub required_targets: Vec<String>,
     /// Those with `backup: true`.
     pub saved: Vec<String>,
     pub point: Option<PointHook>,

@@ -102,6 +102,7 @@ pub struct MountUser {
     pub labels: BTreeMap<String, String>,
     pub is_up: bool,
     pub mounts: Vec<Mounted>,
+    pub networks: Vec<String>,
 }
 
 /// A volume or a path of the host in a container.

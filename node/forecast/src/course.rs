@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId};
+use longshore_model::comeback::{Comeback, Destination, Subject, Waiver, comeback};
 use longshore_model::control::LeaseState;
 use longshore_model::elsewhere::{Leanings, rank_targets};
 use longshore_model::operations::*;
@@ -65,12 +66,7 @@ impl Vantage for Course<'_> {
         point: Option<&Point>,
         home: NodeId,
     ) -> Vec<NodeId> {
-        let (warm, standby) = (
-            session.backup.warm.as_ref().map(|it| it.node),
-            self.copy.project().and_then(|it| Some(it.standby?.node)),
-        );
-        let leanings = Leanings { point, avoid: Some(home), warm, standby, neighbours: &self.hosts.projects };
-        rank_targets(self.hosts.candidates.clone(), runs, leanings).unwrap_or_default()
+        self.comeback_of(session, runs, point, Some(home)).homes(Waiver::None)
     }
 
     fn has_failed(&self, node: NodeId) -> bool {
@@ -110,6 +106,30 @@ impl<'a> Course<'a> {
         };
         course.stopped = course.down();
         course
+    }
+
+    /// How the application would come back on the hosts that are left, as it was before the event.
+    pub(crate) fn comeback(&self, point: Option<&Point>) -> Comeback {
+        let copy = &self.application.copy;
+        let unrecorded = Session::named(copy.name.clone());
+        let runs = Vec::from_iter(copy.stateful().into_iter().map(RunPlan::of));
+        self.comeback_of(copy.session().unwrap_or(&unrecorded), &runs, point, self.application.home())
+    }
+
+    fn comeback_of(
+        &self,
+        session: &Session,
+        runs: &[RunPlan],
+        point: Option<&Point>,
+        avoid: Option<NodeId>,
+    ) -> Comeback {
+        let project = self.application.copy.project();
+        let warm = session.backup.warm.as_ref().map(|it| it.node);
+        let standby = project.and_then(|it| Some(it.standby?.node));
+        let leanings = Leanings { point, avoid, warm, standby, neighbours: &self.hosts.projects };
+        let fleet = &self.hosts.candidates;
+        let homes = rank_targets(fleet.clone(), runs, leanings).unwrap_or_default();
+        comeback(Subject { session, project, runs }, Destination::OneOf { homes: &homes, fleet })
     }
 
     /// The services that have run, should run, and have no container on the hosts that are left.
@@ -162,11 +182,10 @@ impl<'a> Course<'a> {
         request(Task::Failover { is_off: true }, Some(self.new_point()), Some(target))
     }
 
-    /// What `project failover` asks for.
+    /// What `project failover` asks for, if necessary with `--without-paths`.
     pub(crate) fn fail_over_to(&self, point: &Point) -> Option<JobRequest> {
-        let runs = Vec::from_iter(self.copy.stateful().into_iter().map(RunPlan::of));
-        let target =
-            *self.targets_from(self.copy.session()?, &runs, Some(point), self.application.home()?).first()?;
+        self.application.home()?;
+        let target = *self.comeback(Some(point)).homes(Waiver::AllPaths).first()?;
         Some(request(Task::Failover { is_off: true }, Some(point.clone()), Some(target)))
     }
 

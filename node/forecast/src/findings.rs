@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use longshore_api::overview::words::in_words;
 use longshore_api::types::{Comeback, FindingKind, ForecastFinding, WhatIfEvent};
 use longshore_api::what_if::words::{at_most, listed};
+use longshore_model::comeback::{Lack, LackKind, Waiver};
 use longshore_model::projects::Project;
 use longshore_model::sessions::{FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Stays};
 
 use crate::course::Course;
 use crate::outcome::{Obstacle, Outcome};
 
-const BACKUP_MARK: &str = "`x-longshore: {backup: true}` at that mount, or a named volume";
 const ANOTHER_HOST: &str = "another host that can run it";
 
 /// What the operator accepts.
@@ -30,6 +30,27 @@ pub(crate) fn finding(
 ) -> ForecastFinding {
     let (project, lacks) = (project.map(str::to_owned), Some(lacks.to_owned()).filter(|it| !it.is_empty()));
     ForecastFinding { kind, project, what, now: None, lacks, afterwards: None, allowed: false }
+}
+
+/// What the project needs, so that it has this lack no more.
+fn remedy(lack: &Lack) -> &'static str {
+    match lack.kind {
+        LackKind::UnsavedPaths(_) | LackKind::DisposablePaths(_) => {
+            "`x-longshore: {backup: true}` at that mount, or `false` if it is disposable"
+        }
+        LackKind::MissingPath { .. } => {
+            "that path on another host, or `x-longshore: {backup: true}` at its mount"
+        }
+        LackKind::LocalData(_) => {
+            "one container for that data; or `x-longshore: {scratch: true}`, if it is disposable"
+        }
+        LackKind::IdleData(_) | LackKind::ReplicatedVolumes => {
+            "one container for that data, which may be stopped"
+        }
+        LackKind::ForeignVolumes(_) | LackKind::UnreadableVolumes(_) => "another backup of those volumes",
+        LackKind::TooLarge(_) => "fewer settings or volumes",
+        LackKind::UnmetConstraints { .. } | LackKind::Constraints(_) => ANOTHER_HOST,
+    }
 }
 
 impl Outcome<'_> {
@@ -53,7 +74,7 @@ impl Outcome<'_> {
                 add(FindingKind::MayStayDown, (what.to_owned(), lacks));
             }
             _ if self.course.situation.kind == WhatIfEvent::Drain && !self.left_behind().is_empty() => {
-                let lacks = if self.has_a_plain_folder() { BACKUP_MARK } else { ANOTHER_HOST };
+                let lacks = self.obstacle_to_a_move().as_ref().map_or(ANOTHER_HOST, remedy);
                 add(
                     FindingKind::StaysBehind,
                     (format!("keeps {} on the drained host", listed(&self.left_behind())), lacks),
@@ -82,19 +103,28 @@ impl Outcome<'_> {
         all
     }
 
-    fn has_a_plain_folder(&self) -> bool {
-        self.course.application.copy.project().and_then(Project::folder_without_points).is_some()
+    /// Why no host that is left can become its home.
+    fn obstacle_to_a_move(&self) -> Option<Lack> {
+        let Course { situation, application, .. } = self.course;
+        let home = application.home().or_else(|| application.copy.project()?.home)?;
+        if situation.is_left(home) && !situation.taken.contains(&home) {
+            return None;
+        }
+        self.course.comeback(None).obstacles(Waiver::None).first().copied().cloned()
+    }
+
+    /// A lack that loses data in spite of recovery points.
+    fn loss_outside_points(&self) -> Option<Lack> {
+        let project = self.course.application.copy.project()?;
+        let mut lacks = self.course.comeback(None).lacks.into_iter();
+        lacks.find(|lack| !self.lost_data(project, lack).is_empty())
     }
 
     fn lack_of_a_copy(&self) -> &'static str {
-        let application = self.course.application;
-        match application.home() {
+        match self.loss_outside_points() {
             _ if self.course.situation.kind == WhatIfEvent::Deploy => "",
-            _ if self.has_a_plain_folder() => BACKUP_MARK,
-            None if application.caches.is_empty() => {
-                "one container for that data; or `x-longshore: {scratch: true}`, if it is disposable"
-            }
-            _ => "recovery points on a host that is left, or outside the fleet (`longshore target add`)",
+            Some(lack) => remedy(&lack),
+            None => "recovery points on a host that is left, or outside the fleet (`longshore target add`)",
         }
     }
 
@@ -111,8 +141,8 @@ impl Outcome<'_> {
             None if !situation.has_majority(application.group) => {
                 plain("cannot move: its group has no majority", "")
             }
-            None if self.has_a_plain_folder() => {
-                plain("waits for its host: it writes to a folder there", BACKUP_MARK)
+            None if let Some(lack) = self.obstacle_to_a_move() => {
+                (format!("waits for its host: {lack}"), remedy(&lack))
             }
             None if let Some(why) = refusal => (format!("stays down: {why}"), ""),
             None if let Some(cause) = self.why_its_volumes_stay() => cause,

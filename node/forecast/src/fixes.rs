@@ -152,8 +152,9 @@ impl Outcome<'_> {
                 application.copy.session()?.point_on(|it| situation.hosts.states.contains_key(&it))
                     == Some(point);
             let choice = if is_usual { String::new() } else { format!(" --point {}", point.id) };
+            let waiver = if course.comeback(Some(point)).needs_waiver() { " --without-paths" } else { "" };
             return returns(Outcome::after(course))
-                .then(|| format!("longshore project failover {name}{choice} --confirmed-off"));
+                .then(|| format!("longshore project failover {name}{choice} --confirmed-off{waiver}"));
         }
         let (node, mut removed) =
             (application.copy.project().filter(|it| it.is_exclusive())?.home?, (*situation).clone());

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use longshore_api::types::{Comeback, ProjectForecast, WhatIfEvent};
 use longshore_api::what_if::words::listed;
 use longshore_core::{GroupId, NodeId};
-use longshore_model::projects::Pin;
+use longshore_model::comeback::{Lack, LackKind};
+use longshore_model::projects::{Pin, Project};
 use longshore_model::sessions::Point;
 
 use crate::course::Course;
@@ -171,13 +172,8 @@ impl<'a> Outcome<'a> {
             }
         }
         if let Some(project) = copy.project().filter(|_| situation.kind == WhatIfEvent::Dies) {
-            let is_accepted = |pin: &Pin| matches!(pin, Pin::Folder(path) if project.services.iter().any(|it| it.setup().data.unsaved.contains(path)));
-            let pins = project.pins().into_iter().filter(|(pin, node)| is_lost(node) && !is_accepted(pin));
-            all.extend(pins.map(|(pin, _)| pin.to_string()).filter(|it| !in_points.contains(it)));
-            let hit = self.course.before.iter().filter(|(_, nodes)| nodes.iter().any(is_lost));
-            all.extend(
-                hit.filter_map(|(name, _)| project.service(name)).flat_map(|it| project.local_data(it)),
-            );
+            let lacks = self.course.comeback(None).lacks;
+            all.extend(lacks.iter().flat_map(|lack| self.lost_data(project, lack)));
             let caches = application
                 .caches
                 .iter()
@@ -191,6 +187,37 @@ impl<'a> Outcome<'a> {
             self.view.loss_ms = Some(application.age_ms(taken, unix_ms) + later_ms);
             self.view.loss_max_ms =
                 application.point_age_max_ms().filter(|_| is_newest).map(|ms| ms + later_ms);
+        }
+    }
+
+    /// What of the data outside recovery points is only on hosts that die.
+    pub(crate) fn lost_data(&self, project: &Project, lack: &Lack) -> Vec<String> {
+        let is_lost = |node: &NodeId| !self.course.situation.is_left(*node);
+        let loses_home = project.intended_home().iter().any(is_lost);
+        let loses_a_container = self.course.before.get(&lack.owner).into_iter().flatten().any(is_lost);
+        let is_pinned = project.service(&lack.owner).is_some_and(|it| !project.data_of(it).is_empty());
+        let was_only_there = |path: &String| {
+            project
+                .survey
+                .paths
+                .get(path)
+                .is_some_and(|it| !it.hosts.is_empty() && it.hosts.iter().all(is_lost))
+        };
+        match &lack.kind {
+            LackKind::UnsavedPaths(paths) if loses_home && is_pinned => {
+                paths.iter().map(|path| format!("folder {path}")).collect()
+            }
+            LackKind::IdleData(pins) => pins
+                .iter()
+                .filter(|pin| project.data.get(pin).is_some_and(is_lost))
+                .map(Pin::to_string)
+                .collect(),
+            LackKind::ForeignVolumes(names) if loses_home => {
+                names.iter().map(|name| format!("volume {name}")).collect()
+            }
+            LackKind::LocalData(data) if loses_a_container => data.clone(),
+            LackKind::MissingPath { path, .. } if was_only_there(path) => vec![format!("folder {path}")],
+            _ => Vec::new(),
         }
     }
 

@@ -16,8 +16,9 @@ use crate::codec;
 /// A block is closed once its records have this many bytes: large compared with the header, small
 /// enough to process at once.
 pub const BLOCK_BYTES: usize = 64 << 10;
-/// Most bytes of one record: twice the largest value, see `keys::limits::VALUE_BYTES_MAX`.
-pub const RECORD_BYTES_MAX: usize = 2 << 20;
+/// Most bytes of one record: twice the largest answer, which can hold a project or a session.
+/// Releases before 0.26.0 read only 2 MiB.
+pub const RECORD_BYTES_MAX: usize = 8 << 20;
 const HASH_BYTES: usize = 16;
 const HEADER_BYTES: usize = 4 + HASH_BYTES;
 

@@ -42,6 +42,13 @@ pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) {
     bincode::encode_into_std_write(value, out, CONFIG).expect("encoding our types to memory does not fail");
 }
 
+/// The bytes that [`encode`] would return. Commands have shorter numbers, and so need fewer.
+pub fn encoded_len<T: Encode>(value: &T) -> usize {
+    let mut bytes = Vec::new();
+    encode_into(value, &mut bytes);
+    bytes.len()
+}
+
 /// Decodes the first value in `bytes` and returns it with its encoded length. Allocates at most
 /// `memory_max` bytes.
 pub fn decode_first<T: Decode<()>>(bytes: &[u8], memory_max: usize) -> Result<(T, usize), CodecError> {

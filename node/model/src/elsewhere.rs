@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use crate::operations::placement::{Candidate, PlacementError, eligible, lot};
+use crate::operations::placement::{Candidate, PlacementError, Requirements, eligible, lot};
 use crate::operations::{Kept, Operations, Part, RunPlan};
 use crate::projects::{HostState, Neighbour};
 use crate::sessions::Point;
@@ -22,9 +22,10 @@ pub struct Leanings<'a> {
     pub neighbours: &'a [Neighbour],
 }
 
-/// The members that meet the requirements of all runs, the best first: those with enough memory,
+/// The members that take work, the best for these runs first: those with enough memory,
 /// then holders of the point, then the standbys, then those in another zone than the node to avoid,
 /// then by free memory. Projects on one network rank them alike.
+/// [`comeback`](crate::comeback::comeback) says which of them can run the session.
 ///
 /// # Errors
 /// Why there is none.
@@ -38,10 +39,8 @@ pub fn rank_targets(
     if members.is_empty() {
         return Err("the fleet has no other node".to_owned());
     }
-    for run in runs {
-        let able = eligible(&members, &run.places.requirements).map_err(|error| error.to_string())?.all();
-        members.retain(|it| able.contains(&it.node));
-    }
+    eligible(&members, &Requirements::default()).map_err(|error| error.to_string())?;
+    members.retain(|it| it.unable.is_none());
     let needed = runs.iter().fold(0, |sum, run| run.spec.container.needed_memory_bytes().saturating_add(sum));
     members.sort_by_key(|it| {
         (

@@ -11,6 +11,7 @@ pub mod authorization;
 pub mod blocks;
 pub mod build;
 pub mod codec;
+pub mod comeback;
 pub mod container;
 pub mod control;
 pub mod copies;
@@ -27,6 +28,7 @@ pub mod projects;
 pub mod rehearsal;
 pub mod scaling;
 pub mod sessions;
+mod sizes;
 pub mod whole;
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use longshore_core::FormatLevel;
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
 use longshore_core::{NodeId, Runtime};
+use longshore_model::comeback::Subject;
 use longshore_model::control::LeaseState;
 use longshore_model::operations::RunPlan;
-
+use longshore_model::projects::Project;
 use longshore_model::sessions::*;
 
 use super::Points;
@@ -25,11 +26,22 @@ pub(super) fn is_copying(job: &Job) -> bool {
     matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
 }
 
+/// What this node knows around one session.
+pub(super) struct NodeVantage<'a> {
+    points: &'a Points,
+    project: Option<&'a Project>,
+}
+
 impl Points {
+    /// `project`: that of the session. Only the choice of a target needs it.
+    pub(super) fn vantage<'a>(&'a self, project: Option<&'a Project>) -> NodeVantage<'a> {
+        NodeVantage { points: self, project }
+    }
+
     /// The epoch with which a session is armed at `home`, and what this node knows of it.
     pub(crate) fn lease_of(&self, session: &Session, home: NodeId) -> Option<(u64, LeaseState)> {
         let epoch = session.epoch_at(home)?;
-        Some((epoch, self.lease(home, epoch)))
+        Some((epoch, self.vantage(None).lease(home, epoch)))
     }
 
     /// See [`Leases::closing_time`](crate::containers::leases::Leases::closing_time).
@@ -43,13 +55,13 @@ impl Points {
     }
 }
 
-impl Vantage for Points {
+impl Vantage for NodeVantage<'_> {
     fn lease(&self, node: NodeId, epoch: u64) -> LeaseState {
-        self.core.group.with_state(|state| state.leases.state(node, epoch))
+        self.points.core.group.with_state(|state| state.leases.state(node, epoch))
     }
 
     fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime {
-        self.latest_write(session, home, point, now)
+        self.points.latest_write(session, home, point, now)
     }
 
     fn targets_from(
@@ -59,19 +71,19 @@ impl Vantage for Points {
         point: Option<&Point>,
         home: NodeId,
     ) -> Vec<NodeId> {
-        self.targets_of(session, runs, point, Some(home)).unwrap_or_default()
+        self.points.targets_of(Subject { session, project: self.project, runs }, point, Some(home))
     }
 
     fn has_failed(&self, node: NodeId) -> bool {
-        self.core.peer_state(node) == PeerState::Failed
+        self.points.core.peer_state(node) == PeerState::Failed
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        self.name(node)
+        self.points.name(node)
     }
 
     fn level(&self) -> FormatLevel {
-        self.core.formats.agreed()
+        self.points.core.formats.agreed()
     }
 }
 
@@ -81,7 +93,7 @@ impl Attempt {
         let SessionInfo { session, now, .. } = self.reread(false).await?;
         let (Some(auto), true) = (&session.failover, *self.job.is_bounded) else { return Ok(()) };
         let point = self.source_point()?;
-        match auto.would_lose_too_much(point.taken, self.points.last_write(&session, home, point, now)) {
+        match auto.would_lose_too_much(point.taken, self.points.latest_write(&session, home, point, now)) {
             true => Err(Failure::lasting(format!("more than {} would be lost", in_words(auto.max_loss_ms)))),
             false => Ok(()),
         }

@@ -24,7 +24,7 @@ impl Failure {
         Self { text: text.to_string(), may_pass: true }
     }
 
-    pub(super) fn lasting(text: impl ToString) -> Self {
+    pub(crate) fn lasting(text: impl ToString) -> Self {
         Self { text: text.to_string(), may_pass: false }
     }
 

@@ -20,7 +20,7 @@ use super::Points;
 use super::calls::Call;
 use super::chores::CopyFact;
 pub(crate) use super::uncovered::Gap;
-use super::uncovered::{in_words, uncovered};
+use super::uncovered::in_words;
 
 /// How long `status` waits for other nodes.
 const ASK_TIMEOUT: Duration = Duration::from_millis(300);
@@ -197,22 +197,25 @@ impl Points {
     /// Why a session with `--failover auto` cannot have one at present.
     fn why_it_stays(&self, session: &Session, runs: &[&Kept], home: NodeId, now: LogTime) -> Option<String> {
         session.failover.as_ref()?;
-        Some(match (session.epoch_at(home), session.failover_point_from(self, runs, home, now)) {
-            (None, _) if !self.can_fail_over() => {
-                "that needs three hosts, and three replicas of each group".to_owned()
-            }
-            (None, _) => format!("the guard of {} does not watch it", self.name(home)),
-            (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
-            (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
-            (_, Err(Stays::TooOften)) => {
-                format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
-            }
-            (Some(epoch), Ok(_)) => {
-                let task = Task::AutoFailover { epoch };
-                let last = session.ended.last().filter(|last| last.task == task && !self.responds(home));
-                format!("the last attempt has failed: {}", last?.error.as_ref()?)
-            }
-        })
+        Some(
+            match (session.epoch_at(home), session.failover_point_from(&self.vantage(None), runs, home, now))
+            {
+                (None, _) if !self.can_fail_over() => {
+                    "that needs three hosts, and three replicas of each group".to_owned()
+                }
+                (None, _) => format!("the guard of {} does not watch it", self.name(home)),
+                (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
+                (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
+                (_, Err(Stays::TooOften)) => {
+                    format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
+                }
+                (Some(epoch), Ok(_)) => {
+                    let task = Task::AutoFailover { epoch };
+                    let last = session.ended.last().filter(|last| last.task == task && !self.responds(home));
+                    format!("the last attempt has failed: {}", last?.error.as_ref()?)
+                }
+            },
+        )
     }
 
     /// According to this node's replicas of these groups.
@@ -226,12 +229,12 @@ impl Points {
                 for run in state.operations().kept().filter(|run| !run.volumes().is_empty()) {
                     runs.entry(&run.session).or_default().push(run);
                 }
-                gaps.extend(
-                    runs.iter()
-                        .filter_map(|(name, runs)| self.gap(name, state.sessions().get(name), runs, now)),
-                );
-                let find = || state.projects().all().flat_map(uncovered).collect();
-                gaps.extend_from_slice(&self.uncovered.of(group).get(state.work_version(), find));
+                for (name, runs) in &runs {
+                    let gap = self.gap(name, state.sessions().get(name), runs, now);
+                    gaps.extend(gap.map(|gap| self.with_obstacles(gap, state, runs)));
+                }
+                let basis = (state.work_version(), self.core.group.version());
+                gaps.extend_from_slice(&self.uncovered.of(group).get(basis, || self.uncovered_in(state)));
                 for session in state.sessions().all() {
                     gaps.extend(super::last_points::lacking_data(session));
                     gaps.extend(self.offsite_gap(

@@ -32,6 +32,7 @@ mod holders;
 mod keeper;
 mod last_points;
 mod loss;
+mod names;
 mod payload;
 mod peers;
 mod progress;
@@ -132,7 +133,8 @@ pub(crate) struct Points {
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
-    uncovered: DerivedByGroup<WorkVersion, Vec<uncovered::Gap>>,
+    /// They also depend on the version of the control state.
+    uncovered: DerivedByGroup<(WorkVersion, u64), Vec<uncovered::Gap>>,
     /// Duties with a task. True: it must look again when it is done.
     working: Mutex<BTreeMap<(SessionId, Duty), bool>>,
     scheduled: Semaphore,
@@ -141,6 +143,8 @@ pub(crate) struct Points {
     chores: Semaphore,
     /// By session: held while its warm volumes are written or taken.
     warming: Turns,
+    /// By volume: held while it is created under the name that a user gave it.
+    naming: Turns,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
     sightings: Mutex<loss::Sightings>,
@@ -188,6 +192,7 @@ impl Points {
             pieces: Semaphore::new(PIECES_AT_ONCE),
             chores: Semaphore::new(CHORES_AT_ONCE),
             warming: Turns::default(),
+            naming: Turns::default(),
             checking: Default::default(),
             sightings: Mutex::default(),
         })

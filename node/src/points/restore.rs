@@ -53,7 +53,7 @@ impl Attempt {
                 (volumes, Some(trees))
             }
             None => match self.report(Report::Stage(names)).await? {
-                SessionReply::Staged(volumes) => (volumes, None),
+                SessionReply::Staged(volumes) => (Box::pin(self.keep_names(&source, volumes)).await?, None),
                 _ => return Err(SessionError::Changed.into()),
             },
         };
@@ -62,7 +62,8 @@ impl Attempt {
         for (name, tree) in source.data_trees().await? {
             let Some(given) = contents.volumes.get(&name) else { continue };
             let volume = staged.get(given).ok_or(SessionError::Changed)?;
-            let files = if is_new {
+            // One that has kept its name exists already.
+            let files = if is_new && volume != given {
                 host.create(volume, self.info.session.name.as_str()).await?
             } else {
                 host.open(volume).await?
@@ -70,7 +71,8 @@ impl Attempt {
             // Reading it saves the network, but is slower than decrypting local packs.
             let is_holder = self.source_point()?.holder(self.points.core.me).is_some();
             let former = self.info.session.volumes.get(&name).unwrap_or(&name);
-            let former = if is_new && !is_holder { host.open(former).await.ok() } else { None };
+            let former =
+                if is_new && !is_holder && former != volume { host.open(former).await.ok() } else { None };
             let present = present.as_mut().and_then(|all| all.remove(&name)).unwrap_or_default();
             fill_volume((&source, &self.progress), &name, (files, former), (present, tree)).await?;
         }

@@ -11,8 +11,9 @@ use std::time::Duration;
 use longshore_core::detector::PeerState;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_model::comeback::Subject;
 use longshore_model::control::LeaseState;
-use longshore_model::operations::{CopyState, Kept, Operations, RunPlan, SessionId};
+use longshore_model::operations::{CopyState, Kept, RunPlan, SessionId};
 use longshore_model::partition::PartitionState;
 use longshore_model::sessions::*;
 use parking_lot::Mutex;
@@ -83,9 +84,9 @@ impl Scheduler {
                     let copying = state.sessions().all().filter(|it| it.job.as_ref().is_some_and(is_copying));
                     let mut room = nodes.failovers_per_group.saturating_sub(copying.count());
                     for session in state.sessions().all() {
-                        let failover = self.fail_over(session, state.operations(), &mut room, now, pass == 0);
+                        let failover = self.fail_over(session, state, &mut room, now, pass == 0);
                         let change = failover.or_else(|| match &session.job {
-                            Some(job) => self.supervise(session, job, state.operations(), &nodes),
+                            Some(job) => self.supervise(session, job, state, &nodes),
                             None => self.due(session, state, &nodes, now),
                         });
                         let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
@@ -123,7 +124,7 @@ impl Scheduler {
         let changes = [
             points.tend_chores((session, project.is_some()), is_away, now),
             points.tend_deploys(session, (project, &runs), now),
-            points.tend_standby(session, &runs),
+            points.tend_standby(session, project, &runs),
             is_stale.then_some(SessionChange::Backup(BackupChange::DropDraft)),
         ];
         changes.into_iter().flatten().collect()
@@ -172,7 +173,7 @@ impl Scheduler {
     fn fail_over(
         &self,
         session: &Session,
-        operations: &Operations,
+        state: &PartitionState,
         room: &mut usize,
         now: LogTime,
         reminds: bool,
@@ -181,13 +182,14 @@ impl Scheduler {
         if session.failover.is_none() && !session.job.as_ref().is_some_and(is_auto) {
             return None;
         }
-        let runs: Vec<&Kept> = operations.stateful(&session.name).collect();
+        let runs: Vec<&Kept> = state.operations().stateful(&session.name).collect();
         if let Some(home) = common_home(&runs).filter(|home| !self.silent.contains_key(home))
             && self.must_cover(session, home, reminds)
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
-        let change = session.failover_change(&*self.points, &runs, now)?;
+        let vantage = self.points.vantage(state.projects().get(&session.name));
+        let change = session.failover_change(&vantage, &runs, now)?;
         if matches!(change, SessionChange::Begin(_)) {
             *room = room.checked_sub(1)?;
         }
@@ -206,7 +208,7 @@ impl Scheduler {
         &self,
         session: &Session,
         job: &Job,
-        operations: &Operations,
+        state: &PartitionState,
         nodes: &Nodes,
     ) -> Option<SessionChange> {
         let (node, patience) = (job.node(), if job.holds_runs { SILENT_MAX_WHILE_DOWN } else { SILENT_MAX });
@@ -216,11 +218,11 @@ impl Scheduler {
             self.points.remind(node, &session.name, Duty::Job);
             return None;
         }
-        let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
+        let runs: Vec<RunPlan> = state.operations().stateful(&session.name).map(RunPlan::of).collect();
         let may_retarget = job.can_retarget() && !runs.is_empty();
-        let targets =
-            self.points.targets_of(session, &runs, job.draft.as_ref().or(job.source.as_ref()), job.home);
-        Some(match targets.ok().filter(|_| may_retarget).and_then(|targets| targets.first().copied()) {
+        let subject = Subject { session, project: state.projects().get(&session.name), runs: &runs };
+        let targets = self.points.targets_of(subject, job.draft.as_ref().or(job.source.as_ref()), job.home);
+        Some(match targets.first().copied().filter(|_| may_retarget) {
             Some(node) => SessionChange::Retarget { job: job.id, node },
             None => SessionChange::Cancel {
                 job: job.id,
@@ -270,8 +272,8 @@ impl Scheduler {
         if !is_ready || self.silent.contains_key(&home) || !nodes.members.contains(&home) {
             return None;
         }
-        let target =
-            nodes.draining.contains(&home).then(|| session.drain_target(&*self.points, &stateful, now));
+        let vantage = self.points.vantage(state.projects().get(&session.name));
+        let target = nodes.draining.contains(&home).then(|| session.drain_target(&vantage, &stateful, now));
         let (target, label, consistency) = (target.flatten(), None, policy.consistency);
         let task = match target {
             Some(_) => Task::Move,

@@ -5,65 +5,99 @@ use std::collections::BTreeMap;
 use longshore_core::NodeId;
 use longshore_core::detector::PeerState;
 use longshore_core::membership::NodeRecord;
+use longshore_model::comeback::{Comeback, Destination, Subject, Waiver, comeback};
 use longshore_model::elsewhere::{Leanings, rank_targets};
 use longshore_model::operations::RunPlan;
 use longshore_model::operations::placement::Candidate;
 use longshore_model::sessions::{Point, Session};
+use longshore_volumes::Root;
 
 use super::Points;
+use super::failure::Failure;
+use super::payload::{Application, Payload};
 use crate::containers::operations::{candidate, unable};
 
 impl Points {
-    /// See [`rank_targets`].
+    /// All members. Those that cannot take work at present are `unable`.
+    pub(crate) fn fleet(&self) -> Vec<Candidate> {
+        self.members(|node| self.core.peer_state(node) == PeerState::Alive)
+    }
+
+    /// The same as if all responded.
+    pub(crate) fn fleet_at_its_best(&self) -> Vec<Candidate> {
+        self.members(|_| true)
+    }
+
+    fn members(&self, is_alive: impl Fn(NodeId) -> bool) -> Vec<Candidate> {
+        let describe = |node: &NodeRecord| {
+            let peer = if is_alive(node.id) { PeerState::Alive } else { PeerState::Failed };
+            Candidate {
+                unable: unable(peer, node, false),
+                ..candidate(&self.core, node, &BTreeMap::new(), &[])
+            }
+        };
+        self.core.group.with_state(|state| state.membership.members().map(describe).collect())
+    }
+
+    /// The members that take work, in the order of [`rank_targets`].
     ///
     /// # Errors
     /// Why there is none.
-    pub(crate) fn targets(
-        &self,
-        runs: &[RunPlan],
-        point: Option<&Point>,
-        avoid: Option<NodeId>,
-    ) -> Result<Vec<NodeId>, String> {
-        self.ranked(runs, point, avoid, None)
-    }
-
-    /// The same, but the session's warm standby comes first among the holders.
-    pub(crate) fn targets_of(
+    pub(crate) fn ranked(
         &self,
         session: &Session,
         runs: &[RunPlan],
         point: Option<&Point>,
         avoid: Option<NodeId>,
     ) -> Result<Vec<NodeId>, String> {
-        self.ranked(runs, point, avoid, session.backup.warm.as_ref().map(|warm| warm.node))
+        let hosting = &self.lifecycle.hosting;
+        let setup = runs.iter().find_map(|run| run.spec.container.service.as_ref());
+        let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
+        let warm = session.backup.warm.as_ref().map(|warm| warm.node);
+        let neighbours = hosting.neighbours();
+        rank_targets(
+            self.fleet(),
+            runs,
+            Leanings { point, avoid, warm, standby, neighbours: neighbours.all() },
+        )
     }
 
-    fn ranked(
+    /// How a session would come back on any member but `avoid`.
+    pub(super) fn comeback_elsewhere(
         &self,
-        runs: &[RunPlan],
+        subject: Subject<'_>,
         point: Option<&Point>,
         avoid: Option<NodeId>,
-        warm: Option<NodeId>,
-    ) -> Result<Vec<NodeId>, String> {
-        let members = self.core.group.with_state(|state| {
-            let describe = |node: &NodeRecord| {
-                let is_alive = self.core.peer_state(node.id) == PeerState::Alive;
-                let peer = if is_alive { PeerState::Alive } else { PeerState::Failed };
-                Candidate {
-                    unable: unable(peer, node, false),
-                    ..candidate(&self.core, node, &BTreeMap::new(), &[])
-                }
-            };
-            state.membership.members().map(describe).collect()
-        });
-        let (hosting, setup) =
-            (&self.lifecycle.hosting, runs.iter().find_map(|run| run.spec.container.service.as_ref()));
-        let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
+    ) -> Result<Comeback, String> {
+        let homes = self.ranked(subject.session, subject.runs, point, avoid)?;
+        Ok(comeback(subject, Destination::OneOf { homes: &homes, fleet: &self.fleet() }))
+    }
 
-        rank_targets(
-            members,
-            runs,
-            Leanings { point, avoid, warm, standby, neighbours: hosting.neighbours().all() },
-        )
+    /// The hosts to which the fleet may bring a session by itself, the best first.
+    pub(super) fn targets_of(
+        &self,
+        subject: Subject<'_>,
+        point: Option<&Point>,
+        avoid: Option<NodeId>,
+    ) -> Vec<NodeId> {
+        self.comeback_elsewhere(subject, point, avoid).unwrap_or_default().homes(Waiver::None)
+    }
+
+    /// The host for the copy of a drill. Fails if the point could not come back on any.
+    pub(super) async fn host_for_a_drill(&self, root: &Root, point: &Point) -> Result<NodeId, Failure> {
+        let payload = Payload::of(root)?;
+        let mut project = Application::of(root)?.and_then(|application| application.entry.project);
+        if let Some((project, present)) = project.as_mut().zip(self.router.project(&payload.session).await?) {
+            project.survey.paths.extend(present.project.survey.paths.clone());
+        }
+        let runs = Vec::from_iter(payload.runs.into_iter().map(|run| run.plan));
+        let subject =
+            Subject { session: &Session::named(payload.session), project: project.as_ref(), runs: &runs };
+        let comeback = self.comeback_elsewhere(subject, Some(point), None).map_err(Failure::lasting)?;
+        comeback
+            .homes(Waiver::WritablePaths)
+            .first()
+            .copied()
+            .ok_or_else(|| Failure::lasting(comeback.refusal(Waiver::WritablePaths)))
     }
 }

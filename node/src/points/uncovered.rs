@@ -1,8 +1,14 @@
-//! The data of projects that no recovery point can have, in words for `longshore status`.
+//! What projects would lack when they come back, in words for `longshore status`.
 
 use bincode::{Decode, Encode};
 pub(super) use longshore_api::overview::words::in_words;
-use longshore_model::projects::Project;
+use longshore_model::comeback::{Lack, LackKind, Subject, Waiver, warnings};
+use longshore_model::operations::placement::Candidate;
+use longshore_model::operations::{Kept, RunPlan};
+use longshore_model::partition::PartitionState;
+use longshore_model::sessions::{Session, common_home};
+
+use super::Points;
 
 /// A session whose data could be lost.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -14,31 +20,53 @@ pub(crate) struct Gap {
     pub(crate) is_failure: bool,
 }
 
-/// One gap for each kind of data of a service.
-pub(super) fn uncovered(project: &Project) -> Vec<Gap> {
-    let mut gaps = Vec::new();
-    for service in &project.services {
-        let (name, setup) = (&service.name, service.setup());
-        let mut add = |all: Vec<String>, why: &str, hint: &str| {
-            if all.is_empty() {
-                return;
-            }
-            let what = format!("{name}: no recovery point can have {}{why}", all.join(", "));
-            let (session, hint) = (project.name.to_string(), hint.to_owned());
-            gaps.push(Gap { session, what, hint, is_failure: false });
-        };
-        let paths = service.data_paths().filter(|path| setup.data.unsaved.iter().all(|it| it != path));
-        add(
-            paths.map(str::to_owned).collect(),
-            " of its host",
-            "give the mount `x-longshore: {backup: true}`, or `false` if it needs no backup",
-        );
-        add(
-            project.local_data(service),
-            ", of which each container or host has its own",
-            "keep data in a service with one container; `x-longshore: {scratch: true}` makes anonymous volumes \
-             disposable",
-        );
+impl Points {
+    /// What `up` and `status` warn of. `fleet`: see [`Self::fleet_at_its_best`].
+    pub(crate) fn warnings(&self, subject: Subject<'_>, fleet: &[Candidate]) -> Vec<Lack> {
+        let has_target = self.target_of(subject.session, subject.project.is_some()).is_some();
+        warnings(subject, fleet, has_target)
     }
-    gaps
+
+    /// One gap for each lack of each application in a group.
+    pub(super) fn uncovered_in(&self, state: &PartitionState) -> Vec<Gap> {
+        let fleet = self.fleet_at_its_best();
+        let mut gaps = Vec::new();
+        for name in state.applications() {
+            let unrecorded = Session::named(name.clone());
+            let session = state.sessions().get(name).unwrap_or(&unrecorded);
+            let project = state.projects().get(name).filter(|project| !project.services.is_empty());
+            let runs = Vec::from_iter(state.operations().stateful(name).map(RunPlan::of));
+            gaps.extend(self.warnings(Subject { session, project, runs: &runs }, &fleet).iter().map(
+                |lack| Gap {
+                    session: name.to_string(),
+                    what: lack.to_string(),
+                    hint: lack.hint().unwrap_or_default(),
+                    is_failure: matches!(lack.kind, LackKind::TooLarge(_)),
+                },
+            ));
+        }
+        gaps
+    }
+
+    /// Completes the advice to fail over, if the plain command would be refused.
+    pub(super) fn with_obstacles(&self, mut gap: Gap, state: &PartitionState, runs: &[&Kept]) -> Gap {
+        let Some(session) = runs.first().and_then(|run| state.sessions().get(&run.session)) else {
+            return gap;
+        };
+        if self.way_back(session).as_ref() != Some(&gap.hint) || self.router.lacks_quorum_for(&session.name) {
+            return gap;
+        }
+        let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
+        let subject = Subject { session, project: state.projects().get(&session.name), runs: &plans };
+        let Ok(comeback) = self.comeback_elsewhere(subject, None, common_home(runs)) else { return gap };
+        if let Some(obstacle) = comeback.obstacles(Waiver::None).first() {
+            gap.what += &format!("; {obstacle}");
+            if comeback.needs_waiver() {
+                gap.hint += " --without-paths";
+            } else {
+                gap.hint = obstacle.hint().unwrap_or(gap.hint);
+            }
+        }
+        gap
+    }
 }

@@ -1,14 +1,18 @@
 //! Checks on the target that a point can be restored there, before anything is changed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
+use longshore_core::Runtime;
 use longshore_model::added::Added;
+use longshore_model::comeback::{Destination, Subject, Waiver, comeback};
 use longshore_model::container::{ContainerSpec, PROJECT_LABEL};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::partition::CatalogEntry;
+use longshore_model::projects::Project;
 use longshore_model::sessions::{Point, SPARE_BYTES, Session, SessionError, SessionInfo, Task, Values};
 
 use super::Points;
@@ -20,6 +24,9 @@ use super::stopping::check_strangers;
 use crate::containers::layers::{Pull, Sharing};
 use crate::core::credentials::allowed;
 use crate::docker::EngineError;
+
+/// Long enough for a disk to spin up.
+const PATHS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a job is to bring to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -98,7 +105,36 @@ impl Points {
             self.provide(run, pulls.then_some(Sharing::Alone)).await?;
         }
         let runs: Vec<RunPlan> = runs.into_iter().map(|run| run.plan).collect();
+        if let Some(info) = &present {
+            Box::pin(self.check_paths(info, &runs)).await?;
+        }
         self.check_names_and_ports(&runs, present.as_ref()).await
+    }
+
+    /// Fails if this host has lost an absolute path since it was chosen as the project's new home.
+    async fn check_paths(&self, info: &SessionInfo, runs: &[RunPlan]) -> Result<(), Failure> {
+        let me = self.core.me;
+        if info.home() == Ok(Some(me)) {
+            return Ok(());
+        }
+        let Some(recorded) = self.router.project(&info.session.name).await? else { return Ok(()) };
+        let mut project = recorded.project.into_inner();
+        let fleet = self.fleet();
+        let judge = |project: &Project| {
+            let subject = Subject { session: &info.session, project: Some(project), runs };
+            comeback(subject, Destination::OneOf { homes: &[me], fleet: &fleet })
+        };
+        let accepted = judge(&project).lacks;
+
+        let looked = self.lifecycle.hosting.path_contents(project.survey.paths.keys().cloned().collect());
+        let contents = Runtime::timeout(PATHS_TIMEOUT, looked).await;
+        let contents =
+            contents.map_err(|_| Failure::passing("an absolute path of the project does not answer"))??;
+        project.survey.note(&[(me, contents)].into());
+        match judge(&project).obstacles(Waiver::None).into_iter().find(|lack| !accepted.contains(lack)) {
+            Some(lack) => Err(Failure::lasting(lack)),
+            None => Ok(()),
+        }
     }
 
     /// The session's own containers do not count, since they are replaced.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{NodeId, Runtime};
+use longshore_model::comeback::Subject;
 use longshore_model::operations::{Kept, RunPlan, SessionId};
+use longshore_model::projects::Project;
 use longshore_model::sessions::*;
 use longshore_volumes::{Filler, Tree};
 
@@ -24,7 +26,12 @@ pub(super) type Trees = BTreeMap<String, Tree>;
 
 impl Points {
     /// On the leader: reminds the node that should be the standby, or gives up volumes of no use.
-    pub(super) fn tend_standby(self: &Arc<Self>, session: &Session, runs: &[&Kept]) -> Option<SessionChange> {
+    pub(super) fn tend_standby(
+        self: &Arc<Self>,
+        session: &Session,
+        project: Option<&Project>,
+        runs: &[&Kept],
+    ) -> Option<SessionChange> {
         let (warm, home) = (session.backup.warm.as_ref(), common_home(runs));
         let is_wanted = session.backup.settings.is_warm && home.is_some();
         if warm.is_some_and(|it| !is_wanted || Some(it.node) == home || !self.is_member(it.node)) {
@@ -37,7 +44,8 @@ impl Points {
         if !warm.is_some_and(is_current) {
             let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
             let holds = |node: &NodeId| point.complete().any(|holder| holder == *node);
-            let node = self.targets_of(session, &plans, Some(point), home).ok()?.into_iter().find(holds)?;
+            let subject = Subject { session, project, runs: &plans };
+            let node = self.targets_of(subject, Some(point), home).into_iter().find(holds)?;
             self.remind(node, &session.name, Duty::Warm);
         }
         None

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use longshore_model::image::ImageReference;
+use longshore_model::projects::PathContent;
 use longshore_volumes::VolumeFiles;
 
 use crate::docker::{BoxFuture, EngineError, MountUser};
@@ -52,6 +53,8 @@ pub trait DataHost: Send + Sync + 'static {
     fn link<'a>(&'a self, folder: &'a str, path: Option<&'a str>) -> DataResult<'a, ()>;
     /// Swaps the names of two folders at once. Unlike the other calls, it must not be repeated.
     fn exchange<'a>(&'a self, folder: &'a str, other: &'a str) -> DataResult<'a, ()>;
+    /// What the host has at an absolute path. It may never answer, as for a share that is away.
+    fn path_content<'a>(&'a self, path: &'a str) -> DataResult<'a, PathContent>;
     /// Whether the node sees the same folder at `path` as the client that has described it. See
     /// [`Checkout`](longshore_api::types::Checkout).
     fn sees<'a>(&'a self, path: &'a str, identity: &'a str) -> DataResult<'a, bool>;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, VolumeSpec};
-use longshore_model::projects::Health;
+use longshore_model::projects::{Health, PathContent};
 
 use super::{DataHost, FolderState, InUse, Place, ProjectHost};
 use crate::docker::conformance::{ContainerFixture, STOPS_ON_TERM, Suite};
@@ -51,6 +51,7 @@ async fn volumes_are_read_and_go_only_when_unused(host: &dyn DataHost, suite: &S
     let state = async |folder| host.locate(folder).await.expect("it can look").state;
     assert_eq!(state("conformance/data/a/b").await, FolderState::Own);
     assert_eq!(state("conformance/data/none").await, FolderState::Missing);
+    assert_eq!(host.path_content("/conformance/none").await.expect("it can look"), PathContent::Missing);
 }
 
 fn network(name: &str, is_external: bool) -> NetworkSpec {

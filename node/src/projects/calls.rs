@@ -66,6 +66,10 @@ pub(crate) enum Call {
     MissingSubfolders { volume: String, paths: Vec<String> },
     /// `Result<Vec<String>, String>`: the files that a container has changed too.
     AddFiles { volume: String, archive: BuildContext, detached_ms: u64 },
+    /// `Option<BTreeMap<String, PathContent>>`. Since release 0.26.0, like the next one.
+    Paths(Vec<String>),
+    /// `Option<BTreeSet<String>>`; none if the engine does not answer.
+    ForeignVolumes { project: String, networks: Vec<String> },
 }
 
 impl Call {
@@ -81,6 +85,7 @@ impl Call {
                 | Self::FindVolumes(_)
                 | Self::MissingSubfolders { .. }
                 | Self::AddFiles { .. }
+                | Self::Paths(_)
                 | Self::Tend { stops: false, .. }
                 | Self::Logs(_)
                 | Self::AccessLog { .. }

@@ -5,6 +5,7 @@
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
 //! | [`pacing`] | the same | when the controller looks next |
 //! | [`data`] | the same | lets hosts report writes before a step |
+//! | [`surveyor`] | the same | asks hosts about the absolute paths of projects |
 //! | [`signs_of_life`] | nodes with a replica | whether the host of a silent node lives |
 //! | [`publisher`] | the same | sends all nodes their routes |
 //! | [`common_failures`] | the host of an unhealthy container | whether a restart can help |
@@ -14,7 +15,8 @@
 //! | [`peers`] | all nodes | the requests between them |
 //!
 //! Must never: write to a log, or ask a host, while all projects run as they should. Only
-//! [`returns`] asks then, on behalf of a client; and jobs and new output are changes.
+//! [`returns`] asks then, on behalf of a client, and [`surveyor`] for projects with absolute paths.
+//! Jobs and new output are changes.
 
 mod calls;
 mod clock;
@@ -29,6 +31,7 @@ mod publisher;
 mod recorded_tests;
 mod returns;
 mod signs_of_life;
+mod surveyor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -46,7 +46,7 @@ impl Responder for Projects {
 
 impl Projects {
     /// Asks any node, also this one. `None`: it does not answer in time.
-    async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
+    pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
         let timeout = match call {
             Call::Resolve { .. }
             | Call::Proxy
@@ -216,6 +216,10 @@ impl Projects {
             Call::Survey { project, containers, compares } => {
                 let surveyed = hosting.survey(&project, &containers, compares).await;
                 wire::encode_reply(&surveyed.map_err(|error| error.to_string()))
+            }
+            Call::Paths(paths) => wire::encode_reply(&hosting.path_contents(paths).await.ok()),
+            Call::ForeignVolumes { project, networks } => {
+                wire::encode_reply(&hosting.foreign_volumes(&project, &networks).await.ok())
             }
             Call::Locate(folder) => wire::encode_reply(&hosting.locate(&folder).await.ok()),
             Call::FindVolumes(volumes) => wire::encode_reply(&hosting.find_all(&volumes).await.ok()),

@@ -73,6 +73,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("resolve", Call::Resolve { image: image(), asks_registry: true }),
         ("failing", Call::Failing("shop".into())),
         ("volumes", Call::Volumes(vec!["shop_data".into()])),
+        ("paths", Call::Paths(vec!["/srv".into()])),
+        ("foreign_volumes", Call::ForeignVolumes { project: "shop".into(), networks: vec!["net".into()] }),
         ("tend", Call::Tend { project: "shop".into(), stops: true }),
         (
             "survey",

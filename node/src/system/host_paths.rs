@@ -1,10 +1,12 @@
-//! Checks an absolute path of the host before a recovery point reads it. All calls block.
+//! Looks at absolute paths of the host, also before a recovery point reads one. All calls block.
 //!
 //! A disk that is not mounted leaves an empty folder, whose points would replace the good ones.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use longshore_model::projects::PathContent;
 
 /// `PrivateTmp` of longshore.service gives the node others.
 const HIDDEN: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -31,6 +33,33 @@ fn mount_below(mounts: &str, path: &Path) -> Option<PathBuf> {
 pub(super) fn note(link: &Path, path: &Path) -> io::Result<()> {
     let is_new = path.canonicalize().is_ok_and(|real| is_mount_point(&real).unwrap_or(false));
     if is_new && !mark_of(link).exists() { fs::write(mark_of(link), "") } else { Ok(()) }
+}
+
+/// Whether the engine sees something else at this path than the node does.
+fn is_hidden(path: &Path) -> bool {
+    let has_private_tmp = |mounts: Vec<u8>| String::from_utf8_lossy(&mounts).contains("/systemd-private-");
+    HIDDEN.iter().any(|hidden| path.starts_with(hidden))
+        && fs::read("/proc/self/mountinfo").is_ok_and(has_private_tmp)
+}
+
+/// Follows links, as the engine does.
+pub(super) fn content(path: &Path) -> PathContent {
+    if is_hidden(path) {
+        return PathContent::Unknown;
+    }
+    let look = || -> io::Result<PathContent> {
+        if !fs::metadata(path)?.is_dir() {
+            return Ok(PathContent::File);
+        }
+        // An empty ext4 has this folder.
+        let is_filled = fs::read_dir(path)?.flatten().any(|entry| entry.file_name() != "lost+found");
+        Ok(if is_filled { PathContent::FilledFolder } else { PathContent::EmptyFolder })
+    };
+    match look() {
+        Ok(content) => content,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => PathContent::Unknown,
+        Err(_) => PathContent::Missing,
+    }
 }
 
 pub(super) fn check(link: &Path, path: &Path) -> io::Result<()> {

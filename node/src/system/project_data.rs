@@ -8,9 +8,12 @@ use longshore_api::types::Checkout;
 use longshore_core::Runtime;
 use longshore_model::container::volume_folder;
 use longshore_model::image::ImageReference;
+use longshore_model::projects::PathContent;
 use longshore_volumes::{RealVolume, VolumeFiles};
 
 use super::folders::Folders;
+use super::host_paths;
+use crate::core::turns::Turns;
 use crate::docker::{BollardEngine, EngineError, MountUser};
 use crate::ports::{DataHost, HostResult, Located};
 
@@ -19,6 +22,8 @@ use crate::ports::{DataHost, HostResult, Located};
 pub(super) struct LocalData {
     pub(super) engine: Option<BollardEngine>,
     pub(super) folders: Folders,
+    /// By path. A share that hangs then blocks one thread, and not one for each look.
+    pub(super) looking: Turns,
 }
 
 impl LocalData {
@@ -89,6 +94,17 @@ impl DataHost for LocalData {
     fn exchange<'a>(&'a self, folder: &'a str, other: &'a str) -> HostResult<'a, ()> {
         let other = other.to_owned();
         Box::pin(self.with_folders(folder, move |folders, folder| folders.exchange(folder, &other)))
+    }
+
+    fn path_content<'a>(&'a self, path: &'a str) -> HostResult<'a, PathContent> {
+        Box::pin(async move {
+            let turn = self.looking.take(path.to_owned()).await;
+            let look = move |_, path: &str| {
+                let _turn = turn;
+                Ok(host_paths::content(Path::new(path)))
+            };
+            self.with_folders(path, look).await
+        })
     }
 
     fn sees<'a>(&'a self, path: &'a str, identity: &'a str) -> HostResult<'a, bool> {

@@ -39,7 +39,11 @@ impl LocalHost {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let (owner, files) = (data_dir.display().to_string(), ProjectFiles::new(&data_dir));
         Self {
-            data: LocalData { engine: engine.clone(), folders: Folders::new(&data_dir) },
+            data: LocalData {
+                engine: engine.clone(),
+                folders: Folders::new(&data_dir),
+                looking: Default::default(),
+            },
             engine,
             owner,
             files,

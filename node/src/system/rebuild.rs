@@ -15,6 +15,7 @@ use longshore_api::config::NodeConfig;
 use longshore_api::snapshot::{DecryptedReader, open};
 use longshore_api::types::TargetPointView;
 use longshore_core::{FleetId, Runtime};
+use longshore_model::comeback::{LackKind, after_a_rebuild};
 use longshore_model::control::ControlState;
 use longshore_model::offsite::Rebuild;
 use longshore_offsite::{StoredPoint, StoredSnapshot, WriterId};
@@ -79,7 +80,8 @@ pub async fn find_snapshot(
     let (checked, snapshot) = Box::pin(choice.choose_snapshot(&access.key, folder, operator)).await?;
     choice.note_other_snapshots(snapshot);
 
-    let Choice { points, mut doubts, unreadable, .. } = choice;
+    let Choice { points, mut doubts, unreadable, lacks, .. } = choice;
+    lacks.iter().for_each(|lack| operator.tell(lack));
     if !source.is_dry_run {
         doubts.extend(unreadable.iter().cloned());
         if is_rehearsal {
@@ -159,6 +161,8 @@ struct Choice<'a> {
     keys_needed: usize,
     doubts: Vec<String>,
     unreadable: Vec<String>,
+    /// What the projects would lack, or need of the new hosts.
+    lacks: Vec<String>,
 }
 
 impl<'a> Choice<'a> {
@@ -178,6 +182,7 @@ impl<'a> Choice<'a> {
             keys_needed: 0,
             doubts: Vec::new(),
             unreadable: Vec::new(),
+            lacks: Vec::new(),
         })
     }
 
@@ -200,6 +205,12 @@ impl<'a> Choice<'a> {
         let keys = point_keys(&self.backups.states[&self.writer]);
         let source = TargetSource::open(&self.backups.target, point, &keys).await?;
         self.keys_needed = self.keys_needed.max(source.keys.number as usize + 1);
+        for lack in source.records().iter().flat_map(after_a_rebuild) {
+            if let LackKind::TooLarge(excess) = lack.kind {
+                return Err(Failure::lasting(excess));
+            }
+            self.lacks.push(format!("project {}, {lack}", point.session));
+        }
         source.check_presence().await
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use longshore_model::container::volume_folder;
 use longshore_model::image::ImageReference;
+use longshore_model::projects::PathContent;
 use longshore_node::docker::{ContainerEngine, EngineError, MountUser};
 use longshore_node::ports::{DataHost, FolderState, HostResult, Located, Place, VolumeError, VolumeHost};
 use longshore_volumes::VolumeFiles;
@@ -74,6 +75,10 @@ impl DataHost for SimulatedHost {
 
     fn exchange<'a>(&'a self, _: &'a str, _: &'a str) -> HostResult<'a, ()> {
         self.unsimulated("folders of users")
+    }
+
+    fn path_content<'a>(&'a self, _: &'a str) -> HostResult<'a, PathContent> {
+        self.with(|_| Ok(PathContent::Missing))
     }
 
     fn sees<'a>(&'a self, _: &'a str, _: &'a str) -> HostResult<'a, bool> {

@@ -45,6 +45,7 @@ pub(super) fn add(scope: &Scope<'_>, node: &Node, service: &mut Service) -> Resu
         match if item.is_text() { short(scope, item, path)? } else { long(scope, item, path)? } {
             Entry::Mount(mount) => {
                 add_marks(item, &mount, service)?;
+                require_path(item, &mount, service)?;
                 service.mounts.push(mount);
             }
             Entry::Option(name, value) => options::add(&mut service.options, name, [value]),
@@ -91,6 +92,17 @@ fn add_marks(node: &Node, mount: &Mount, service: &mut Service) -> Result<()> {
         }
         (Source::Host(path), Some(true)) => service.saved.push(path.clone()),
         _ => return Err(node.error("`backup` is for a bind mount with an absolute path; remove it")),
+    }
+    Ok(())
+}
+
+/// Reads `create_host_path: false`.
+fn require_path(node: &Node, mount: &Mount, service: &mut Service) -> Result<()> {
+    if node.is_text() || node.parsed("bind.create_host_path", boolean)? != Some(false) {
+        return Ok(());
+    }
+    if matches!(mount.source, Source::Host(_) | Source::Local { .. }) {
+        service.required_targets.push(mount.target.clone());
     }
     Ok(())
 }
@@ -156,7 +168,7 @@ fn long(scope: &Scope<'_>, node: &Node, target: String) -> Result<Entry> {
     let (source, modes) = match (kind.text(), node.given("source")) {
         ("bind", _) => {
             let path = node.required("source")?;
-            (bind(scope, path, path.text(), is_data)?, bind_modes(scope.context, node)?)
+            (bind(scope, path, path.text(), is_data)?, bind_modes(node)?)
         }
         ("volume", name) => {
             let key = name.map(|name| scope.defined("volumes", name.text(), name)).transpose()?;
@@ -198,12 +210,9 @@ fn bind(scope: &Scope<'_>, node: &Node, source: &str, is_data: bool) -> Result<S
     Ok(Source::Local { path, written, is_data })
 }
 
-fn bind_modes(context: &Context, node: &Node) -> Result<Vec<String>> {
+fn bind_modes(node: &Node) -> Result<Vec<String>> {
     if let Some(recursive) = node.given("bind.recursive").filter(|value| value.text() != "enabled") {
         return Err(recursive.refuse("a path is always mounted with the mounts below it"));
-    }
-    if node.parsed("bind.create_host_path", boolean)? == Some(false) {
-        node.note(context, "`create_host_path: false` has no effect: a missing path is created");
     }
     let mut modes = Vec::new();
     for (key, known) in [("bind.selinux", &SELINUX_LABELS[..]), ("bind.propagation", &PROPAGATIONS[..])] {

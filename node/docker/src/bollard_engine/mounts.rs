@@ -28,6 +28,7 @@ fn user(listed: ContainerSummary) -> Option<MountUser> {
     let names = listed.names.unwrap_or_default();
     let name = names.iter().filter_map(|name| name.strip_prefix('/')).find(|name| !name.contains('/'))?;
     let state = listed.state.map(|state| state.to_string()).unwrap_or_default();
+    let networks = listed.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
     Some(MountUser {
         id: listed.id?,
         name: name.to_owned(),
@@ -35,6 +36,7 @@ fn user(listed: ContainerSummary) -> Option<MountUser> {
         labels: listed.labels.unwrap_or_default().into_iter().collect(),
         is_up: ["running", "paused", "restarting"].contains(&state.as_str()),
         mounts: listed.mounts.into_iter().flatten().filter_map(mounted).collect(),
+        networks: networks.into_keys().collect(),
     })
 }
 

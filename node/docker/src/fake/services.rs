@@ -79,6 +79,7 @@ impl FakeEngine {
                 labels: spec.labels.clone().into_iter().chain(labels.clone()).collect(),
                 is_up: it.state.is_up(),
                 mounts: mounts.collect(),
+                networks: spec.network.iter().cloned().collect(),
             }
         };
         Ok(self.up()?.containers.all().map(user).collect())

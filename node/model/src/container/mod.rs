@@ -5,6 +5,7 @@
 mod compose;
 mod data;
 mod encoding;
+mod host_paths;
 mod limits;
 mod owners;
 mod parse;
@@ -22,6 +23,7 @@ use longshore_core::FormatLevel;
 
 pub use self::compose::*;
 pub use self::data::*;
+pub use self::host_paths::{HostPath, REQUIRED_PATHS_LABEL};
 use self::limits::OLD_ITEMS_MAX;
 pub use self::limits::{PORTS_MAX, TEXT_BYTES_MAX};
 pub use self::owners::*;

@@ -11,9 +11,13 @@ use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::ring::PartitionId;
 
 use super::PartitionState;
+use crate::codec;
 use crate::operations::{CopyId, Kept, Occasion, OperationId, SessionId};
 use crate::projects::Project;
 use crate::sessions::{Backup, POINTS_MAX, Point, Session, SessionError, SessionInfo, SessionReply};
+
+/// A larger entry would not fit into a command.
+const ENTRY_BYTES_MAX: usize = 960 << 10;
 
 /// What a group has of one application.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -33,6 +37,39 @@ impl CatalogEntry {
         (session.job, session.ended, session.previous, session.last_attempt) = (None, Vec::new(), None, None);
         **session.backup = Backup { settings: session.backup.settings.clone(), ..Backup::default() };
         Self { age, session, project: None, runs: Vec::new() }
+    }
+
+    fn fits_a_command(&self) -> bool {
+        codec::encoded_len(self) <= ENTRY_BYTES_MAX
+    }
+
+    /// As much of it as fits into a command. Its points come first, since they have the rest.
+    pub fn shortened(mut self) -> Self {
+        if self.fits_a_command() {
+            return self;
+        }
+        self = Self::of_session(self.session, self.age);
+        if !self.fits_a_command() {
+            self.session.retained.clear();
+            self.session.generations.retained.clear();
+        }
+        self
+    }
+
+    /// The entries that rebuild the application, in their order. Each fits into a command.
+    pub fn into_rebuild_steps(mut self) -> Vec<Self> {
+        if self.fits_a_command() {
+            return vec![self];
+        }
+        // A rebuild takes none of these.
+        self.session.points.clear();
+        self.session.retained.clear();
+        self.session.covered.clear();
+        self.session.generations.retained.clear();
+
+        let project = self.project.take().map(|project| Project { previous: None, ..project });
+        let blank = Self::of_session(Session::named(self.session.name.clone()), self.age);
+        vec![Self { project, ..blank }, self]
     }
 
     /// As a read of the session would return it. No log tells the time since, so the wall clock does.

@@ -52,6 +52,38 @@ fn started_images(change: &ProjectChange, known: Option<&Project>) -> Option<Vec
     }
 }
 
+/// Refuses the promise of an automatic failover that would leave data behind. Before release
+/// 0.26.0, no project could follow a job to another host without that data.
+fn check_unsaved_folders(
+    project: &Project,
+    change: &SessionChange,
+    level: FormatLevel,
+) -> Result<(), SessionError> {
+    let is_old = level < FormatLevel::V0_26;
+    let moves = match change {
+        SessionChange::Begin(job) => is_old && (job.task == Task::Move || job.task.is_failover()),
+        SessionChange::SetFailover { max_loss_ms }
+        | SessionChange::UpdateWithFailover { max_loss_ms, .. } => max_loss_ms.is_some(),
+        SessionChange::Configure { failover, .. } => !is_old && failover.flatten().is_some(),
+        _ => false,
+    };
+    if !moves {
+        return Ok(());
+    }
+    let mut folders = project.unsaved_folders().into_keys();
+    let Some(folder) = folders.find(|pin| is_old || !project.disposable_pins().contains(pin)) else {
+        return Ok(());
+    };
+    let remedy = if is_old {
+        "make it a named volume"
+    } else {
+        "give the mount `x-longshore: {backup: true}`, or `false` if it needs no backup"
+    };
+    Err(SessionError::Invalid(format!(
+        "the project cannot move: no recovery point has its {folder}; {remedy}"
+    )))
+}
+
 impl PartitionState {
     /// As of the last command.
     pub fn projects(&self) -> &Projects {
@@ -124,22 +156,9 @@ impl PartitionState {
         partition: PartitionId,
         command: SessionCommand,
     ) -> Result<SessionReply, SessionError> {
-        let moves = match &command.change {
-            SessionChange::Begin(job) => {
-                matches!(job.task, Task::Move | Task::Failover { .. } | Task::AutoFailover { .. })
-            }
-            SessionChange::SetFailover { max_loss_ms }
-            | SessionChange::UpdateWithFailover { max_loss_ms, .. } => max_loss_ms.is_some(),
-            _ => false,
-        };
         let name = command.session.clone();
-        if let Some(folder) =
-            self.projects.get(&name).filter(|_| moves).and_then(Project::folder_without_points)
-        {
-            let why = format!(
-                "the project cannot move: no recovery point has its {folder}; make it a named volume"
-            );
-            return Err(SessionError::Invalid(why));
+        if let Some(project) = self.projects.get(&name) {
+            check_unsaved_folders(project, &command.change, at.level)?;
         }
         self.apply_to_session(at, partition, command)
     }

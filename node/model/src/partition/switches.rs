@@ -101,7 +101,12 @@ impl PartitionState {
             switched,
             (&mut self.operations, session),
             (occasion.id, occasion.now, occasion.unix_ms),
+            level,
         );
+        if level >= FormatLevel::V0_26 && session.home.is_some() {
+            project.follow_paths(session.home);
+            project.unpin_disposable_paths();
+        }
     }
 
     /// Repeats the deploys that the point of a failover has not seen.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::command::{Deployment, ProjectError, invalid};
 use super::record::{REPLICAS_MAX, SERVICES_BYTES_MAX, SERVICES_MAX};
 use super::service::{Copies, Service};
+use super::survey::HostSurvey;
 use super::web::ROUTES_BYTES_MAX;
 use crate::codec;
 use crate::operations::SessionId;
@@ -65,6 +66,7 @@ impl Deployment {
     /// # Errors
     /// [`ProjectError::Invalid`], with a sentence for the user.
     pub fn check(&self, name: &SessionId) -> Result<(), ProjectError> {
+        self.survey.iter().try_for_each(HostSurvey::check)?;
         match self.origin.len() <= ORIGIN_BYTES_MAX {
             true => check_services(name, &self.services),
             false => Err(invalid("the origin of a project has 4 KiB at most")),

@@ -14,6 +14,7 @@ use super::restoring::Patience;
 use super::saved::SavedProject;
 use super::service::{Pin, Service, Walls};
 use super::stores::SpotReport;
+use super::survey::HostSurvey;
 use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
 use crate::sessions::JobId;
@@ -56,6 +57,14 @@ pub enum ProjectChange {
         job: JobId,
         project: Box<SavedProject>,
     },
+    /// What the hosts have answered about the record as of [`Project::edits`]. Since release
+    /// 0.26.0, like the next one.
+    Survey {
+        edits: u64,
+        survey: HostSurvey,
+    },
+    /// The project goes on without the writable paths of a lost host.
+    LeavePaths,
 }
 
 /// What a project should become.
@@ -73,6 +82,8 @@ pub struct Deployment {
     pub patience: Added<Option<Patience>, 4>,
     /// Since release 0.18.0.
     pub provenance: Added<Option<Provenance>, 5>,
+    /// `None`: it stays as it is. Since release 0.26.0.
+    pub survey: Added<Option<HostSurvey>, 14>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
     /// Volumes that exist on these hosts.
@@ -146,6 +157,8 @@ impl ProjectChange {
     pub fn level(&self) -> FormatLevel {
         match self {
             Self::Deploy(new) if new.services.iter().any(exceeds_old_limits) => FormatLevel::V0_26,
+            Self::Survey { .. } | Self::LeavePaths => FormatLevel::V0_26,
+            Self::Deploy(new) if new.survey.is_some() => FormatLevel::V0_26,
             Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
             Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,
             Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,

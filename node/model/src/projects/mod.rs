@@ -29,6 +29,7 @@ mod service;
 mod startup;
 mod steps;
 mod stores;
+mod survey;
 mod switching;
 mod table;
 #[cfg(test)]
@@ -58,5 +59,6 @@ pub use routes::{CacheRoute, ProjectRoutes, ServiceRoutes};
 pub use schedule::*;
 pub use service::*;
 pub use stores::{Handover, ProjectSpot, SpotReport, Stores, spot_of};
+pub use survey::{HostSurvey, NeededPath, PathAnswers, PathContent};
 pub use table::Projects;
 pub(crate) use table::Surroundings;

@@ -14,17 +14,12 @@ use super::stores::Stores;
 use crate::added::Added;
 use crate::control::Secrets;
 use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId};
+pub use crate::sizes::{PINS_MAX, SERVICES_BYTES_MAX, SERVICES_MAX};
 
 /// Most projects of one group.
 pub const PROJECTS_MAX: usize = 256;
-/// Most services of a project. During an update, each has two runs.
-pub const SERVICES_MAX: usize = 100;
 /// Most containers of a service with `replicas`.
 pub const REPLICAS_MAX: u32 = 1_024;
-/// Most encoded bytes of a project's services. One record of a snapshot holds them twice.
-pub const SERVICES_BYTES_MAX: usize = 512 << 10;
-/// Most volumes and folders whose place a project remembers.
-pub const PINS_MAX: usize = 512;
 /// Most ports that one name is served on. Each is a socket on every host.
 pub const EXPOSED_MAX: usize = 64;
 /// Most bytes of the output that is kept of a failed container.
@@ -141,6 +136,8 @@ pub struct Project {
     pub startup: Added<Option<super::Startup>, 21>,
     /// By service. Since release 0.26.0.
     pub listened: Added<BTreeMap<String, Listened>, 20>,
+    /// Since release 0.26.0.
+    pub survey: Added<super::HostSurvey, 14>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -182,6 +179,7 @@ impl Project {
             scaled: Added::default(),
             startup: Added::default(),
             listened: Added::default(),
+            survey: Added::default(),
             refusal: None,
             home: None,
             standby: None,

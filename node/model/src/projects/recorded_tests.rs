@@ -204,8 +204,22 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("change.canary_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[9].1.clone()] }),
         ("change.open_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[10].1.clone()] }),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
+        ("change.survey", ProjectChange::Survey { edits: 729, survey: survey() }),
+        ("change.leave_paths", ProjectChange::LeavePaths),
         ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]
+}
+
+fn survey() -> HostSurvey {
+    let contents = each![
+        ("/unknown", PathContent::Unknown),
+        ("/missing", PathContent::Missing),
+        ("/empty", PathContent::EmptyFolder),
+        ("/file", PathContent::File),
+        ("/filled", PathContent::FilledFolder),
+    ];
+    let needed = |(path, content): (&str, _)| (path.to_owned(), NeededPath { content, hosts: [NODE].into() });
+    HostSurvey { paths: contents.into_iter().map(needed).collect(), foreign_volumes: ["v".to_owned()].into() }
 }
 
 fn data() -> DataSetup {
@@ -257,6 +271,9 @@ fn projects_are_encoded_as_recorded() {
     records.check_stored(vec![("setup.compose", ServiceSetup { compose: compose().into(), ..setup() })]);
     records.check_stored(vec![("setup.data", ServiceSetup { data: data().into(), ..setup() })]);
     records.check_stored(vec![("project.stores", Project { stores: stores().into(), ..project() })]);
+    records.check_stored(vec![("project.survey", Project { survey: survey().into(), ..project() })]);
+    let surveyed = Deployment { survey: Some(survey()).into(), ..Deployment::default() };
+    records.check_standard(vec![("deployment.survey", surveyed)]);
     let named = Attachment { interface: Some("lan".into()).into(), ..Attachment::default() };
     records.check_stored(vec![("attachment.interface", named)]);
     let take_over =

@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
+use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 
 use super::record::{Phase, Project};
 use super::service::{Pin, Service};
 use crate::container::folder_volume;
 use crate::operations::{Kept, OperationId, Operations, UpkeepChange};
-use crate::sessions::{Session, rename_volume};
+use crate::sessions::{Session, generation_name, rename_volume};
 
 /// When a project without data leaves a host that does not respond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
@@ -81,6 +82,7 @@ impl Project {
         switched: Switched,
         (operations, session): (&mut Operations, &mut Session),
         (id, now, unix_ms): (OperationId, LogTime, u64),
+        level: FormatLevel,
     ) {
         // The plan would never start them, and the job would wait for that.
         let is_stray =
@@ -90,7 +92,7 @@ impl Project {
         for run in strays {
             operations.change_upkeep(run, UpkeepChange::Stop, now, unix_ms).expect("the run is kept");
         }
-        self.place_later_volumes(switched, (operations, session), id);
+        self.place_later_volumes(switched, (operations, session), id, level);
         self.edits += 1;
         self.continuity.lost_between = match switched {
             Switched::FailedOver(taken) => Some((taken, now)),
@@ -119,6 +121,7 @@ impl Project {
         switched: Switched,
         (operations, session): (&Operations, &mut Session),
         id: OperationId,
+        level: FormatLevel,
     ) {
         let restored: BTreeSet<&str> = operations.stateful(&self.name).flat_map(Kept::volumes).collect();
         for (pin, node) in self.pins() {
@@ -137,13 +140,7 @@ impl Project {
                 session.retained.retain(|old| (old.node, &old.volume) != (node, &name));
             } else if switched != Switched::Moved {
                 // The new host may have an old volume of that name.
-                let fresh = format!(
-                    "{given}.g{}-{}-{}-{}",
-                    session.switches + 1,
-                    id.partition.0,
-                    id.index,
-                    id.position
-                );
+                let fresh = generation_name(given, session.switches + 1, id, level);
                 session.volumes.insert(given.clone(), fresh);
                 self.data.remove(&pin);
             }

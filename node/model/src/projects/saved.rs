@@ -11,6 +11,7 @@ use super::record::{Phase, Project};
 use super::restoring::Patience;
 use super::service::Service;
 use super::stores::Stores;
+use super::survey::NeededPath;
 use crate::operations::Kept;
 
 /// The services of a project, and the work that its data has seen.
@@ -19,6 +20,8 @@ pub struct SavedProject {
     /// Without their stores, so they are as large as in a deploy.
     pub services: Vec<Service>,
     pub stores: Stores,
+    /// The absolute paths that its services need.
+    pub paths: BTreeMap<String, NeededPath>,
     /// The services that had done their work, and when.
     pub completed: BTreeMap<String, LogTime>,
     /// By service.
@@ -42,6 +45,7 @@ impl SavedProject {
         let mut saved = Self {
             services: project.services_of_its_data(runs).to_vec(),
             stores: Stores { take_over: None, ..project.stores.0.clone() },
+            paths: project.survey.paths.clone(),
             patience: project.continuity.patience,
             origin: project.origin.clone(),
             repository: project.daily.repository.clone(),

@@ -177,19 +177,6 @@ pub fn can_have_data(path: &str) -> bool {
     !path.ends_with(".sock") && !NO_DATA.iter().any(|it| std::path::Path::new(path).starts_with(it))
 }
 
-/// The paths of the host that a container can write to.
-fn writable_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
-    let plain = container.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Host(path) if !mount.read_only => Some(path.as_str()),
-        _ => None,
-    });
-    let with_modes = container.more.options.get("volume").into_iter().flatten().filter_map(|text| {
-        let (path, modes) = (text.split(':').next()?, text.rsplit(':').next()?);
-        (path.starts_with('/') && !modes.split(',').any(|mode| mode == "ro")).then_some(path)
-    });
-    plain.chain(with_modes)
-}
-
 impl Service {
     /// # Panics
     /// If the service has not passed the checks of a deploy.
@@ -234,7 +221,8 @@ impl Service {
 
     /// The absolute paths of the host at which it can keep data.
     pub fn data_paths(&self) -> impl Iterator<Item = &str> {
-        writable_paths(&self.container).filter(|path| can_have_data(path))
+        let writable = self.container.host_paths().filter(|mount| mount.is_writable);
+        writable.map(|mount| mount.path).filter(|path| can_have_data(path))
     }
 
     /// Whether it has data, or a folder that all containers must see if one writes to it.

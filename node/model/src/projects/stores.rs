@@ -153,12 +153,6 @@ impl Project {
         local.chain(own.map(|volume| format!("the volume {volume}"))).collect()
     }
 
-    /// A folder that pins it and is no store, as an absolute path is.
-    pub fn folder_without_points(&self) -> Option<Pin> {
-        let is_stored = |pin: &Pin| self.stores.written.values().any(|volume| Pin::of_volume(volume) == *pin);
-        self.pins().into_keys().find(|pin| matches!(pin, Pin::Folder(_)) && !is_stored(pin))
-    }
-
     /// Whether a report of `node` would change the record.
     pub fn is_news(&self, report: &SpotReport, node: NodeId, runs: &[Kept]) -> bool {
         let (key, stores) = (spot_of(&report.service, &report.store.spot), &self.stores);

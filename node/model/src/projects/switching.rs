@@ -303,6 +303,9 @@ impl Project {
         self.stores.exclusive.extend(saved.stores.exclusive);
         self.stores.began_in_place.extend(saved.stores.began_in_place);
         *self.listened = saved.listened;
+        for (path, needed) in saved.paths {
+            self.survey.paths.entry(path).or_insert(needed);
+        }
         self.daily.stopping = saved.stopped;
         self.continuity.patience = saved.patience;
         // A database knows its old password, so a newer value of a secret must not replace it.

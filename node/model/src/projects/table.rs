@@ -116,7 +116,20 @@ impl Projects {
                 project.note_reports(around, node, reports)?;
                 (project.revision, false)
             }
+            ProjectChange::Survey { edits, survey } => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                project.take_survey(around, edits, survey)?;
+                (project.revision, false)
+            }
+            ProjectChange::LeavePaths => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                project.follow_paths(None);
+                (project.revision, false)
+            }
         };
+        if around.level >= FormatLevel::V0_26 {
+            self.get_mut(&name).into_iter().for_each(Project::unpin_disposable_paths);
+        }
         self.releases.retain(|_, releases| !releases.is_empty());
         if is_forgotten {
             self.records.remove(&name);
@@ -197,6 +210,12 @@ impl Projects {
         project.share_stores(around.operations, around.sessions.get(name));
         for (pin, node) in new.found {
             project.data.entry(pin).or_insert(node);
+        }
+        if around.level >= FormatLevel::V0_26 {
+            project.unpin_disposable_paths();
+        }
+        if let Some(survey) = new.survey.take() {
+            project.set_survey(survey);
         }
         project.standby.iter_mut().for_each(|standby| standby.is_ready = false);
         if project.pins().is_empty() {

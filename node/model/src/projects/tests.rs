@@ -1,5 +1,6 @@
 //! Projects on hosts that do at once what the log says.
 
+mod comeback;
 mod continuity;
 mod daily;
 mod gate;

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use bincode::Encode;
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
@@ -16,16 +15,13 @@ use super::job::Task;
 use super::mounts::rename_volume;
 use super::record::*;
 use super::table::{Archived, Context, Stored};
+use crate::codec::encoded_len;
 use crate::operations::{CopyState, Kept, KeptCopy, OperationId, Operations, RunPlan, SubOperationId};
 
-/// Most encoded bytes of the list of generations: a quarter of a snapshot record.
+/// Most encoded bytes of the list of generations: an eighth of an answer.
 const LIST_BYTES_MAX: usize = 512 << 10;
 /// Most encoded bytes of a session's archive: five generations of the largest project and state.
 const ARCHIVE_BYTES_MAX: usize = 8 << 20;
-
-fn encoded_bytes(value: &impl Encode) -> usize {
-    crate::codec::encode(value).map_or(0, |bytes| bytes.len())
-}
 
 /// The runs of `generation`, with these volumes in place of its own.
 fn runs_on(generation: &Generation, volumes: &BTreeMap<String, String>) -> Vec<RunPlan> {
@@ -194,7 +190,7 @@ impl Stored {
     /// Drops the oldest entries. Their volumes stay until they expire.
     fn keep_limits(&mut self) {
         while let all @ [oldest, _, ..] = &self.session.generations.retained[..]
-            && encoded_bytes(&all) > LIST_BYTES_MAX
+            && encoded_len(&all) > LIST_BYTES_MAX
         {
             let number = oldest.number;
             self.unlist(|it| it.number == number);
@@ -202,7 +198,7 @@ impl Stored {
         let mut bytes = 0;
         for listed in self.session.generations.retained.iter().rev() {
             let Some(Archived { generation, values }) = self.archive.get(&listed.number) else { continue };
-            bytes += encoded_bytes(&(generation, values));
+            bytes += encoded_len(&(generation, values));
             if bytes > ARCHIVE_BYTES_MAX {
                 self.archive.remove(&listed.number);
             }

@@ -7,9 +7,9 @@ use super::backup::*;
 use super::command::{SessionError, SessionReply, invalid};
 use super::job::{JobId, JobProgress};
 use super::jobs::{check_point, clipped};
+use super::names::generation_of;
 use super::point::{POINTS_MAX, PointId};
 use super::record::{Retained, Session};
-use super::switch::generation_of;
 use super::table::{Context, Replied};
 
 impl Session {

@@ -114,6 +114,7 @@ impl SessionChange {
             }
             Self::Begin(request) if request.task.is_of_0_21() => FormatLevel::V0_21,
             Self::Report { report: Report::GaveUp { .. } | Report::TakeWarm(_), .. } => FormatLevel::V0_21,
+            Self::Report { report: Report::KeepNames(_), .. } => FormatLevel::V0_26,
             Self::UpdateWithFailover { .. } => FormatLevel::V0_16,
             Self::Begin(request) if *request.is_bounded => FormatLevel::V0_16,
             Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
@@ -184,6 +185,9 @@ pub enum Report {
     },
     /// In place of `Stage`: the warm volumes, which have this point, become the new generation.
     TakeWarm(PointId),
+    /// After `Stage`: it has created these volumes under the names that users gave them. Since
+    /// release 0.26.0.
+    KeepNames(Vec<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

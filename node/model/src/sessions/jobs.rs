@@ -8,6 +8,7 @@ use longshore_core::machine::LogTime;
 
 use super::command::*;
 use super::job::{EndedJob, Job, JobId, JobProgress, Step, Task};
+use super::limits;
 use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, Point, PointId, PointReason};
 use super::record::*;
 use super::table::{Context, Replied, Stored, check_values};
@@ -44,10 +45,7 @@ impl Stored {
         if request.checked.is_some_and(|checked| checked != (home, session.version)) {
             return Err(SessionError::Changed);
         }
-        let bytes: usize = runs.iter().map(|run| run.spec.container.text_bytes()).sum();
-        if runs.len() > RUNS_MAX || bytes > RUNS_BYTES_MAX {
-            return Err(invalid("a session can have 32 runs with volumes, with 256 KiB of options"));
-        }
+        limits::check_runs(&Vec::from_iter(runs.iter().map(|run| &run.spec.container)), context.level)?;
         session.check_epoch(&request.task, home)?;
         let version = session.version.max(1);
         let chosen = self.choose(&request.task, generation, now);
@@ -177,6 +175,7 @@ impl Stored {
             (_, Report::Failed { error, may_pass }) => return Ok(self.fail(context, error, may_pass)),
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
+            (Step::Fill, Report::KeepNames(volumes)) => return self.session.keep_names(volumes),
             (Step::Fill, Report::TakeWarm(at)) => return self.session.take_warm(context.now, at),
             (Step::Capture, Report::GaveUp { error, draft }) => {
                 check_point(&draft)?;

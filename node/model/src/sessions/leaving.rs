@@ -19,7 +19,7 @@ pub trait Vantage {
     fn lease(&self, node: NodeId, epoch: u64) -> LeaseState;
     /// The latest time at which the containers on `home` can have written, if they fail over now.
     fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime;
-    /// See `rank_targets`.
+    /// The hosts on which the session can come back without a waiver, the best first.
     fn targets_from(
         &self,
         session: &Session,

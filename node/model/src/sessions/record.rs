@@ -27,12 +27,6 @@ pub const GROUP_STATE_BYTES_MAX: usize = 32 << 20;
 /// Most bytes of a key of the state, and of a label's name or value.
 pub const NAME_BYTES_MAX: usize = 128;
 pub const LABELS_MAX: usize = 64;
-/// Most stateful runs and volumes of a session, and most bytes of the runs' texts. One command must
-/// hold them all.
-pub const RUNS_MAX: usize = 32;
-pub const RUNS_BYTES_MAX: usize = 256 << 10;
-/// Most retained volumes of a session.
-pub const RETAINED_MAX: usize = 512;
 /// Shortest time between two scheduled points.
 pub const EVERY_MIN_MS: u64 = 10_000;
 /// How long the volumes stay that a restore or a move has replaced; and those of a failover, which

@@ -161,6 +161,7 @@ fn check_commands(records: &mut Records) {
         ("progress", Report::Progress(progress())),
         ("hold", Report::Hold(true)),
         ("stage", Report::Stage(vec!["data".into()])),
+        ("keep-names", Report::KeepNames(vec!["data".into()])),
         ("values", Report::Values(values())),
         ("done", Report::Done),
         ("captured", Report::Captured(Box::new(point()))),

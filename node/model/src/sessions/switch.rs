@@ -9,33 +9,11 @@ use longshore_core::{FormatLevel, NodeId};
 use super::command::*;
 use super::generations::volumes_of;
 use super::job::{Job, Task};
+use super::limits::check_run_count;
+use super::names::generation_of;
 use super::record::*;
 use super::table::{Archived, Context, Replied, Stored};
 use crate::operations::RunPlan;
-
-/// A volume's name is that of a folder, and the generation is appended.
-const VOLUME_NAME_BYTES_MAX: usize = 200;
-
-/// The names on the engine for the next generation of these volumes.
-pub(super) fn generation_of(
-    session: &Session,
-    volumes: Vec<String>,
-    context: &Context<'_>,
-) -> Result<BTreeMap<String, String>, SessionError> {
-    if volumes.len() > RUNS_MAX || volumes.iter().any(|name| name.len() > VOLUME_NAME_BYTES_MAX) {
-        return Err(invalid("a session can have 32 volumes, with names of 200 bytes"));
-    }
-    if session.retained.len() + volumes.len() > RETAINED_MAX {
-        return Err(invalid("the session has 512 retained volumes, its limit: wait until some expire"));
-    }
-    // Sessions of other groups, and other commands of this entry, have the same index.
-    let (generation, id) = (session.switches + 2, context.id);
-    let suffix = match context.level >= FormatLevel::V0_12 {
-        true => format!(".g{generation}-{}-{}-{}", id.partition.0, id.index, id.position),
-        false => format!(".g{generation}-{}", id.index),
-    };
-    Ok(volumes.into_iter().map(|name| (name.clone(), name + &suffix)).collect())
-}
 
 impl Stored {
     /// Names new volumes. Each attempt gets names of its own, so that it never has to remove a
@@ -147,9 +125,7 @@ impl Stored {
         let (session, operations) = (&mut self.session, &mut *context.operations);
         let home = home_of(operations.stateful(&session.name))?;
         let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
-        if new.runs.len() > RUNS_MAX {
-            return Err(invalid("a session can have 32 runs with volumes, with 256 KiB of options"));
-        }
+        check_run_count(new.runs.len(), context.level)?;
         let placed = new.home.map(|node| (node, &new.runs[..]));
         let replaced =
             operations.replace_runs(&session.name, placed, context.id, (context.now, context.unix_ms));

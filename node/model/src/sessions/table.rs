@@ -14,9 +14,10 @@ use super::job::JobId;
 use super::point::{PointChange, PointId};
 use super::record::*;
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
+use crate::codec;
 use crate::operations::{Kept, Operations, SessionId};
 
-/// About the most bytes of sessions in one answer.
+/// Most bytes of an answer with several sessions.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// A session with its states.
@@ -289,9 +290,9 @@ impl Sessions {
                 let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
                 let (rest, mut bytes) = (names.range::<&SessionId, _>((from, Bound::Unbounded)), 0);
                 let fits = |info: &SessionInfo| {
-                    let before = bytes;
-                    bytes += info.bytes_about();
-                    before < PAGE_BYTES
+                    let is_first = bytes == 0;
+                    bytes += codec::encoded_len(info);
+                    is_first || bytes <= PAGE_BYTES
                 };
                 rest.filter_map(|name| info(name, false)).take_while(fits).collect()
             }
@@ -346,16 +347,6 @@ impl Sessions {
             }
         }
         Ok(Self(all))
-    }
-}
-
-impl SessionInfo {
-    fn bytes_about(&self) -> usize {
-        let previous = self.session.previous.iter().flat_map(|(generation, _)| &generation.runs);
-        let previous: usize = previous.map(|run| run.spec.container.text_bytes()).sum();
-        let lists = self.session.points.len() + self.session.retained.len() + self.session.labels.len();
-        let listed: usize = self.session.generations.retained.iter().map(|it| 1 + it.volumes.len()).sum();
-        8_192 + 256 * (lists + listed) + previous + self.runs.iter().map(Kept::bytes_about).sum::<usize>()
     }
 }
 

@@ -65,6 +65,7 @@ impl Hosting {
         let (host, _in_use) = (&self.parts.host, self.changing.read().await);
         let (project, version) = (&setup.project, setup.version);
         self.refuse_second_writer(setup).await?;
+        self.check_required_paths(spec).await?;
         self.mount_folders(spec, setup).await?;
         for (number, file) in setup.files.iter().enumerate() {
             let place = Place::Files { project: project.clone(), version, number };

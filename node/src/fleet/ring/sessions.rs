@@ -28,16 +28,20 @@ impl PartitionRouter {
         &self,
         entry: CatalogEntry,
     ) -> Result<Result<SessionReply, SessionError>, PartitionRouterError> {
-        match self.request(entry.session.name.partition(), PartitionCommand::Rebuild(Box::new(entry))).await?
-        {
-            (_, Reply::Session(replied)) => Ok(replied),
-            (group, _) => Err(PartitionRouterError::Nonsense { group }),
+        let partition = entry.session.name.partition();
+        for step in entry.into_rebuild_steps() {
+            match self.request(partition, PartitionCommand::Rebuild(Box::new(step))).await? {
+                (_, Reply::Session(Ok(_))) => {}
+                (_, Reply::Session(refused)) => return Ok(refused),
+                (group, _) => return Err(PartitionRouterError::Nonsense { group }),
+            }
         }
+        Ok(Ok(SessionReply::Done))
     }
 
     /// Offers a group what it may have lost. Since release 0.16.0.
     pub(crate) async fn revive(&self, entry: CatalogEntry) -> Result<(), PartitionRouterError> {
-        self.request(entry.session.name.partition(), PartitionCommand::Revive(Box::new(entry)))
+        self.request(entry.session.name.partition(), PartitionCommand::Revive(Box::new(entry.shortened())))
             .await
             .map(drop)
     }

@@ -142,6 +142,7 @@ impl Base<'_> {
         let pools = self.start_operations(leases, lifecycle);
         intake.responders.open(&projects);
         run_until_stopped("copies of logs", tasks, projects.clone().copy_logs());
+        run_until_stopped("surveys of hosts", tasks, projects.clone().keep_surveys());
         run_until_stopped("project controller", tasks, projects.clone().run());
         Work { usage, points, scaler, pools, projects }
     }

@@ -18,8 +18,6 @@ use crate::points::Points;
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// In a fleet of this size, the loss of one host can empty a group, so all have every copy.
 const SMALL_FLEET: usize = 2;
-/// A larger entry would not fit into a command. It is sent without its project and its runs.
-const ENTRY_BYTES_MAX: usize = 960 << 10;
 
 /// The entries that a node should have, each with its hash.
 type Share = BTreeMap<SessionId, (blake3::Hash, Arc<CatalogEntry>)>;
@@ -54,14 +52,11 @@ impl Led {
         (self.age, self.shares) = (state.age(), BTreeMap::new());
         self.reading += 1;
         for name in state.applications() {
-            let mut entry = state.catalog_entry(name);
+            let entry = state.catalog_entry(name);
             let nodes =
                 if members.len() <= SMALL_FLEET { members.iter().copied().collect() } else { entry.nodes() };
             let bytes = codec::encode(&(&entry.session, &entry.project, &entry.runs)).unwrap_or_default();
-            if bytes.is_empty() || bytes.len() > ENTRY_BYTES_MAX {
-                entry = CatalogEntry::of_session(entry.session, entry.age);
-            }
-            let hashed = (blake3::hash(&bytes), Arc::new(entry));
+            let hashed = (blake3::hash(&bytes), Arc::new(entry.shortened()));
             for node in nodes {
                 self.shares.entry(node).or_default().insert(name.clone(), hashed.clone());
             }

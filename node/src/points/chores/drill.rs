@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use longshore_core::Runtime;
+use longshore_core::{NodeId, Runtime};
 use longshore_model::copies::reaches_its_host;
 use longshore_model::operations::{SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
@@ -76,12 +76,13 @@ impl Points {
                 .map_or_else(|it| format!("it cannot be replaced: {it}"), |()| "it is uploaded again".into());
             return Err(Failure::lasting(format!("{why}; {outcome}")));
         }
+        let node = self.host_for_a_drill(&download.source.root, &download.imported.point).await?;
         let payload = Payload::of(&download.source.root)?;
         match payload.runs.is_empty()
             || payload.runs.iter().any(|run| reaches_its_host(&run.plan.spec.container))
         {
             true => Ok(()),
-            false => self.test(&session.name, &download.imported.point, (&payload, progress)).await,
+            false => self.test(&session.name, &download.imported.point, node, progress).await,
         }
     }
 
@@ -105,23 +106,22 @@ impl Points {
         self: &Arc<Self>,
         of: &SessionId,
         point: &Point,
-        (payload, progress): (&Payload, &Progress),
+        node: NodeId,
+        progress: &Progress,
     ) -> Result<(), Failure> {
         progress.begin("starting an isolated copy", 0);
-        let (name, runs) =
-            (test_session(of), Vec::from_iter(payload.runs.iter().map(|run| run.plan.clone())));
-        let node = self.targets(&runs, Some(point), None).map_err(Failure::lasting)?.first().copied();
+        let name = test_session(of);
         let (source, is_bounded) = (Some(point.clone()), false.into());
         let request = JobRequest {
             task: Task::Test,
             source,
-            target: node,
+            target: Some(node),
             is_bounded,
             may_retarget: false,
             checked: None,
         };
         self.change(&name, SessionChange::Begin(Box::new(request))).await?;
-        node.into_iter().for_each(|node| self.remind(node, &name, Duty::Job));
+        self.remind(node, &name, Duty::Job);
         loop {
             Runtime::sleep(POLL).await;
             let Ok(info) = self.session(&name, false).await else { continue };

@@ -186,7 +186,8 @@ impl RebuildService for Service {
                     SessionChange::Update(SessionUpdate { values, ..Default::default() }),
                 )
                 .await?;
-                JobPlan { session: name.to_string(), kind: JobKind::Failover, ..JobPlan::default() }
+                let discards = Box::pin(self.leave_lost_paths(&name)).await?;
+                JobPlan { session: name.to_string(), kind: JobKind::Failover, discards, ..JobPlan::default() }
             }
         };
         self.change_targets(TargetCommand::Back(name.clone(), taken_at_ms)).await?;

@@ -39,7 +39,7 @@ impl Service {
     pub(super) async fn check_guard(&self, info: Option<&SessionInfo>) -> Result<(), ApiError> {
         until_agreed(&self.core, FormatLevel::V0_11).await.map_err(group_error)?;
         let (points, home) = (&self.work.points, info.and_then(|info| info.home().ok().flatten()));
-        let any = || points.targets(&[], None, None).ok()?.first().copied();
+        let any = || points.fleet().iter().find(|host| host.unable.is_none()).map(|host| host.node);
         points.cover_at(home.or_else(any).unwrap_or(self.core.me), None).await.map_err(|failure| {
             ApiError::new(ErrorCode::Conflict, format!("automatic failover needs a guard: {failure}"))
                 .hint("nothing was changed")

@@ -22,15 +22,15 @@ use crate::service::{Service, group_error};
 const TARGETS_TRIED: usize = 3;
 
 /// A job that has not begun.
-struct Draft {
+pub(super) struct Draft {
     /// The session that will have the job.
-    info: SessionInfo,
-    task: Task,
+    pub(super) info: SessionInfo,
+    pub(super) task: Task,
     /// The point to restore, and its view.
-    source: Option<(Point, PointView)>,
+    pub(super) source: Option<(Point, PointView)>,
     /// The nodes that it may go to, the best first.
-    targets: Vec<NodeId>,
-    runs: Vec<RunPlan>,
+    pub(super) targets: Vec<NodeId>,
+    pub(super) runs: Vec<RunPlan>,
     /// The services that it deploys.
     project: Option<SavedProject>,
     discards: Vec<String>,
@@ -77,7 +77,7 @@ impl Draft {
     }
 
     /// Whether its point is that of another session.
-    fn is_copy(&self) -> bool {
+    pub(super) fn is_copy(&self) -> bool {
         self.source.as_ref().is_some_and(|(_, view)| view.session != self.name().as_str())
     }
 
@@ -155,11 +155,14 @@ impl Service {
         if draft.info.session.job.is_some() && stuck.is_none() && !asked.dry_run {
             return Err(session_error(draft.name(), SessionError::Busy));
         }
+        let project = Box::pin(self.project_to_bring_back(&draft)).await?;
+        draft.targets = self.possible_homes(&draft, project.as_ref(), &asked)?;
         let target = self.first_able(&draft).await?;
         if let Some(project) = draft.project.as_ref().filter(|_| draft.task != Task::Test) {
             Box::pin(self.admit_restored(draft.name(), project, asked.dry_run)).await?;
         }
         let mut plan = self.plan_of(&draft, target)?;
+        plan.discards.extend(Box::pin(self.left_behind(&draft, project.as_ref(), target)).await);
         if asked.dry_run {
             return Ok(plan);
         }
@@ -303,7 +306,7 @@ impl Service {
         Err(conflict(refusals.join("; ")).hint("nothing was changed"))
     }
 
-    /// The node that the client has named, or else all that can take the runs.
+    /// The node that the client has named, or else all that take work.
     fn targets_for(
         &self,
         draft: &Draft,
@@ -315,14 +318,14 @@ impl Service {
         if let Some(home) = named.filter(|_| named == avoid) {
             return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
         }
-        let able = self.work.points.targets_of(&draft.info.session, &draft.runs, point, avoid);
+        let able = self.work.points.ranked(&draft.info.session, &draft.runs, point, avoid);
         let able = able.map_err(|why| conflict(format!("no node can take {}: {why}", draft.name())))?;
         match named {
             None => Ok(able),
             Some(node) if able.contains(&node) => Ok(vec![node]),
             Some(node) => {
                 let name = self.node_name(node);
-                let why = "it does not respond, is drained, or lacks what the runs require";
+                let why = "it does not respond, is drained, or has no engine";
                 Err(conflict(format!("{name} cannot take {}: {why}", draft.name()))
                     .hint(format!("see `longshore node inspect {name}`")))
             }
@@ -522,8 +525,9 @@ impl Service {
             }
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");
+                let waiver = if asked.force { " --without-paths" } else { "" };
                 return Err(conflict(message).hint(format!(
-                    "make sure that {host} is off, then run `longshore project failover {name} --confirmed-off`"
+                    "make sure that {host} is off, then run `longshore project failover {name} --confirmed-off{waiver}`"
                 )));
             }
             _ => {}

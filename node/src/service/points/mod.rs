@@ -1,5 +1,6 @@
 //! Recovery points that exist: listings, changes, exports and imports.
 
+mod comeback;
 mod failover;
 mod generations;
 mod imports;

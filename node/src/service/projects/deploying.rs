@@ -249,6 +249,7 @@ impl Service {
         let open = walls::still_open(name, &deployment.services, &all).into_iter();
         let open = open.filter(|_| self.core.formats.agreed() >= FormatLevel::V0_17);
         let notes = notes.chain(open.map(|(what, remedy)| format!("{what}; {remedy}")));
+        let notes = notes.chain(Box::pin(self.check_comeback(name, request, &mut deployment, info)).await?);
         let beginnings =
             Box::pin(self.beginnings_of_deploy(name, known, &deployment, &request.folders)).await?;
         data.notes.extend(self.data_notes(known, &deployment, &beginnings));
@@ -380,8 +381,9 @@ impl Service {
             Some((pin, node, _))
                 if request.move_without_data || deployment.home.is_some_and(|home| home != node) =>
             {
-                let hint = match (known.and_then(Project::folder_without_points), known) {
-                    (None, Some(Project { name, services, .. })) if !services.is_empty() => {
+                let has_volumes = |it: &model::Service| !it.container.named_volumes().is_empty();
+                let hint = match known {
+                    Some(Project { name, services, .. }) if services.iter().any(has_volumes) => {
                         let to = request.on.as_deref().unwrap_or("NODE");
                         format!("move it with `longshore project move {name} --to {to}`")
                     }

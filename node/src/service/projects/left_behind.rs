@@ -59,7 +59,7 @@ impl Service {
     fn changed_mounts(&self, known: &Project, new: &Deployment, beginnings: &[Beginning]) -> Vec<String> {
         let project = &known.name;
         let before = if known.services.is_empty() { known.data.clone() } else { known.pins() };
-        let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::pins).collect();
+        let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
 
         let mut notes = Vec::new();
         for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin)) {

@@ -8,6 +8,7 @@ mod beginnings;
 mod builds;
 mod caches;
 mod changes;
+mod comeback;
 mod compose;
 mod confining;
 mod daily;

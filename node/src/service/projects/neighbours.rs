@@ -90,24 +90,29 @@ impl Service {
         let asked = JobSubmission { to: Some(to), ..asked };
         let submit = async |dry_run| {
             let mut jobs = Vec::new();
+            let mut discards = Vec::new();
             for other in &companions {
                 let asked = JobSubmission { point: None, dry_run, ..asked.clone() };
                 let begun = Box::pin(self.submit_job(parse_session(&other.name)?, asked)).await;
                 let refusal = begun.as_ref().err().map(|error| error.message.clone());
+                let losses = begun.iter().flat_map(|plan| &plan.discards);
+                discards.extend(losses.map(|loss| format!("in {}, {loss}", other.name)));
                 jobs.push(CompanionJob {
                     session: other.name.clone(),
                     job: begun.ok().and_then(|it| it.job),
                     refusal,
                 });
             }
-            Ok::<_, ApiError>(jobs)
+            Ok::<_, ApiError>(JobPlan { along: jobs, discards, ..JobPlan::default() })
         };
         // A failover must not wait for a project that cannot follow.
         if asked.kind == JobKind::Move {
-            check_all_can_move(&name, &submit(true).await?)?;
+            check_all_can_move(&name, &submit(true).await?.along)?;
         }
-        let plan = Box::pin(self.submit_job(name, asked.clone())).await?;
-        Ok(JobPlan { along: submit(asked.dry_run).await?, ..plan })
+        let mut plan = Box::pin(self.submit_job(name, asked.clone())).await?;
+        let JobPlan { along, discards, .. } = submit(asked.dry_run).await?;
+        plan.discards.extend(discards);
+        Ok(JobPlan { along, ..plan })
     }
 }
 

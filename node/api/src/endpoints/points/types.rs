@@ -297,7 +297,8 @@ pub struct JobSubmission {
     pub label: Option<String>,
     /// Of a new point. Default: that of the schedule.
     pub consistency: Option<PointConsistency>,
-    /// Restores although the session's state or runs have changed since the point.
+    /// Restores although the session's state or runs have changed since the point. Also goes to
+    /// another host without the absolute paths that no point has.
     pub force: bool,
     /// An operator has made sure that the session's host is off.
     pub confirmed_off: bool,
@@ -320,7 +321,7 @@ pub struct JobPlan {
     pub point: Option<PointView>,
     /// Names of the containers.
     pub runs: Vec<String>,
-    /// Changes of the state and the runs that it discards; one sentence each.
+    /// The changes that it discards, and the data that stays behind; one sentence each.
     pub discards: Vec<String>,
     /// The projects with data that go along, because they share a network with this one.
     #[serde(default)]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use longshore_compose::{self as compose, Content, Mount, Project, Source};
+use longshore_model::container::REQUIRED_PATHS_LABEL;
 
 use super::absolute;
 use super::folders::{Writable, is_special, path_of, writable};
@@ -90,6 +91,7 @@ impl<'a> Packer<'a> {
         (request.scratch, request.unsaved) = (service.scratch.clone(), service.unsaved.clone());
         request.point =
             service.point.clone().map(|it| ServicePoint { tar: it.tar, path: it.path, user: it.user });
+        self.require_paths(service, request);
         for mount in &service.mounts {
             match &mount.source {
                 Source::Anonymous => request.container.volumes.push(volume_text(None, mount)),
@@ -116,6 +118,25 @@ impl<'a> Packer<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Tells hosts which absolute paths they must not create.
+    fn require_paths(&mut self, service: &compose::Service, request: &mut ServiceRequest) {
+        let mut paths = Vec::new();
+        for mount in service.mounts.iter().filter(|mount| service.required_targets.contains(&mount.target)) {
+            match &mount.source {
+                Source::Host(path) if absolute::path_of(self.project, path).is_none() => {
+                    paths.push(path.as_str())
+                }
+                _ => self.note(format!(
+                    "`create_host_path: false` has no effect at {}: the fleet provides that folder",
+                    mount.target
+                )),
+            }
+        }
+        if !paths.is_empty() {
+            request.container.labels.insert(REQUIRED_PATHS_LABEL.to_owned(), paths.join(":"));
+        }
     }
 
     async fn mount_local(

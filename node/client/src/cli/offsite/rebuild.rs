@@ -217,13 +217,16 @@ async fn bring_one(
         fetch(session, target, point).await?;
         state = state_of(session, query, name).await?;
     }
-    if state == RebuildState::Imported
-        && let Some(job) = patient(session)
-            .rebuild_session(name, &RebuildPoint { taken_at_ms: point.taken_at_ms })
-            .await?
-            .job
-    {
-        until_done(session, name, &job, name).await?;
+    if state != RebuildState::Imported {
+        return Ok(());
+    }
+    let plan =
+        patient(session).rebuild_session(name, &RebuildPoint { taken_at_ms: point.taken_at_ms }).await?;
+    for loss in &plan.discards {
+        session.print(&format!("{name} comes back without {}\n", output::one_line(loss)))?;
+    }
+    if let Some(job) = &plan.job {
+        until_done(session, name, job, name).await?;
     }
     Ok(())
 }
@@ -252,7 +255,10 @@ async fn bring_back(
         session.terminal.report(&format!("restoring {}\n", one.name));
         match Box::pin(bring_one(session, (&view.target, query), one)).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
-            Err(error) => drop(troubles.insert(one.name.clone(), error.message)),
+            Err(error) => {
+                let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+                troubles.insert(one.name.clone(), error.message + &hint);
+            }
             Ok(()) => {}
         }
     }

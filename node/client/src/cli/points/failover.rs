@@ -36,6 +36,9 @@ struct HowArgs {
     /// You have made sure that the host is off; otherwise the project could run twice
     #[arg(long)]
     confirmed_off: bool,
+    /// Go on without the absolute paths that no recovery point has
+    #[arg(long)]
+    without_paths: bool,
     /// Check everything and show the loss, without a change
     #[arg(long)]
     dry_run: bool,
@@ -50,7 +53,15 @@ struct HowArgs {
 pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> Result<(), CliError> {
     let FailoverArgs { session: name, to, point, how } = args;
     let (kind, confirmed_off) = (JobKind::Failover, how.confirmed_off);
-    let asked = JobSubmission { kind, to, point, confirmed_off, dry_run: true, ..JobSubmission::default() };
+    let asked = JobSubmission {
+        kind,
+        to,
+        point,
+        confirmed_off,
+        force: how.without_paths,
+        dry_run: true,
+        ..JobSubmission::default()
+    };
     let plan = jobs::begin(session, &name, &asked).await?;
     replacing::announce(session, &name).await;
     if how.dry_run {
@@ -84,7 +95,8 @@ pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) ->
 
 /// The same for nodes that a recovery has removed. Its confirmation counts for this too.
 pub(in crate::cli) async fn take_over(session: &mut Session<'_>, lost: &[String]) -> Result<(), CliError> {
-    let how = HowArgs { confirmed_off: true, dry_run: false, yes: true, job: JobArgs::USUAL };
+    let how =
+        HowArgs { confirmed_off: true, without_paths: false, dry_run: false, yes: true, job: JobArgs::USUAL };
     if lost.is_empty() { Ok(()) } else { fail_over_all(session, lost, how).await }
 }
 

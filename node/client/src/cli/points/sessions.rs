@@ -95,6 +95,9 @@ Examples:
         /// Node to go to [default: one with the newest recovery point]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+        /// Go on without the absolute paths that no recovery point has
+        #[arg(long)]
+        without_paths: bool,
         #[command(flatten)]
         job: JobArgs,
     },
@@ -242,9 +245,10 @@ pub(in crate::cli) async fn project(
     command: ProjectCommand,
 ) -> Result<(), CliError> {
     let (view, format) = match command {
-        ProjectCommand::Move { session: name, to, job } => {
+        ProjectCommand::Move { session: name, to, without_paths, job } => {
             replacing::announce(session, &name).await;
-            let asked = JobSubmission { kind: JobKind::Move, to, ..JobSubmission::default() };
+            let asked =
+                JobSubmission { kind: JobKind::Move, to, force: without_paths, ..JobSubmission::default() };
             return jobs::run(session, &name, &asked, job).await;
         }
         ProjectCommand::Generations(name) => {

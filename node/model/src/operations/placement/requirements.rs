@@ -22,7 +22,7 @@ pub struct LabelRequirement {
 }
 
 impl LabelRequirement {
-    pub(super) fn is_met_by(&self, labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn is_met_by(&self, labels: &BTreeMap<String, String>) -> bool {
         let value = labels.get(&self.key);
         // Operating systems encode letters such as `ü` differently, as one or two characters.
         let is_equal = |wanted: &String, value: &String| wanted == value || wanted.nfc().eq(value.nfc());
@@ -90,9 +90,15 @@ pub struct PlacementConstraints {
 }
 
 impl Candidate {
+    /// Whether work with these constraints can go to the node.
+    pub(crate) fn meets(&self, places: &PlacementConstraints) -> bool {
+        let is_named = places.on.is_empty() || places.on.contains(&self.node);
+        is_named && self.ineligibility(&places.requirements).is_none()
+    }
+
     /// Why the node is not eligible, if so. A requirement that it certainly misses comes before one
     /// whose result is unknown.
-    pub(super) fn ineligibility(&self, wanted: &Requirements) -> Option<Ineligible> {
+    pub(crate) fn ineligibility(&self, wanted: &Requirements) -> Option<Ineligible> {
         let is_in_zone =
             wanted.zones.is_empty() || self.zone.as_ref().is_some_and(|z| wanted.zones.contains(z));
         if let Some(label) = wanted.labels.iter().find(|label| !label.is_met_by(&self.labels)) {

@@ -15,7 +15,21 @@ impl<'a> Planner<'a> {
     /// The ready hosts that could run all services that are not spread.
     fn possible_homes(&self) -> Result<Vec<NodeId>, String> {
         let all = &self.project.services;
-        self.hosts.able(all.iter().filter(|service| !service.is_spread(all)).map(|service| &service.places))
+        self.able(&Vec::from_iter(all.iter().filter(|service| !service.is_spread(all))))
+    }
+
+    /// The ready hosts that meet the constraints of these services and have their absolute paths,
+    /// or why there is none.
+    pub(super) fn able(&self, services: &[&Service]) -> Result<Vec<NodeId>, String> {
+        let survey = &self.project.survey;
+        let missing = |node| services.iter().find_map(|service| survey.missing(service, node).next());
+        let mut able = self.hosts.able(services.iter().map(|service| &service.places))?;
+        let first_lack = able.first().and_then(|node| Some((*node, missing(*node)?)));
+        able.retain(|node| missing(*node).is_none());
+        match first_lack {
+            Some((node, path)) if able.is_empty() => Err(format!("{} lacks {path}", self.hosts.name(node))),
+            _ => Ok(able),
+        }
     }
 
     /// The best of these hosts for the services that are not spread: one that has their memory free.
@@ -139,9 +153,8 @@ impl<'a> Planner<'a> {
             if !is_new || !service.needs_image() || project.unready.contains(&service.name) {
                 continue;
             }
-            let able = service
-                .is_spread(&project.services)
-                .then(|| self.hosts.able([&service.places]).unwrap_or_default());
+            let able =
+                service.is_spread(&project.services).then(|| self.able(&[service]).unwrap_or_default());
             let home =
                 self.home.clone().ok().filter(|home| able.as_ref().is_none_or(|able| able.contains(home)));
             let node =
@@ -156,7 +169,7 @@ impl<'a> Planner<'a> {
         let (project, Ok(home)) = (self.project, self.home.clone()) else { return true };
         // With a recovery point, data can fail over too.
         let is_pinned =
-            self.info.holders.is_empty() && project.services.iter().any(|it| !it.pins().is_empty());
+            self.info.holders.is_empty() && project.services.iter().any(|it| !it.lasting_pins().is_empty());
         let is_needed = |service: &&Service| {
             service.needs_image() && (!is_pinned || service.setup().archives().next().is_some())
         };

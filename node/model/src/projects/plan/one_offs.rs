@@ -103,7 +103,7 @@ impl<'a> Planner<'a> {
         if !lineup.is_spread {
             return self.node_for(&lineup, None);
         }
-        let able = self.hosts.able([&service.places]).map_err(|why| format!("waits for a host: {why}"))?;
+        let able = self.able(&[service]).map_err(|why| format!("waits for a host: {why}"))?;
         let home = self.home.clone().ok().filter(|home| able.contains(home));
         home.or(able.first().copied()).ok_or_else(|| "waits for a host".to_owned())
     }

@@ -42,7 +42,7 @@ impl<'a> Planner<'a> {
         if self.has_failed() || self.awaits_hook(lineup, may_change) {
             return;
         }
-        let able = if lineup.is_spread { self.hosts.able([&service.places]) } else { Ok(Vec::new()) };
+        let able = if lineup.is_spread { self.able(&[service]) } else { Ok(Vec::new()) };
         self.release_surplus(lineup, able.as_deref().unwrap_or_default());
         let is_full = may_change && self.fill(lineup, &able);
         if is_full

@@ -146,8 +146,7 @@ impl<'a> Planner<'a> {
         for node in others.map(|other| other.copy.node).chain(lineup.added.iter().copied()) {
             *there.entry(node).or_default() += 1;
         }
-        let mut able =
-            self.hosts.able([&service.places]).map_err(|why| format!("waits for a host: {why}"))?;
+        let mut able = self.able(&[service]).map_err(|why| format!("waits for a host: {why}"))?;
         able.retain(|node| !service.has_host_port() || !there.contains_key(node));
         // The same failure would happen there again.
         if let Some(failed) = replaced.filter(|_| able.len() > 1) {
@@ -173,7 +172,7 @@ impl<'a> Planner<'a> {
     }
 
     fn pin_of(&self, service: &Service) -> Option<Pin> {
-        service.pins().into_iter().chain(self.project.pins().into_keys()).next()
+        service.lasting_pins().into_iter().chain(self.project.pins().into_keys()).next()
     }
 
     /// What a service says that waits for a host.

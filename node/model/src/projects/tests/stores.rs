@@ -87,7 +87,7 @@ fn written_folder_goes_to_all_that_mount_it_and_can_move() {
     let home = fleet.report_spot("app", folder(), true);
     assert_eq!(fleet.info().project.pins(), [(Pin::Folder("up".into()), home)].into());
     assert_eq!(fleet.volumes(), [[folder().volume], [folder().volume]]);
-    assert_eq!(fleet.info().project.folder_without_points(), None);
+    assert_eq!(fleet.info().project.unsaved_folders().len(), 0);
     fleet.deploy(services("web:2"));
     assert_eq!(fleet.most_at_once(), 3, "a service that only reads is replaced without a gap");
 }

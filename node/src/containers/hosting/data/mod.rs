@@ -8,6 +8,7 @@
 //! | [`detached`] | connects a project to the user's folder again, after a switch or a rename |
 //! | [`watch`] | reports writes to the project's group |
 //! | [`strangers`] | finds other containers that write to a project's data |
+//! | [`outside`] | tells what a project has on this host outside its recovery points |
 //! | [`handover`] | stops the containers of Compose, and removes them or starts them again |
 //! | [`vanished`] | notices that a volume is gone, also a named one or that of a plain run |
 //! | [`ledger`] | what the host remembers for all this |
@@ -20,6 +21,7 @@ mod folders;
 mod handover;
 mod ledger;
 mod merge;
+mod outside;
 #[cfg(test)]
 mod recorded_tests;
 mod strangers;

@@ -1,0 +1,72 @@
+//! Lets a volume with `name:` keep that name on a host where it is free.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use longshore_core::{FormatLevel, Instant, Runtime};
+use longshore_model::sessions::{Report, Retained, SessionError, SessionReply, explicit_names};
+
+use super::calls::Duty;
+use super::failure::Failure;
+use super::payload::Payload;
+use super::runner::Attempt;
+use super::source::Source;
+use crate::ports::VolumeError;
+
+/// How long a job waits for the removal of what an earlier attempt has left under such a name.
+const REMOVED_WITHIN: Duration = Duration::from_secs(45);
+const REMOVAL_POLL: Duration = Duration::from_millis(250);
+
+impl Attempt {
+    /// Creates those of the `staged` volumes that can keep their names. Returns the names of all.
+    pub(super) async fn keep_names(
+        &self,
+        source: &Source,
+        staged: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let points = &self.points;
+        let mut names =
+            explicit_names(Payload::of(&source.root)?.runs.iter().map(|run| &run.plan.spec.container));
+        names.retain(|name| staged.contains_key(name));
+        let may_keep = self.job.task.may_keep_names(self.job.home, self.job.target);
+        if names.is_empty() || !may_keep || !points.router.knows(FormatLevel::V0_26) {
+            return Ok(staged);
+        }
+
+        // The volume comes before its record, since the volumes of a failed job are deleted, and
+        // one with this name may be somebody else's.
+        let (host, _) = points.host()?;
+        let mut created = Vec::new();
+        for name in self.without_retained(names).await? {
+            let _turn = points.naming.take(name.clone()).await;
+            match host.create(&name, self.info.session.name.as_str()).await {
+                Ok(_) => created.push(name),
+                Err(VolumeError::Exists(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        match self.report(Report::KeepNames(created)).await? {
+            SessionReply::Staged(volumes) => Ok(volumes),
+            _ => Err(SessionError::Changed.into()),
+        }
+    }
+
+    /// Those of the names that the session does not retain on this node, once the expired volumes
+    /// are gone. Only the keeper removes them, so that no late removal hits a new volume.
+    async fn without_retained(&self, mut names: BTreeSet<String>) -> Result<BTreeSet<String>, Failure> {
+        let me = self.points.core.me;
+        let began = Instant::now();
+        loop {
+            let info = self.reread(false).await?;
+            let mut in_the_way = info.session.retained;
+            in_the_way.retain(|old| old.node == me && names.contains(&old.volume));
+            let has_expired = |old: &Retained| old.until.is_some_and(|until| until <= info.now);
+            if !in_the_way.iter().any(has_expired) || began.elapsed() > REMOVED_WITHIN {
+                names.retain(|name| in_the_way.iter().all(|old| old.volume != *name));
+                return Ok(names);
+            }
+            self.points.remind(me, &info.session.name, Duty::Keep);
+            Runtime::sleep(REMOVAL_POLL).await;
+        }
+    }
+}
