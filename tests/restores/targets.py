@@ -7,9 +7,10 @@ import re
 import tarfile
 import time
 
+from quirky_store import QuirkyStore
+
 from checks import eventually, same, says
 from image_hosts import service
-from quirky_store import QuirkyStore
 
 
 def type_on(hosts, number, line, code=0):
@@ -177,6 +178,8 @@ def check_server_without_versions_and_with_an_archive(hosts):
 
 def check_one_project_comes_into_another_fleet(hosts):
     write_and_copy(hosts, "moved")
+    hosts.up("site", {"web": service(image=hosts.publish("site:1", "site").name)})
+    eventually(lambda: hosts.copy_of("site").get("point") and not hosts.copy_of("site")["lacks"])
     with spare_host(hosts) as other:
         hosts.set_registry(is_up=False)
         try:
@@ -187,11 +190,13 @@ def check_one_project_comes_into_another_fleet(hosts):
             says(type_on(hosts, other, f"target add vault {hosts.place('vault')}", 1), "longshore rebuild", "point restore")
             type_on(hosts, other, f"point restore shop --target {hosts.vault}")
             same(digests(hosts, other), digests(hosts, 1))
-            type_on(hosts, other, "restart -p shop")
+            type_on(hosts, other, "restart shop")
             script = "cat /version /app.conf /run/secrets/*"
             same(shell(hosts, other, "web", script), shell(hosts, 1, "web", script))
             says(type_on(hosts, other, "secret ls"), "lacking")
             type_on(hosts, other, "point create shop")
+            type_on(hosts, other, f"point restore site --target {hosts.vault}")
+            same(len(hosts.running(other, "site", "web")), 1)
         finally:
             hosts.set_registry(is_up=True)
 
@@ -232,6 +237,29 @@ def check_test_data_is_never_taken_for_production(hosts):
     hosts.until_snapshot()
     eventually(lambda: "have vanished from vault" in hosts.attempt_on(1, "status").stdout)
     says(offline(hosts, f"get shop notes:/note --writer {production}"), "real\n")
+
+
+def check_last_backup_of_a_volume_is_copied_and_named(hosts):
+    production = f"--writer {hosts.first['writer']}"
+    services = {"web": service(image=hosts.image_name, volumes=["rows:/rows"])}
+    hosts.up("blog", services)
+    hosts.type("project set blog --offsite none --drill 0s")
+    hosts.run_in("blog", "web", "sh", "-c", "echo rows >/rows/all")
+    last = hosts.view("point create blog")["id"]
+    hosts.type("down blog")
+    hosts.docker(1, "volume", "rm", "blog_rows")
+    hosts.up("blog", services)
+    hosts.type("project set blog --offsite vault")
+    hosts.point_and_copy("blog")
+
+    named = f"the volume blog_rows began anew after {last}"
+    says(dry_run(hosts, production), named)
+    says(offline(hosts, f"files blog {production}"), named)
+    says(hosts.type(f"point restore blog --target {hosts.vault} {production}", 1), f"name {last} for the earlier data")
+    hosts.type(f"point restore {last} --target {hosts.vault}")
+    same(hosts.run_in("blog", "web", "cat", "/rows/all"), "rows\n")
+    hosts.point_and_copy("blog")
+    assert named not in dry_run(hosts, production)
 
 
 def check_old_key_names_the_backups_that_need_the_new_one(hosts):

@@ -195,20 +195,14 @@ impl Attempt {
 
     /// The records of the application. The job keeps its runs with volumes as they are.
     async fn entry(&self, info: &SessionInfo) -> Result<CatalogEntry, Failure> {
-        let session = Session {
-            points: Vec::new(),
-            retained: Vec::new(),
-            generations: Default::default(),
-            ..info.session.clone()
-        };
+        let session =
+            Session { retained: Vec::new(), generations: Default::default(), ..info.session.clone() };
         let (mut runs, project) = (info.runs.clone(), self.project().await?);
         let others = project.iter().flat_map(|it| &it.runs).filter(|run| run.volumes().is_empty());
         runs.extend(others.cloned());
-        Ok(CatalogEntry {
-            project: project.map(|it| it.project.into_inner()),
-            runs,
-            ..CatalogEntry::of_session(session, (0, info.now))
-        })
+        let mut entry = CatalogEntry::of_session(session, (0, info.now));
+        entry.session.points.clear();
+        Ok(CatalogEntry { project: project.map(|it| it.project.into_inner()), runs, ..entry })
     }
 
     /// The runs, each with the image that its container has.

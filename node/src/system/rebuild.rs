@@ -204,6 +204,10 @@ impl<'a> Choice<'a> {
     async fn check_point(&mut self, point: &StoredPoint) -> Result<(), Failure> {
         let keys = point_keys(&self.backups.states[&self.writer]);
         let source = TargetSource::open(&self.backups.target, point, &keys).await?;
+        let lacking = source.lacking_data().into_iter();
+        self.doubts.extend(
+            lacking.map(|what| format!("{what}; `point restore` with that id and --target brings it back")),
+        );
         self.keys_needed = self.keys_needed.max(source.keys.number as usize + 1);
         for lack in source.records().iter().flat_map(after_a_rebuild) {
             if let LackKind::TooLarge(excess) = lack.kind {

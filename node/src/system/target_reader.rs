@@ -97,6 +97,9 @@ impl TargetReader for LocalReader {
         let newest = backups.newest_of(name, operator)?;
         let point = backups.open_point(newest).await?;
         operator.tell(&format!("reading {} of {}", newest.name.id, utc(newest.name.unix_ms)));
+        for what in point.source.lacking_data() {
+            operator.tell(&format!("warning: {what}"));
+        }
         Ok(Box::new(point))
     }
 }
@@ -105,6 +108,11 @@ impl TargetReader for LocalReader {
 impl PointReader for OpenPoint {
     fn view(&self) -> TargetPointView {
         point_view(&self.source.stored, None)
+    }
+
+    fn last_before_new_beginning(&self) -> Option<String> {
+        let mut all = self.source.last_points().into_iter();
+        all.rfind(|(_, last)| last.has_new_beginning()).map(|(id, _)| id.to_string())
     }
 
     async fn files(&self, place: &str) -> Result<Vec<PointFile>, CliError> {

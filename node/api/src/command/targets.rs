@@ -94,6 +94,9 @@ pub trait TargetReader: Sync {
 pub trait PointReader: Send + Sync {
     fn view(&self) -> TargetPointView;
 
+    /// If one of its volumes began anew: the id of the last point with the old data.
+    fn last_before_new_beginning(&self) -> Option<String>;
+
     /// The entries of a folder, one file, or the volumes if `place` is empty.
     async fn files(&self, place: &str) -> Result<Vec<PointFile>, CliError>;
 

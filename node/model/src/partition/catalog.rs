@@ -34,8 +34,10 @@ pub struct CatalogEntry {
 impl CatalogEntry {
     /// Without its project and its runs.
     pub fn of_session(mut session: Session, age: (u64, LogTime)) -> Self {
+        session.settle_last_points();
         (session.job, session.ended, session.previous, session.last_attempt) = (None, Vec::new(), None, None);
-        **session.backup = Backup { settings: session.backup.settings.clone(), ..Backup::default() };
+        let Backup { settings, last_points, .. } = std::mem::take(&mut **session.backup);
+        **session.backup = Backup { settings, last_points, ..Backup::default() };
         Self { age, session, project: None, runs: Vec::new() }
     }
 
@@ -180,6 +182,7 @@ impl PartitionState {
                 (auto.lease, auto.happened, auto.points_from) = (None, Vec::new(), LogTime(now.0 + 1));
             }
             session.changed = now;
+            session.backup.last_points.values_mut().for_each(|last| last.noted = LogTime(0));
             session.covered.values_mut().for_each(|since| *since = LogTime(0));
             self.sessions.revive(session);
         }

@@ -113,14 +113,17 @@ impl Session {
         self.points.iter().filter(expires).map(|old| old.id).collect()
     }
 
+    /// A restore settles the notes before it: the user has chosen which data counts. The pins stay.
+    pub(crate) fn settle_last_points(&mut self) {
+        let Some(restored) = self.restore_since_newest() else { return };
+        let only_left = |last: &LastPoint| last.volumes.values().all(|fate| *fate == VolumeFate::Left);
+        self.backup.last_points.retain(|_, last| last.noted > restored || only_left(last));
+    }
+
     /// Pins the previous point for the volumes that the present runs no longer have.
     fn follow_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
         let restored = self.restore_since_newest();
-        if let Some(restored) = restored {
-            // The user has chosen which data counts. The pins stay.
-            let only_left = |last: &LastPoint| last.volumes.values().all(|fate| *fate == VolumeFate::Left);
-            self.backup.last_points.retain(|_, last| last.noted > restored || only_left(last));
-        }
+        self.settle_last_points();
 
         let previous = self.points.iter().rfind(|old| old.reason != PointReason::Import);
         if !previous.is_some_and(|previous| previous.reason.has_data()) {

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_model::partition::CatalogEntry;
+use longshore_model::sessions::{LastPoint, PointId};
 use longshore_offsite::{ErrorKind, StoredPoint, Target, TargetError};
 use longshore_volumes::{Chunk, Opener, Outline, PackInfo, PointError, PointKeys, Root, Tree};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 
+use crate::offsite::utc;
 use crate::points::failure::Failure;
 use crate::points::payload::{Application, Payload};
 
@@ -84,6 +86,25 @@ impl TargetSource {
     /// The records of its project. Points from before release 0.21.0 have none.
     pub(crate) fn records(&self) -> Option<CatalogEntry> {
         Some(Application::of(&self.root).ok()??.entry)
+    }
+
+    /// The earlier points that alone have the data of a volume.
+    pub(crate) fn last_points(&self) -> BTreeMap<PointId, LastPoint> {
+        self.records().map(|entry| entry.session.backup.last_points.0.clone()).unwrap_or_default()
+    }
+
+    /// A sentence for each of [`Self::last_points`].
+    pub(crate) fn lacking_data(&self) -> Vec<String> {
+        let StoredPoint { session, name, .. } = &self.stored;
+        let sentence = |(id, last): (PointId, LastPoint)| {
+            format!(
+                "{session}: {} lacks earlier data: {} after {id} of {}",
+                name.id,
+                last.describe(),
+                utc(last.unix_ms)
+            )
+        };
+        self.last_points().into_iter().map(sentence).collect()
     }
 
     pub(in crate::points) fn packs(&self) -> Vec<PackInfo> {

@@ -19,13 +19,16 @@ use longshore_model::sessions::*;
 use longshore_offsite::{ErrorKind, Target, TargetError, WriterId};
 
 use super::keys::router_error;
+use super::points::jobs::failed;
 use super::points::sessions::parse_session;
 use super::views::list_names;
 use super::{Service, group_error};
 use crate::fleet::membership::formats::until_agreed;
 use crate::offsite::{
-    History, OpenTarget, RecoveryKey, TargetSecrets, is_rehearsal, location, point_view, read_request,
+    History, OpenTarget, RecoveryKey, TargetSecrets, is_rehearsal, location, point_keys, point_view,
+    read_request,
 };
+use crate::points::TargetSource;
 
 /// The limits of a lock. Nobody can undo one, so a typing error must not cost decades.
 const LOCK_MS: std::ops::RangeInclusive<u64> = 86_400_000..=3_653 * 86_400_000;
@@ -196,7 +199,7 @@ impl TargetService for Service {
             }
             if !pruning.force {
                 let history = History::list(&open.target, None).await.map_err(target_error)?;
-                check_dispensable(&history, writer, &self.pinned_points().await?)?;
+                check_dispensable(&history, writer, &self.pinned_points(&open, &history, writer).await?)?;
             }
             open.target.remove_writer(writer).await.map_err(target_error)?;
             self.record_target(&format!("{name}/prune/{writer}")).await;
@@ -313,10 +316,27 @@ impl Service {
         })
     }
 
-    async fn pinned_points(&self) -> Result<BTreeSet<String>, ApiError> {
+    /// A rebuild forgets pins, so the newest roots of `writer` count too.
+    async fn pinned_points(
+        &self,
+        open: &OpenTarget,
+        history: &History,
+        writer: WriterId,
+    ) -> Result<BTreeSet<String>, ApiError> {
         let all = self.router.all_sessions(None).await.map_err(router_error)?;
         let pinned = all.iter().flat_map(|info| &info.session.points).filter(|point| point.is_pinned);
-        Ok(pinned.map(|point| point.id.to_string()).collect())
+        let mut ids = BTreeSet::from_iter(pinned.map(|point| point.id.to_string()));
+
+        let keys = self.core.group.with_state(point_keys);
+        for session in history.sessions() {
+            let Some(newest) = history.points_of(writer).rfind(|point| point.session == session) else {
+                continue;
+            };
+            let source = Box::pin(TargetSource::open(&open.target, newest, &keys)).await;
+            let source = source.map_err(|failure| failed(failure).hint("add --force to delete it unread"))?;
+            ids.extend(source.last_points().keys().map(ToString::to_string));
+        }
+        Ok(ids)
     }
 
     async fn change_targets(&self, command: TargetCommand) -> Result<(), ApiError> {

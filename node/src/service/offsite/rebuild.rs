@@ -164,8 +164,11 @@ impl RebuildService for Service {
                 .map_err(|error| session_error(&name, error))?;
         }
         self.note_networks().await?;
-        // The snapshot has the caches too. Beside volumes, those of the same moment count.
-        if has_volumes || point.unix_ms > rebuild.snapshot_ms {
+        // The snapshot has the caches too. Beside volumes, those of the same moment count. If the
+        // snapshot knows a later copy, `--at` has asked for the older keys.
+        let last_copy = known.info.and_then(|info| info.session.backup.copy.as_ref());
+        let goes_back = last_copy.is_some_and(|copy| copy.unix_ms > point.unix_ms);
+        if has_volumes || goes_back || point.unix_ms > rebuild.snapshot_ms {
             let job = point.unix_ms ^ rebuild.began_ms;
             self.work.points.restore_caches(&name, point, (job, NO_SWITCH)).await.map_err(failed)?;
         }

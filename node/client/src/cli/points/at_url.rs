@@ -125,6 +125,14 @@ async fn import(
     let operator = &mut AtTerminal { terminal: session.terminal, agrees: args.yes };
     let point = reader.open(&source, &args.source.point, operator).await?;
     let view = point.view();
+    if args.source.point != view.id
+        && let Some(earlier) = point.last_before_new_beginning()
+    {
+        let message = format!("the newest recovery point of {} lacks its earlier data", view.session);
+        let hint =
+            format!("name {earlier} for the earlier data, or {} for the newest", output::one_line(&view.id));
+        return Err(CliError::new(Exit::Failed, message).hint(hint));
+    }
     if args.copy.is_none() && present.iter().any(|it| it.name == view.session && !it.runs.is_empty()) {
         operator.weigh(&[format!(
             "this replaces {}, which runs in this fleet; --as NAME makes a copy",
