@@ -121,7 +121,9 @@ def check_external_volume_never_expires(hosts):
     for project, mount in (("owner", "data:/data"), ("reader", "data:/data:ro")):
         file = hosts.files / f"{project}.yaml"
         services = {"web": web(hosts) | {"volumes": [mount]}}
-        file.write_text(json.dumps({"name": project, "services": services, "volumes": {"data": {"external": True, "name": "mine"}}}))
+        file.write_text(
+            json.dumps({"name": project, "services": services, "volumes": {"data": {"external": True, "name": "mine"}}})
+        )
         hosts.type(f"up -f {file} --on p2")
     point = back_up(hosts, "owner", "old")
     write(hosts, "owner", "new")
