@@ -336,6 +336,9 @@ fn log(project: &Project, steps: &[Step]) {
     for step in steps {
         match step {
             Step::Move(node) => tracing::info!(project = %name, %node, "a project has a new host"),
+            Step::Fail { failure, .. } if !project.phase.is_rolling() => {
+                tracing::warn!(project = %name, why = failure.why, "a service has failed the health gate")
+            }
             Step::Fail { failure, .. } => {
                 tracing::warn!(project = %name, revision, why = failure.why, "a deploy has failed")
             }

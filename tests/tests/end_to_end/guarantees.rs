@@ -197,7 +197,7 @@ fn pruned_volume_is_named_on_every_node_and_nothing_starts_empty() {
 
     prune(1);
     hosts.run(0, "deploy rm shop0").ok();
-    hosts.run(0, "point restore shop0 --force").fails(1, &["is not deployed"], &["deploy its compose file"]);
+    assert!(hosts.run(0, "point restore shop0 --dry-run").ok().contains("shop0-db"), "it needs no deploy");
     shop.update(&hosts, 0, "3").run().ok();
     assert!(hosts.get(0, shop.port, "/note").is_err(), "the user has asked for an empty volume");
     eventually("the problem to go", WAIT, || !hosts.run(1, "health").stdout.contains("vanished"));
@@ -248,7 +248,9 @@ fn failover_with_one_sick_service_keeps_the_writes_of_the_others() {
     hosts.run(0, "session failover shop0 --to p1 --confirmed-off --yes --detach").ok();
     shop.await_answer(&hosts, 0, "1", "kept");
     shop.write(&hosts, 0, "new");
-    let has_ended = || hosts.run(0, "session inspect shop0").stdout.contains("after 60 s, shop0-archive");
+    let has_ended = || {
+        hosts.run(0, "session inspect shop0").stdout.contains("shop0-archive on p1 fails its health check")
+    };
     eventually("the failover to give up", 2 * WAIT, has_ended);
     shop.await_answer(&hosts, 0, "1", "new");
 }
