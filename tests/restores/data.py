@@ -12,7 +12,7 @@ from image_hosts import service
 
 
 def set_up(hosts):
-    hosts.shell_image = hosts.publish("data", "1").name
+    hosts.shell_image = hosts.publish("data:1", "1").name
 
 
 def up(hosts, project, mounts, options="", *, code=0, folder=None, name="app", tar=None):
