@@ -145,13 +145,15 @@ impl Stored {
             // The volumes with these names belong to the original.
             return BTreeMap::new();
         }
+        let used = new.used_volumes();
         let place = |given: &String| {
             let is_own = session.volumes.contains_key(given) || session.covered.contains_key(given);
             let node = context.places.get(given).copied().or(session.home.filter(|_| is_own))?;
-            let is_replaced = !new.resolves(Some(node), given, session.engine_name(given));
+            let is_left_behind =
+                !used.contains_key(given) && new.volumes.get(given) == session.volumes.get(given);
+            let is_replaced = !is_left_behind && !new.resolves(Some(node), given, session.engine_name(given));
             is_replaced.then(|| (given.clone(), node))
         };
-        let used = new.used_volumes();
         let renamed = session.volumes.keys().filter(|_| new.home == session.home);
         used.keys().chain(new.volumes.keys()).chain(renamed).filter_map(place).collect()
     }

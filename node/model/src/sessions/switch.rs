@@ -1,7 +1,7 @@
 //! Generations of volumes: their names, the switch from one to the next, and how long the replaced
 //! ones stay.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
@@ -13,7 +13,7 @@ use super::limits::check_run_count;
 use super::names::generation_of;
 use super::record::*;
 use super::table::{Archived, Context, Replied, Stored};
-use crate::operations::RunPlan;
+use crate::operations::{Kept, RunPlan};
 
 impl Stored {
     /// Names new volumes. Each attempt gets names of its own, so that it never has to remove a
@@ -45,7 +45,7 @@ impl Stored {
         let retained = if job.task == Task::Undo { Some(self.undo_target()) } else { None };
         let mut new = match retained {
             Some(number) => self.earlier(number, context)?,
-            None => self.staged_generation(job, runs, context.level)?,
+            None => self.staged_generation(job, runs, context)?,
         };
         let is_failover = job.task.is_failover();
         if is_failover || job.task == Task::Move {
@@ -68,8 +68,9 @@ impl Stored {
         &self,
         job: &Job,
         runs: Vec<RunPlan>,
-        level: FormatLevel,
+        context: &Context<'_>,
     ) -> Result<Archived, SessionError> {
+        let level = context.level;
         let staged: BTreeSet<&str> = job.staged.values().map(String::as_str).collect();
         let used = volumes_of(&runs);
         // The point of a generation can have volumes that none of its runs use.
@@ -80,7 +81,13 @@ impl Stored {
 
         // Volumes that no run uses at present stay on their node.
         let stays = self.session.home == Some(job.target);
-        let mut volumes = if stays { self.session.volumes.clone() } else { BTreeMap::new() };
+        let present = context.operations.stateful(&self.session.name).flat_map(Kept::volumes);
+        let present = BTreeSet::from_iter(present);
+        let mut volumes = self.session.volumes.clone();
+        volumes.retain(|given, on_engine| {
+            let is_left_behind = context.places.contains_key(given) && !present.contains(on_engine.as_str());
+            stays || is_left_behind && level >= FormatLevel::V0_26
+        });
         volumes.extend(job.staged.clone());
         let values = (job.task != Task::Move).then(|| self.staged.clone());
         Ok(Archived { generation: Generation { home: Some(job.target), runs, volumes }, values })
