@@ -31,7 +31,8 @@ impl<'a> Planner<'a> {
     /// A server without a restart policy may have crashed while its database was away.
     fn replace_crashed_servers(&mut self) {
         let project = self.project;
-        for service in project.services.iter().filter(|it| it.has_ports() && !project.has_given_up(&it.name))
+        let has_worked = |name: &String| !project.unready.contains(name) && !project.has_given_up(name);
+        for service in project.services.iter().filter(|it| has_worked(&it.name) && !project.is_job(&it.name))
         {
             let has_crashed = |placed: &Placed<'_>| {
                 let is_left_down =
@@ -46,10 +47,13 @@ impl<'a> Planner<'a> {
     /// Whether all its containers run where they should, and have passed the gate.
     fn has_started(&self, service: &'a Service) -> bool {
         let lineup = self.lineup(service);
+        let is_lost = |placed: &Placed<'_>| self.hosts.state(placed.copy.node) == HostState::Lost;
+        let has_a_replica = lineup.new.iter().any(|placed| placed.is_up() && !is_lost(placed));
         let is_in_place = |placed: &Placed<'_>| {
             let node = placed.copy.node;
-            if self.hosts.state(node) == HostState::Lost {
-                return service.copies == Copies::Global;
+            if is_lost(placed) {
+                let is_one_too_many = has_a_replica && self.node_for(&lineup, Some(placed)).is_err();
+                return is_one_too_many || service.copies == Copies::Global;
             }
             placed.is_up() && (lineup.is_spread || self.home == Ok(node))
         };

@@ -98,6 +98,24 @@ fn failover_names_a_service_that_no_host_can_take() {
 }
 
 #[test]
+fn failover_does_not_wait_for_a_replica_that_has_no_host_left() {
+    let mut edge = service("edge", "edge:1", 3);
+    edge.container.ports.push("53:53/udp".parse().unwrap());
+    let (mut fleet, runs, _) = backed_up(vec![database("db:1"), edge]);
+    fleet.lose_home();
+    fleet.run_job(FAILOVER, NodeId(2), &runs);
+    assert_eq!(failures(&fleet), [""; 0]);
+}
+
+#[test]
+fn failover_judges_a_service_that_the_last_deploy_has_given_up() {
+    let (mut fleet, runs, _) = backed_up(vec![database("bad:1")]);
+    fleet.lose_home();
+    fleet.run_job(FAILOVER, NodeId(2), &runs);
+    assert_eq!(failures(&fleet), ["shop-db on h2 exited with code 3"]);
+}
+
+#[test]
 fn point_from_the_beginning_of_a_deploy_has_the_services_from_before_it() {
     let (mut fleet, _, before) = backed_up(shop("web:1"));
     let services = |fleet: &Fleet| {
