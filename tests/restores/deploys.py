@@ -145,3 +145,45 @@ def check_plain_container_with_a_rare_check_moves(hosts):
     options = "--name plain --on p1 -v plain:/d --restart-on-failure --session plain --health-cmd true --health-interval 10m --init"
     hosts.type(f"run {options} {hosts.registry}/shell:1 sleep 99999")
     says(hosts.type("project move plain --to p2"), "runs on p2")
+
+
+def check_point_of_a_stopped_project_comes_up(hosts):
+    backed_up(hosts, "cold", shop(hosts))
+    for verb in ("stop", "point create", "start", "point restore"):
+        hosts.type(f"{verb} cold")
+    same(row(hosts, "cold"), "later")
+
+
+def check_move_starts_a_worker_that_has_crashed_without_its_database(hosts):
+    services = shop(hosts)
+    script = "while wget -qO- -T 1 http://db/password; do sleep 0.1; done; exit 1"
+    services["web"] = busybox(hosts, script, restart="no", depends_on=services["web"]["depends_on"])
+    backed_up(hosts, "frail", services)
+    hosts.type("project move frail --to p2")
+    same(row(hosts, "frail"), "later")
+
+
+def check_restored_volume_that_stays_behind_is_found_again(hosts):
+    services = {"db": busybox(hosts, volumes=["data:/d"]), "files": busybox(hosts, volumes=["uploads:/u"])}
+    backed_up(hosts, "split", services)
+    hosts.type("point restore split")
+    shell(hosts, "split", "echo new >/u/file", "files")
+
+    hosts.up("split", {"db": services["db"]}, "--prune")
+    for host in ("p2", "p1"):
+        hosts.type(f"project move split --to {host}")
+    hosts.up("split", services)
+    same(shell(hosts, "split", "cat /u/file", "files"), "new")
+
+
+def check_plain_copies_talk_to_each_other(hosts):
+    hosts.docker(1, "network", "create", "pair")
+    for name in ("store", "front"):
+        options = f"--name {name} --on p1 -v {name}:/d --network pair --restart-on-failure --session pair --health-cmd true --init"
+        hosts.type(f"run {options} {hosts.registry}/shell:1 busybox httpd -f -h /d")
+    hosts.docker(1, "exec", "store", "sh", "-c", "echo saved >/d/row")
+    hosts.type("point create pair")
+    hosts.docker(1, "exec", "store", "sh", "-c", "echo later >/d/row")
+
+    hosts.type("point restore pair --as twin --on p1")
+    same(hosts.docker(1, "exec", "front.twin", "sh", "-c", "wget -qO- http://store/row"), "saved\n")

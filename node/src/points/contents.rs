@@ -51,7 +51,14 @@ impl Contents {
 
     fn make_copy(&mut self, copier: Copier<'_>) {
         let Some(original) = &self.project else {
-            return self.runs.iter_mut().for_each(|run| copier.plain_run(&mut run.plan));
+            let siblings = self.runs.iter().map(|run| run.plan.name().to_owned()).collect();
+            for SavedRun { plan, .. } in &mut self.runs {
+                if copier.leaves_out(&plan.spec.container) {
+                    self.left_out.insert(plan.name().to_owned());
+                }
+                copier.plain_run(plan, &siblings);
+            }
+            return;
         };
         let copy = copier.project(original, &self.plans());
 
@@ -95,12 +102,17 @@ impl Points {
         }
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
         contents.project.iter_mut().for_each(|project| project.secrets_revision = secrets_revision);
+        let present = self.deployed(name).await?;
         if original == *name {
+            // Users also stop a project only to take its point.
+            let is_stopped =
+                |service: &String| present.as_ref().is_some_and(|it| it.stopped.contains(service));
+            contents.project.iter_mut().for_each(|project| project.stopped.retain(is_stopped));
             return Ok(contents);
         }
 
         let copier = Copier { original: &original, copy: name, is_test: *task == Task::Test };
-        match self.deployed(name).await? {
+        match present {
             Some(present) if *task == Task::Restore => contents.give_to(present, copier)?,
             _ => contents.make_copy(copier),
         }

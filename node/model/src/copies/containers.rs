@@ -1,6 +1,7 @@
 //! Lets a container run beside its original, without touching what that uses.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::Copier;
 use crate::container::{Attachment, ContainerSpec, MountSource, NetworkSpec, SESSION_LABEL, ServiceSetup};
@@ -12,15 +13,24 @@ use crate::sessions::rename_volume;
 const ADDRESS_OPTIONS: [&str; 4] = ["ip", "ip6", "mac-address", "network-alias"];
 /// Options that need a network.
 const NETWORK_OPTIONS: [&str; 4] = ["link", "link-local-ip", "publish-all", "expose"];
+/// Where the servers of a host keep their sockets.
+const SOCKET_FOLDERS: [&str; 2] = ["/run", "/var/run"];
 /// Reverse proxies that watch the engine send clients to containers with such labels.
 const ROUTING_LABELS: [&str; 2] = ["traefik.", "caddy"];
 
 /// Whether it can command its engine, or another program of its host. A read-only mount does not
 /// close a socket.
-pub(super) fn has_socket(container: &ContainerSpec) -> bool {
-    let options = ["volume", "mount"].iter().filter_map(|name| container.more.options.get(*name));
-    let mut mounts = container.mounts.iter().map(ToString::to_string).chain(options.flatten().cloned());
-    mounts.any(|text| text.contains(".sock") || ["/run:", "/var/run:"].iter().any(|it| text.starts_with(it)))
+fn has_socket(container: &ContainerSpec) -> bool {
+    let fields = container.more.options.get("mount").into_iter().flatten().flat_map(|text| text.split(','));
+    let pairs = fields.filter_map(|field| field.trim().trim_matches('"').split_once('='));
+    let sources = pairs.filter(|(key, _)| ["source", "src"].iter().any(|it| key.eq_ignore_ascii_case(it)));
+
+    let mut paths = container.host_paths().map(|mount| mount.path).chain(sources.map(|(_, path)| path));
+    paths.any(|path| {
+        let overlaps =
+            |folder: &&str| Path::new(path).starts_with(folder) || Path::new(folder).starts_with(path);
+        path.starts_with('/') && (path.contains(".sock") || SOCKET_FOLDERS.iter().any(overlaps))
+    })
 }
 
 /// Whether a copy could act beside its original although it has no network, and only reads paths.
@@ -30,12 +40,19 @@ pub fn reaches_its_host(container: &ContainerSpec) -> bool {
 }
 
 impl Copier<'_> {
+    /// Whether the copy of a container must not start, because it could act on the original.
+    pub fn leaves_out(&self, container: &ContainerSpec) -> bool {
+        if self.is_test { reaches_its_host(container) } else { has_socket(container) }
+    }
+
     /// For a run that no project will look after. Its volumes keep their given names.
-    pub fn plain_run(&self, plan: &mut RunPlan) {
+    /// `siblings`: the names of all containers in its point.
+    pub fn plain_run(&self, plan: &mut RunPlan, siblings: &BTreeSet<String>) {
         plan.spec.name = Some(self.container_name(plan.name()));
         let container = &mut plan.spec.container;
         self.isolate(container);
         container.more.options.remove("volumes-from");
+        self.refer_to_copies(container, siblings);
 
         match &mut container.service {
             // In the project's networks, it would answer to the name of its original.
@@ -46,6 +63,16 @@ impl Copier<'_> {
                 setup.uses_names = false;
             }
             None => plan.stopped = false,
+        }
+        plan.stopped |= self.leaves_out(container);
+
+        // On a network that it shares with the originals, their names must lead to the copies.
+        let has_names = |network: &str| {
+            !["bridge", "host", "none", "default"].contains(&network) && !network.contains(':')
+        };
+        if container.network.as_deref().is_some_and(has_names) && siblings.len() > 1 {
+            let links = siblings.iter().map(|name| format!("{}:{name}", self.container_name(name)));
+            container.more.options.entry("link".to_owned()).or_default().extend(links);
         }
         if self.is_test {
             container.more.options.retain(|name, _| !NETWORK_OPTIONS.contains(&name.as_str()));
@@ -141,6 +168,10 @@ impl Copier<'_> {
             let (name, rest) = reference.split_at(reference.find(':').unwrap_or(reference.len()));
             siblings.contains(name).then(|| self.container_name(name) + rest)
         };
+        let link_of = |link: &String| {
+            let with_alias = if link.contains(':') { link.clone() } else { format!("{link}:{link}") };
+            copy_of(&with_alias).unwrap_or(with_alias)
+        };
         let mode_of = |mode: &str| match mode.strip_prefix("container:") {
             Some(owner) => copy_of(owner).map(|copy| format!("container:{copy}")),
             None => Some(mode.to_owned()),
@@ -152,7 +183,7 @@ impl Copier<'_> {
                 "pid" | "ipc" => values.iter().filter_map(|mode| mode_of(mode)).collect(),
                 "volumes-from" => values.iter().filter_map(|it| copy_of(it)).collect(),
                 // A link can also name a service, which the copy's own network resolves.
-                "link" => values.iter().map(|it| copy_of(it).unwrap_or(it.clone())).collect(),
+                "link" => values.iter().map(link_of).collect(),
                 _ => return true,
             };
             !values.is_empty()

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Copier;
-use super::containers::{has_socket, reaches_its_host};
 use crate::container::{PortMapping, Protocol};
 use crate::operations::RunPlan;
 use crate::projects::{Copies, Patience, SavedProject, Service, Walls, set_versions};
@@ -49,10 +48,10 @@ impl Copier<'_> {
     }
 
     fn left_out(&self, original: &SavedProject) -> BTreeSet<String> {
-        let is_unsafe = if self.is_test { reaches_its_host } else { has_socket };
         let mut names = BTreeSet::new();
         for service in &original.services {
-            if is_unsafe(&service.container) || service.shares.iter().any(|owner| names.contains(owner)) {
+            if self.leaves_out(&service.container) || service.shares.iter().any(|owner| names.contains(owner))
+            {
                 names.insert(service.name.clone());
             }
         }
@@ -110,8 +109,8 @@ impl Copier<'_> {
         let Some(setup) = run.spec.container.service.clone() else {
             // A plain container in the project's session shares its volumes.
             self.service_container(&mut run.spec.container, siblings);
-            self.plain_run(&mut run);
-            run.stopped = reaches_its_host(&run.spec.container);
+            run.spec.container.network = None;
+            self.plain_run(&mut run, &BTreeSet::new());
             return run;
         };
         run.spec.name = Some(self.container_name(run.name()));

@@ -128,7 +128,7 @@ fn plain_copy_keeps_away_from_the_ports_and_folders_of_its_original() {
     container.more.options.insert("ip".into(), vec!["10.0.0.9".into()]);
     let [copy, test] = [false, true].map(|is_test| {
         let mut run = run.clone();
-        with_copier(is_test, |copier| copier.plain_run(&mut run));
+        with_copier(is_test, |copier| copier.plain_run(&mut run, &BTreeSet::new()));
         run.spec
     });
 
@@ -136,6 +136,20 @@ fn plain_copy_keeps_away_from_the_ports_and_folders_of_its_original() {
     assert_eq!(mounts(&copy.container), ["data:/data", "/srv/wal:/wal:ro"]);
     assert_eq!(Vec::from_iter(copy.container.more.options.values()), [&["/a:/a:z,ro", "data:/b:z"]]);
     assert_eq!((test.container.ports, test.container.network.as_deref()), (Vec::new(), Some("none")));
+}
+
+#[test]
+fn plain_copy_finds_the_copies_of_its_siblings_and_starts_without_sockets_only() {
+    let siblings = BTreeSet::from(["db".to_owned(), "shop-app".to_owned()]);
+    for (path, starts) in [("/srv", true), ("/running", true), ("/run/mysqld", false), ("/var", false)] {
+        let mut run = run_of(&mounting("app", &[&format!("{path}:/host:ro")]));
+        run.spec.container.service = None;
+        run.spec.container.network = Some("backend".into());
+        with_copier(false, |copier| copier.plain_run(&mut run, &siblings));
+
+        assert_eq!(run.spec.container.more.options["link"][0], "db.staging:db");
+        assert_eq!(run.stopped, !starts, "{path}");
+    }
 }
 
 #[test]
