@@ -168,6 +168,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("step.listened", Step::Listened("web".into(), Listened { version: 761, ports: [762].into() })),
         ("step.relocate", Step::Relocate { copy: COPY, part, node: NODE, why: why() }),
         ("step.retire", Step::Retire(COPY)),
+        ("step.started", Step::Started),
         ("step.stop", Step::Stop("web".into())),
         ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
     ];
@@ -184,6 +185,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
     };
     let store = Store { spot: Spot::Volume("/data".into()), volume: "v".into() };
     let report = SpotReport { service: "web".into(), store, is_written: true, is_in_place: false };
+    let saved = SavedProject::of(&Project { stores: stores().into(), ..project() }, &[]).unwrap();
     each![
         ("change.deploy", ProjectChange::Deploy(Box::new(deployment))),
         ("change.remove", ProjectChange::Remove { forgets_data: true }),
@@ -198,11 +200,19 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             "change.daily_steps",
             ProjectChange::Steps {
                 edits: 729,
-                steps: steps[11..].iter().map(|(_, step)| step.clone()).collect()
+                steps: steps[15..].iter().map(|(_, step)| step.clone()).collect()
             }
         ),
         ("change.canary_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[9].1.clone()] }),
         ("change.open_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[10].1.clone()] }),
+        (
+            "change.gate_steps",
+            ProjectChange::Steps {
+                edits: 729,
+                steps: steps[11..15].iter().map(|(_, step)| step.clone()).collect()
+            }
+        ),
+        ("change.stage", ProjectChange::Stage { job: RUN, project: Box::new(saved) }),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
         ("change.survey", ProjectChange::Survey { edits: 729, survey: survey() }),
         ("change.leave_paths", ProjectChange::LeavePaths),
@@ -357,9 +367,7 @@ fn projects_are_encoded_as_recorded() {
     records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
     let startup = Startup { is_test: true, has_ended: false, failures: [("db".into(), "ill".into())].into() };
     records.check_stored(vec![("project.startup", Project { startup: Some(startup).into(), ..project() })]);
-    let saved = Box::new(SavedProject::of(&Project { stores: stores().into(), ..project() }, &[]).unwrap());
-    let stage = ProjectChange::Stage { job: COPY.run, project: saved };
-    records.check_standard(vec![("restore.commands", (stage, Step::Started, Cause::Restore))]);
+    records.check_standard(vec![("cause.restore", Cause::Restore)]);
     records.check_standard(vec![("daily.shelve", OneOffStep::Shelve(COPY))]);
     records.finish();
 }
