@@ -7,7 +7,8 @@ from layers import Image, shell_layer, tar_of, write_layer
 
 # The kinds of mounts whose data is in recovery points.
 VOLUMES = ("volume", "volume with a name")
-SAVED = (*VOLUMES, "external volume", "anonymous volume", "image volume", "folder", "data folder", "file", "saved path")
+ANONYMOUS = ("anonymous volume", "image volume")
+SAVED = (*VOLUMES, "external volume", *ANONYMOUS, "folder", "data folder", "file", "saved path")
 # All hosts see the same files there, as on a NAS, and no command may change them.
 SHARED = ("shared volume", "unsaved path", "unmarked path")
 READ_ONLY = ("read-only folder", "read-only path", "secret", "config")

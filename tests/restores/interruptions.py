@@ -2,8 +2,10 @@
 
 import itertools
 import os
+import re
 import signal
 import time
+from pathlib import Path
 
 from blueprint import Blueprint, Mount, Service, publish_images
 from production import Production, hinted_commands
@@ -14,12 +16,18 @@ from layers import MIB
 INTERRUPTED = 130
 # How long a command may take to notice a dead node.
 ERROR_WITHIN_S = 120
+LOOK_PAUSE_S = 0.002
 STEPS = {
     "restore": ["validate", "fill", "stop", "switch", "verify"],
     "move": ["copy", "validate", "fill", "stop", "catch up", "switch", "verify"],
     "undo": ["validate", "stop", "switch", "verify"],
 }
 PORTS = itertools.count(8000)
+
+
+def catches(process, number):
+    mask = re.search(r"SigCgt:\s*(\w+)", Path(f"/proc/{process.pid}/status").read_text())[1]
+    return int(mask, 16) & (1 << (number - 1))
 
 
 class Shop(Production):
@@ -92,7 +100,7 @@ class Trial:
                 if job["running"] and job["kind"] == self.kind and job["step"] >= STEPS[self.kind].index(step):
                     same(job["steps"], STEPS[self.kind])
                     return job
-            time.sleep(0.002)
+            time.sleep(LOOK_PAUSE_S)
         raise AssertionError(f"the command has ended before the step {step}: {self.output()}")
 
     def output(self):
@@ -104,6 +112,9 @@ class Trial:
         return printed
 
     def press_ctrl_c(self, job):
+        # Until it follows the job, Ctrl-C ends it as any program.
+        while not catches(self.command, signal.SIGINT) and self.command.poll() is None:
+            time.sleep(LOOK_PAUSE_S)
         self.command.send_signal(signal.SIGINT)
         printed = self.output()
         same(self.command.returncode, INTERRUPTED)

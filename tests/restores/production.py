@@ -135,7 +135,9 @@ class Production:
     def until_ready(self):
         def is_ready():
             view = self.hosts.ask_node(f"/v1/projects/{self.name}")
-            runs = view["state"] == "running" and len(self.listed(self.name)) == len(self.servers())
+            runs = all(it["ready"] >= it["wanted"] for it in view["services"]) and len(self.listed(self.name)) == len(
+                self.servers()
+            )
             return runs and all(it.file("/ready").stat().st_mtime > it.started - 1 for it in self.containers().values())
 
         eventually(is_ready, 180)

@@ -6,7 +6,7 @@ import re
 import time
 from datetime import datetime
 
-from blueprint import VOLUMES
+from blueprint import ANONYMOUS, VOLUMES
 from production import FIRST_STEP, Production, hinted_commands
 
 from checks import eventually, same, says
@@ -211,7 +211,9 @@ class Sequence(Production):
         self.backup("pause")
         containers = self.containers()
         home = self.front().host
-        volumes = {containers[it.name].volumes[mount.target] for it in self.servers() for mount in it.mounts_of(VOLUMES)}
+        volumes = {
+            containers[it.name].volumes[mount.target] for it in self.servers() for mount in it.mounts_of(VOLUMES + ANONYMOUS)
+        }
         if not volumes:
             return self.down_and_restore()
         self.down()
@@ -242,7 +244,7 @@ class Sequence(Production):
         """The plan must name all data that stays behind, and the old names must bring it back."""
         service = self.blueprint.services[0]
         volumes = service.mounts_of(VOLUMES)[:1]
-        anonymous = service.mounts_of(["anonymous volume", "image volume"])
+        anonymous = service.mounts_of(ANONYMOUS)
         left = [mount.source for mount in volumes] + [mount.target.strip("/") for mount in anonymous]
 
         def rename(change):
