@@ -53,6 +53,7 @@ class Mount:
     source: str
     # Of a read-only mount.
     content: str = "unchanged"
+    marks: dict = field(default_factory=dict)
 
     @property
     def ledger(self):
@@ -185,4 +186,9 @@ class ComposeFile:
         else:
             path.mkdir(parents=True, exist_ok=True)
         marks = {"data folder": {"data": True}, "saved path": {"backup": True}, "unsaved path": {"backup": False}}
-        return {"type": "bind", "source": source, "read_only": mount.kind in READ_ONLY, "x-longshore": marks.get(mount.kind, {})}
+        return {
+            "type": "bind",
+            "source": source,
+            "read_only": mount.kind in READ_ONLY,
+            "x-longshore": marks.get(mount.kind, mount.marks),
+        }

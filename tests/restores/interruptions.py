@@ -174,8 +174,8 @@ def at_each_step(hosts, kind, fault):
 def restore_flawed_data(hosts, flaw):
     with Shop(hosts, flaw) as shop:
         old = shop.ledger.present
-        error = shop.type(f"point restore {shop.name}", code=1).partition("error: ")[2]
-        says(error, "db", "cannot read the database")
+        error = shop.type(f"point restore {shop.name}", code=1)
+        says(error, f"{shop.name}-db on p2", "cannot read the database")
         shop.require_retained(old)
         [undo] = {it for it in hinted_commands(error) if it.startswith("project undo")}
         shop.type(undo)

@@ -67,19 +67,26 @@ class Sequence(Production):
                 self.follow(gap)
             return not gaps
 
-        eventually(is_protected, 180)
+        try:
+            eventually(is_protected)
+        except AssertionError as error:
+            raise AssertionError(f"its hints have not protected it: {self.gaps()}") from error
 
     def follow(self, gap):
         self.transcript.append(f"# status says: {gap['what']}: {gap['hint']}")
         if "backup: true" in gap["hint"]:
             for mount in self.blueprint.mounts_of(["unmarked path"]):
                 mount.kind = self.chance.choice(["saved path", "unsaved path"])
+            for mount in self.blueprint.mounts_of(["read-only path"]):
+                mount.marks = {"backup": self.chance.choice([True, False])}
             self.write_file()
             self.type("up")
         else:
             commands = hinted_commands(gap["hint"])
             assert commands, "the hint cannot be typed"
-            self.type(commands[0])
+            # For the last backup of a volume, the hint shows it, and the text says how to release it.
+            for command in commands[:1] + hinted_commands(gap["what"]):
+                self.type(command)
 
     # Switches.
 
