@@ -156,7 +156,7 @@ def check_point_of_a_stopped_project_comes_up(hosts):
 
 def check_move_starts_a_worker_that_has_crashed_without_its_database(hosts):
     services = shop(hosts)
-    script = "while wget -qO- -T 1 http://db/password; do sleep 0.1; done; exit 1"
+    script = "while timeout 3 wget -qO- http://db/password; do sleep 0.1; done; exit 1"
     services["web"] = busybox(hosts, script, restart="no", depends_on=services["web"]["depends_on"])
     backed_up(hosts, "frail", services)
     hosts.type("project move frail --to p2")

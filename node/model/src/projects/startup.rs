@@ -10,8 +10,9 @@ use bincode::{Decode, Encode};
 use super::record::{Failure, Project, Trial, TrialKind};
 use crate::operations::CopyId;
 
-/// Most bytes of the reason why one service has failed.
-const REASON_BYTES_MAX: usize = 400;
+/// Most bytes of the reason why one service has failed, and of a line of output in it.
+const REASON_BYTES_MAX: usize = 500;
+const LINE_BYTES_MAX: usize = 160;
 
 /// How far the start after the last switch is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -67,9 +68,13 @@ impl Project {
 
     pub(super) fn note_startup_failure(&mut self, failure: &Failure) {
         let Some(startup) = self.open_startup() else { return };
-        let mut reason = match failure.output.lines().next_back() {
-            Some(line) => format!("{} ({line})", failure.why),
-            None => failure.why.clone(),
+        // The container's last line, and that of its health check.
+        let lines = Vec::from_iter(
+            failure.output.lines().map(|line| &line[..line.floor_char_boundary(LINE_BYTES_MAX)]),
+        );
+        let mut reason = match &lines[lines.len().saturating_sub(2)..] {
+            [] => failure.why.clone(),
+            last => format!("{} (last output: {})", failure.why, last.join(" | ")),
         };
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         startup.failures.insert(failure.service.clone(), reason);
