@@ -21,7 +21,7 @@ def server(hosts, listen="80", wait_s=0, **keys):
 
 
 def site(hosts, port=80, **keys):
-    return {"web": server(hosts, **keys) | {"x-longshore": {"domain": NAME, "tls": "off", "port": port}}}
+    return {"web": server(hosts, **keys) | {"x-longshore": {"routes": [{"domain": NAME, "tls": "off", "port": port}]}}}
 
 
 def shop(hosts, **keys):
