@@ -4,6 +4,7 @@
 //!   loses none, whether it succeeds or not.
 //! - A restore, a failover and a copy start on their backup. An undo finds all that its volume had.
 //! - A copy writes to no volume of production.
+//! - A project goes to no host that lacks a path which it reads.
 //! - The last backup of a volume that began anew stays.
 //! - A container that does not listen never replaces one that did.
 //! - Liveness: without faults every command succeeds, however slowly the project starts.
@@ -131,6 +132,7 @@ impl Restores {
                     "{last_of_old_volumes}, the last backup of the lost volumes, was deleted"
                 ));
             }
+            RestoreEvent::LeftPath(path) => return Err(format!("the project runs on a host without {path}")),
             RestoreEvent::CopyMounted(volume) => return Err(format!("a copy can write to {volume}")),
             RestoreEvent::Probed { service, is_served: false } => {
                 return Err(format!(

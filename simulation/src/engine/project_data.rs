@@ -13,6 +13,13 @@ use longshore_volumes::VolumeFiles;
 use super::HostEngine;
 use super::projects::{Made, SimulatedHost};
 
+impl HostEngine {
+    /// Gives the host a folder with files at this absolute path.
+    pub(crate) fn add_host_folder(&self, path: &str) {
+        self.shared.made.lock().insert(Made::HostFolder(path.to_owned()));
+    }
+}
+
 impl SimulatedHost {
     fn engine(&self) -> Result<&HostEngine, EngineError> {
         self.0.as_ref().ok_or(EngineError::Disabled)
@@ -77,8 +84,9 @@ impl DataHost for SimulatedHost {
         self.unsimulated("folders of users")
     }
 
-    fn path_content<'a>(&'a self, _: &'a str) -> HostResult<'a, PathContent> {
-        self.with(|_| Ok(PathContent::Missing))
+    fn path_content<'a>(&'a self, path: &'a str) -> HostResult<'a, PathContent> {
+        let exists = self.ensure(Made::HostFolder(path.to_owned()), true).is_ok();
+        self.with(|_| Ok(if exists { PathContent::FilledFolder } else { PathContent::Missing }))
     }
 
     fn sees<'a>(&'a self, _: &'a str, _: &'a str) -> HostResult<'a, bool> {

@@ -119,6 +119,7 @@ pub(super) enum Made {
     Network(String),
     Volume(String),
     Place(Place),
+    HostFolder(String),
 }
 
 impl SimulatedHost {

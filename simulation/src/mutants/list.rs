@@ -553,6 +553,8 @@ pub const MUTANTS: &[Mutant] = &[
     restores::SWITCH_BACK_AFTER_WRITES,
     restores::FORGET_THE_NAMES_OF_VOLUMES,
     restores::EXPIRE_REPLACED_VOLUMES_AT_ONCE,
+    restores::EXPIRE_THE_LAST_POINT_OF_A_VOLUME,
+    restores::IGNORE_MISSING_PATHS,
     restores::ADMIT_WITHOUT_A_LISTENER,
     restores::DRAIN_WITHOUT_A_GATE,
 ];

@@ -47,3 +47,21 @@ pub(super) const EXPIRE_REPLACED_VOLUMES_AT_ONCE: Mutant = Mutant {
     exposed_by: "An undo.",
     profiles: &[Profile::Restores],
 };
+
+pub(super) const EXPIRE_THE_LAST_POINT_OF_A_VOLUME: Mutant = Mutant {
+    name: "expire-the-last-point-of-a-volume",
+    description: "the points of a volume that began anew expire the last one with its data",
+    class: BugClass::WantedRemoved,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/retention.rs"]),
+    exposed_by: "A volume that is lost between `down` and `up`.",
+    profiles: &[Profile::Restores],
+};
+
+pub(super) const IGNORE_MISSING_PATHS: Mutant = Mutant {
+    name: "ignore-missing-paths",
+    description: "a project moves to a host that lacks a path which it reads",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/model/src/projects/survey.rs"]),
+    exposed_by: "A move of a project whose path only one host has.",
+    profiles: &[Profile::Restores],
+};

@@ -30,6 +30,8 @@ pub enum Command {
     Move,
     /// On the new host, the containers take writes and fail their health checks.
     MoveToFailingChecks,
+    /// The project reads a folder that only its host has.
+    MoveWithoutPath,
     /// `down`, and `docker volume rm`.
     LoseVolumes,
     /// The same with a schedule, and `up` once all points are older than the schedule keeps them.
@@ -69,6 +71,8 @@ pub enum RestoreEvent {
         points: Vec<String>,
         last_of_old_volumes: String,
     },
+    /// The project has gone to a host that lacks this path.
+    LeftPath(String),
     /// A copy can write to this volume of production.
     CopyMounted(String),
     /// Whether a proxy leads to a container that listens, while the service is being replaced.

@@ -53,7 +53,7 @@ impl RestoreLoad {
 fn hosts_needed(command: Command) -> usize {
     match command {
         Command::Failover => HOSTS_FOR_A_FAILOVER,
-        Command::Move | Command::MoveToFailingChecks | Command::Drain => 2,
+        Command::Move | Command::MoveToFailingChecks | Command::MoveWithoutPath | Command::Drain => 2,
         _ => 1,
     }
 }
@@ -110,6 +110,8 @@ pub(super) fn draw(plan: &mut Plan) {
     let ending = &mut Dice::new(plan.seed, "restores/ending");
     if matches!(commands.last(), Some(Command::Restore | Command::Move)) && ending.percent(30) {
         commands.push(Command::RemoveSession);
+    } else if commands.last() == Some(&Command::Drain) {
+        commands.push(Command::MoveWithoutPath);
     }
 
     let has_job = dice.percent(30);

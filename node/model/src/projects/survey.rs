@@ -110,7 +110,10 @@ impl HostSurvey {
     /// The paths that a service needs, and that a host is not known to have.
     pub fn missing<'a>(&'a self, service: &'a Service, node: NodeId) -> impl Iterator<Item = &'a str> {
         let paths = service.surveyed_paths().map(|mount| mount.path);
-        paths.filter(move |path| self.paths.get(*path).is_some_and(|needed| !needed.hosts.contains(&node)))
+        paths.filter(move |path| {
+            longshore_core::mutant!("ignore-missing-paths" => return false);
+            self.paths.get(*path).is_some_and(|needed| !needed.hosts.contains(&node))
+        })
     }
 
     /// Notes which of the hosts that have answered have the needed paths.

@@ -17,6 +17,9 @@ const SCHEDULE: PointSchedule =
     PointSchedule { every_ms: 10_000, keep_ms: 10_000, consistency: PointConsistency::Pause };
 /// With a rare check, a container would need minutes to count as unhealthy.
 const QUICK_CHECK_MS: u64 = 2_000;
+/// In this time, hosts look for expired volumes at least once.
+const BEFORE_AN_UNDO: Duration = Duration::from_secs(12);
+const MEDIA: &str = "/srv/media";
 
 pub(super) fn needs_point(command: Command) -> bool {
     use Command::*;
@@ -44,9 +47,16 @@ impl Operator<'_> {
             }
             Command::Copy => watching(self.copy(), || self.look_at_copies()).await,
             Command::Failover => self.fail_over().await,
-            Command::Undo => self.run_job(PRODUCTION, job(JobKind::Undo)).await,
+            Command::Undo => {
+                // During the faults it comes at once, so that they meet it.
+                if self.is_calm.get() {
+                    sleep_global(BEFORE_AN_UNDO).await;
+                }
+                self.run_job(PRODUCTION, job(JobKind::Undo)).await
+            }
             Command::Move => self.run_job(PRODUCTION, job(JobKind::Move)).await,
             Command::MoveToFailingChecks => self.move_to_failing_checks().await,
+            Command::MoveWithoutPath => self.move_without_path().await,
             Command::LoseVolumes => self.lose_volumes().await,
             Command::BeginAnew => self.begin_anew().await,
             Command::DeployWithoutListener => self.deploy_without_listener().await,
@@ -138,7 +148,27 @@ impl Operator<'_> {
         engine.let_servers_fail_checks(false);
 
         require(moved.is_err(), "the move has succeeded, although its containers are unhealthy")?;
+        until(async || {
+            let view = self.settled_view(PRODUCTION).await?;
+            let mut containers = view.services.iter().flat_map(|service| &service.containers);
+            require(containers.all(|it| it.state != "unhealthy"), "a container stays unhealthy")
+        })
+        .await?;
         self.up().await
+    }
+
+    async fn move_without_path(&self) -> Outcome {
+        let home = self.home().await?;
+        self.world.engines()[home as usize - 1].add_host_folder(MEDIA);
+        self.file.borrow_mut().services[0].container.volumes.push(format!("{MEDIA}:/media:ro"));
+        self.up().await?;
+
+        let moved = self.run_job(PRODUCTION, job(JobKind::Move)).await;
+        if self.home().await? != home {
+            self.tell(RestoreEvent::LeftPath(MEDIA.to_owned()));
+        }
+        let refusal = moved.err().map(|error| error.to_string()).unwrap_or_default();
+        require(refusal.contains(MEDIA), format!("the refusal does not name the path: {refusal}"))
     }
 
     pub(super) async fn down(&self, project: &str) -> Outcome {
