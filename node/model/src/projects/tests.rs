@@ -201,7 +201,7 @@ impl Fleet {
                 (self.adjust_seen)(container);
             }
         }
-        all.retain(|node, _| self.states[node] != HostState::Lost);
+        all.retain(|node, _| self.states.get(node).is_some_and(|state| *state != HostState::Lost));
         all
     }
 
