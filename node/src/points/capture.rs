@@ -241,10 +241,12 @@ fn named(largest: Option<(String, String, u64)>) -> String {
 
 impl Moment {
     fn of(info: SessionInfo, paused_since: Instant) -> Self {
+        // The containers may run again by now, and the point lacks what they have written since.
+        let paused = paused_since.elapsed();
         Self {
             info,
-            unix_ms: Runtime::unix_time_ms(),
-            paused: paused_since.elapsed(),
+            unix_ms: Runtime::unix_time_ms().saturating_sub(paused.as_millis() as u64),
+            paused,
             caches: Vec::new(),
             _stopped: None,
         }
