@@ -8,8 +8,8 @@ use super::command::{SessionError, SessionReply, invalid};
 use super::job::{JobId, JobProgress};
 use super::jobs::{check_point, clipped};
 use super::names::generation_of;
-use super::point::{POINTS_MAX, PointId};
-use super::record::{Retained, Session};
+use super::point::PointId;
+use super::record::{Retained, SCHEDULED_MAX, Session};
 use super::table::{Context, Replied};
 
 impl Session {
@@ -17,8 +17,9 @@ impl Session {
         let (backup, policy) = (&mut **self.backup, self.policy);
         let before = backup.settings.offsite.clone();
         settings.into_iter().try_for_each(|setting| backup.settings.set(setting)).map_err(invalid)?;
-        let scheduled = policy.map_or(0, |policy| policy.keep_ms / policy.every_ms);
-        if scheduled + backup.settings.retention.total() > POINTS_MAX as u64 * 9 / 10 {
+        let scheduled =
+            policy.map_or(0, |policy| if policy.overflows() { 1 } else { policy.keep_ms / policy.every_ms });
+        if scheduled + backup.settings.retention.total() > SCHEDULED_MAX {
             return Err(invalid(
                 "that would keep more than 900 points; lower `keep`, `hourly`, `daily` or `monthly`",
             ));

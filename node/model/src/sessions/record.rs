@@ -27,6 +27,8 @@ pub const GROUP_STATE_BYTES_MAX: usize = 32 << 20;
 /// Most bytes of a key of the state, and of a label's name or value.
 pub const NAME_BYTES_MAX: usize = 128;
 pub const LABELS_MAX: usize = 64;
+/// Most points that a schedule keeps. The rest is for pinned points, and those taken by hand.
+pub(super) const SCHEDULED_MAX: u64 = POINTS_MAX as u64 * 9 / 10;
 /// Shortest time between two scheduled points.
 pub const EVERY_MIN_MS: u64 = 10_000;
 /// How long the volumes stay that a restore or a move has replaced; and those of a failover, which
@@ -61,14 +63,18 @@ pub struct PointPolicy {
 }
 
 impl PointPolicy {
+    /// Whether `keep` has more points than a schedule may keep.
+    pub(super) fn overflows(&self) -> bool {
+        self.keep_ms / self.every_ms > SCHEDULED_MAX
+    }
+
     /// # Errors
     /// A sentence that says what is wrong.
     pub fn check(&self) -> Result<(), &'static str> {
         match self.every_ms {
             every if every < EVERY_MIN_MS => Err("points can be taken every 10 s at most"),
             every if self.keep_ms < every => Err("`keep` must not be shorter than `every`"),
-            // The rest is for pinned points, and those that are taken by hand.
-            every if self.keep_ms / every > POINTS_MAX as u64 * 9 / 10 => {
+            _ if self.overflows() => {
                 Err("that would keep more than 900 points; raise `every` or lower `keep`")
             }
             _ => Ok(()),

@@ -12,7 +12,7 @@ use super::command::{SessionError, invalid};
 use super::job::{Step, Task};
 use super::last_point::{LastPoint, VolumeFate};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
-use super::record::{PointPolicy, Session};
+use super::record::{PointPolicy, SCHEDULED_MAX, Session};
 use super::table::Context;
 use crate::operations::Kept;
 
@@ -87,10 +87,20 @@ impl Session {
         Ok(())
     }
 
+    /// The oldest points, if `keep` has more of them than fit beside a new one.
+    fn beyond_limit(&self, policy: PointPolicy) -> impl Iterator<Item = &Point> {
+        let room = SCHEDULED_MAX.saturating_sub(self.backup.settings.retention.total() + 1);
+        self.own_points().skip(if policy.overflows() { room as usize } else { POINTS_MAX })
+    }
+
     fn expired_by(&self, context: &Context<'_>, new: &Point) -> BTreeSet<PointId> {
         let too_old: BTreeSet<PointId> = match self.policy {
             Some(policy) if new.reason.is_own() && protects_last_points(context) => {
-                beyond_keep(&self.points, new, policy).iter().map(|old| old.id).collect()
+                beyond_keep(&self.points, new, policy)
+                    .iter()
+                    .chain(self.beyond_limit(policy))
+                    .map(|old| old.id)
+                    .collect()
             }
             Some(policy) if new.reason.is_own() => {
                 let is_too_old = |old: &&Point| new.taken.0 >= old.taken.0.saturating_add(policy.keep_ms);

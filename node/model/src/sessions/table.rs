@@ -126,7 +126,7 @@ impl Sessions {
             stored.adopt_previous();
         }
         let replied = match change {
-            SessionChange::Update(update) => stored.update(update, others(), now),
+            SessionChange::Update(update) => stored.update(update, others(), context),
             SessionChange::Remove { .. } if stored.session.job.is_some() => Err(SessionError::Busy),
             SessionChange::Remove { force: false } if !stored.session.points.is_empty() => {
                 Err(SessionError::HasPoints)
@@ -159,14 +159,14 @@ impl Sessions {
             SessionChange::UpdateWithFailover { update, max_loss_ms } => {
                 let mut changed = stored.clone();
                 let replied = changed
-                    .update(update, others(), now)
+                    .update(update, others(), context)
                     .and_then(|_| changed.set_failover(context, max_loss_ms));
                 replied.inspect(|_| stored = changed)
             }
             SessionChange::Configure { update, failover, settings } => {
                 let mut changed = stored.clone();
                 let replied = changed
-                    .update(update, others(), now)
+                    .update(update, others(), context)
                     .and_then(|done| failover.map_or(Ok(done), |it| changed.set_failover(context, it)))
                     .and_then(|_| changed.session.configure(settings));
                 replied.inspect(|_| stored = changed)
@@ -362,7 +362,8 @@ impl Stored {
     }
 
     /// `others`: bytes of the states of the group's other sessions.
-    fn update(&mut self, update: SessionUpdate, others: usize, now: LogTime) -> Replied {
+    fn update(&mut self, update: SessionUpdate, others: usize, context: &Context<'_>) -> Replied {
+        let now = context.now;
         let session = &mut self.session;
         if update.if_version.is_some_and(|version| version != session.version) {
             return Err(SessionError::Changed);
@@ -377,7 +378,14 @@ impl Stored {
         if labels.len() > LABELS_MAX || !labels.iter().all(is_label) {
             return Err(invalid("a session has at most 64 labels, with names and values of 128 bytes"));
         }
-        update.policy.flatten().map_or(Ok(()), |policy| policy.check()).map_err(invalid)?;
+        if let Some(mut checked) = update.policy.flatten() {
+            // More frequent points must not force a shorter `keep`. Retention then limits their number.
+            let has_same_keep = session.policy.is_some_and(|old| old.keep_ms == checked.keep_ms);
+            if has_same_keep && context.level >= FormatLevel::V0_26 {
+                checked.keep_ms = checked.keep_ms.min(checked.every_ms);
+            }
+            checked.check().map_err(invalid)?;
+        }
         session.version += u64::from(values != self.values);
         (self.values, session.labels, session.changed) = (values, labels, now);
         if !(update.keeps_policy && session.policy.is_some()) {

@@ -40,9 +40,18 @@ impl PointService for Service {
     }
 
     async fn point_notes(&self, session: String) -> Result<PointNotes, ApiError> {
-        let backup = self.known_session(&parse_session(&session)?, false).await?.session.backup;
+        let info = self.known_session(&parse_session(&session)?, false).await?;
+        let backup = &info.session.backup;
+        let recent_ms = info.session.policy.map_or(0, |policy| policy.keep_ms).max(RETAINED_MS);
         let view = |(id, last): (&PointId, &LastPoint)| {
-            LastPointView::new(id.to_string(), last.unix_ms, last.describe(), last.has_new_beginning())
+            // Later, the data since the new beginning is what a user wants back.
+            let is_recent = info.now.0.saturating_sub(last.noted.0) < recent_ms;
+            LastPointView::new(
+                id.to_string(),
+                last.unix_ms,
+                last.describe(),
+                is_recent && last.has_new_beginning(),
+            )
         };
         Ok(PointNotes::new(backup.last_points.iter().map(view).collect(), backup.omitted.0.clone()))
     }

@@ -189,7 +189,7 @@ pub struct LastPointView {
     pub taken_at_ms: u64,
     /// Such as `the volume pgdata began anew`.
     pub what: String,
-    /// Later points have a volume that began empty in its place.
+    /// A volume began empty in its place, within `keep` or the last day.
     pub began_anew: bool,
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn check_choice(
         if last.began_anew {
             let message = format!("the newest recovery point of {name} lacks its earlier data: {what}");
             return Err(CliError::new(Exit::Failed, message).hint(format!(
-                "`longshore point restore {id}{options}` brings back the earlier data; the newest point is {newest}"
+                "`longshore point restore {id}{options}` brings back the earlier data; for the newest data, give the id {newest} instead"
             )));
         }
         session.terminal.report(&format!("warning: {what}; this restores the later {newest}\n"));

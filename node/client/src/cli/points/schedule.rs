@@ -13,7 +13,7 @@ use longshore_api::types::*;
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
 /// Without `keep`, at least so many points stay.
 const KEPT_BY_DEFAULT_MIN: u64 = 7;
-/// The fleet refuses a schedule that keeps more.
+/// The most points that a schedule keeps.
 const KEPT_MAX: u64 = 900;
 
 #[derive(Debug, Clone, Copy, Args)]
@@ -56,32 +56,41 @@ impl Points {
         }
     }
 
-    /// The value of `keep` if the user gives none.
-    fn implied_keep_ms(self, every_ms: u64, present: &SessionView) -> Result<u64, CliError> {
-        let PointRetention { hourly, daily, monthly } = self.retention(present.backup.retention);
-        let periodic = u64::from(hourly) + u64::from(daily) + u64::from(monthly);
-        let most = KEPT_MAX.saturating_sub(periodic).max(KEPT_BY_DEFAULT_MIN);
-        let longest_ms = every_ms.saturating_mul(most);
-        let usual_ms = KEEP_DEFAULT_MS.clamp(every_ms.saturating_mul(KEPT_BY_DEFAULT_MIN), longest_ms);
-
-        let Some(PointSchedule { keep_ms, .. }) = present.schedule else { return Ok(usual_ms) };
-        if keep_ms < every_ms {
-            return Ok(usual_ms);
+    /// The value of `keep` if the user gives none. It never falls.
+    fn implied_keep_ms(self, every_ms: u64, present: &SessionView) -> u64 {
+        let usual_ms = usual_keep_ms(every_ms, self.retention(present.backup.retention));
+        let Some(old) = present.schedule else { return usual_ms };
+        let was_usual = old.keep_ms == usual_keep_ms(old.every_ms, present.backup.retention);
+        let leaves_one_point = old.keep_ms <= every_ms;
+        if every_ms > old.every_ms && (was_usual || leaves_one_point) {
+            return usual_ms.max(old.keep_ms);
         }
-        if keep_ms.checked_div(every_ms).is_some_and(|count| count > most) {
-            let message = format!(
-                "`keep` stays at {}, and with a point every {} that is more than {most} points",
-                span(keep_ms),
-                span(every_ms)
-            );
-            let hint = format!(
-                "add keep={}m or less; hourly=N and daily=N keep some older points",
-                longest_ms / 60_000
-            );
-            return Err(CliError::new(Exit::Usage, message).hint(hint));
-        }
-        Ok(keep_ms)
+        old.keep_ms
     }
+}
+
+/// The most points that `keep` can have beside these periodic ones.
+fn room_beside(PointRetention { hourly, daily, monthly }: PointRetention) -> u64 {
+    let periodic = u64::from(hourly) + u64::from(daily) + u64::from(monthly);
+    KEPT_MAX.saturating_sub(periodic).max(KEPT_BY_DEFAULT_MIN)
+}
+
+fn usual_keep_ms(every_ms: u64, retention: PointRetention) -> u64 {
+    KEEP_DEFAULT_MS
+        .clamp(every_ms.saturating_mul(KEPT_BY_DEFAULT_MIN), every_ms.saturating_mul(room_beside(retention)))
+}
+
+/// A warning if the limit of points will end them before `keep` does.
+pub(super) fn shortfall(view: &SessionView) -> Option<String> {
+    let PointSchedule { every_ms, keep_ms, .. } = view.schedule?;
+    let room = room_beside(view.backup.retention);
+    (keep_ms.checked_div(every_ms)? > KEPT_MAX).then(|| {
+        format!(
+            "warning: `keep` stays at {}, but only {room} scheduled points fit, which will cover {}\n",
+            span(keep_ms),
+            span(every_ms * room)
+        )
+    })
 }
 
 /// The settings of `project set` that need no new schedule.
@@ -156,10 +165,7 @@ impl ScheduleArgs {
             let error = CliError::new(Exit::Usage, "there is no schedule of recovery points yet");
             return Err(error.hint("say how often, such as --points every=15m"));
         };
-        let keep_ms = match points.keep_ms {
-            Some(keep_ms) => keep_ms,
-            None => points.implied_keep_ms(every_ms, present)?,
-        };
+        let keep_ms = points.keep_ms.unwrap_or_else(|| points.implied_keep_ms(every_ms, present));
         let consistency =
             self.consistency.or(present.schedule.map(|old| old.consistency)).unwrap_or_default();
         Ok(Some(PointSchedule { every_ms, keep_ms, consistency }))
@@ -261,7 +267,11 @@ mod tests {
         assert_eq!(later.schedule, present.schedule.map(|old| PointSchedule { every_ms: 7_200_000, ..old }));
         assert_eq!(later.backup.retention, PointRetention { hourly: 48, daily: 60, monthly: 0 });
         assert_eq!(changed(&present, "daily=0").unwrap().schedule, present.schedule);
-        assert!(changed(&present, "every=30m").unwrap_err().contains("more than 840 points"));
+        assert!(shortfall(&changed(&present, "every=30m").unwrap()).unwrap().contains("only 840"));
+
+        let usual = changed(&SessionView::default(), "every=15m").unwrap();
+        let days = |text| changed(&usual, text).unwrap().schedule.unwrap().keep_ms / KEEP_DEFAULT_MS;
+        assert_eq!([days("every=1m"), days("every=24h")], [1, 7]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::failover::{FailoverArgs, failover};
 use super::generations::{self, UndoArgs};
 use super::jobs::{self, JobArgs};
 use super::last_points::confirm_expiry;
-use super::schedule::{BackupArgs, ScheduleArgs};
+use super::schedule::{BackupArgs, ScheduleArgs, shortfall};
 use super::{render, replacing};
 use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::engines::{self, EngineListArgs};
@@ -278,7 +278,11 @@ async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, 
     };
     let edit = args.edit(&present)?;
     confirm_expiry(session, &present, &edit, args.yes).await?;
-    Ok(session.client.edit_session(name, &edit).await?)
+    let view = session.client.edit_session(name, &edit).await?;
+    if let Some(warning) = shortfall(&view) {
+        session.terminal.report(&warning);
+    }
+    Ok(view)
 }
 
 async fn create(session: &Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {

@@ -115,3 +115,17 @@ fn volume_that_shrinks_again_and_again_pins_only_a_few_points() {
     }
     assert_eq!(listed(&log).len(), 4);
 }
+
+#[test]
+fn more_frequent_points_leave_keep_alone_and_expire_only_at_the_limit() {
+    let mut log = Log::new();
+    let mut schedule = |every_ms| {
+        let policy = PointPolicy { every_ms, keep_ms: 1_500 * EVERY_MS, consistency: Consistency::Pause };
+        log.change(SessionChange::Update(SessionUpdate { policy: Some(Some(policy)), ..Default::default() }))
+    };
+    assert!(schedule(EVERY_MS).is_err());
+    schedule(2 * EVERY_MS).unwrap();
+    schedule(EVERY_MS).unwrap();
+    let points = [1; 905].map(|intervals| point_after(&mut log, intervals));
+    assert_eq!(listed(&log), points[5..]);
+}
