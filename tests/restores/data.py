@@ -142,7 +142,7 @@ def check_schedule_keeps_what_is_left_out_and_asks_before_it_deletes(hosts):
     up(hosts, "keep", ["data:/data"])
     point(hosts, "keep")
     hosts.type("project set keep --points every=1h,keep=30d,daily=60 --consistency stop")
-    says(hosts.type("project set keep --points every=30m", code=2), "`keep` stays")
+    says(hosts.type("project set keep --points every=30m"), "`keep` stays at 30d", "only 840")
     view = hosts.view("project set keep --points every=2h,hourly=48")
     same(view["schedule"], {"every_ms": 7_200_000, "keep_ms": 30 * 86_400_000, "consistency": "stop"})
     same(view["backup"]["retention"], {"hourly": 48, "daily": 60, "monthly": 0})
@@ -214,9 +214,18 @@ def check_changes_of_the_user_arrive_after_a_move_and_the_data_can_return(hosts)
     point(hosts, "site")
     shell(hosts, "site", "echo ruined >/data/rows")
     hosts.type("point restore site")
+    hosts.run("chmod", "-R", "g+w", page.parent)
     page.write_text("5")
     up(hosts, "site", mounts)
     same(files(hosts, "site"), expected | {"page": "5"})
+    hosts.run("cp", "-r", hosts.files / "site", hosts.files / "clone")
+    says(up(hosts, "site", mounts, "--take-over", folder="clone"), "nothing of ./data is sent")
+    write(hosts, "clone/data/page", "6")
+    up(hosts, "site", mounts, folder="clone")
+    same(files(hosts, "site"), expected | {"page": "6"})
+
+    up(hosts, "neighbour", ["../clone/data:/data"])
+    says(up(hosts, "site", mounts, "--in-place", folder="clone", code=1), "the project neighbour uses that folder")
 
 
 def check_dead_host_cuts_off_neither_backups_nor_the_users_folder(hosts):

@@ -62,7 +62,10 @@ impl Service {
         let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
 
         let mut notes = Vec::new();
-        for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin)) {
+        // With `backup: false`, a path is still mounted, and only pins no more.
+        let unsaved = new.services.iter().flat_map(|service| &service.setup().data.unsaved);
+        let unsaved: BTreeSet<Pin> = unsaved.cloned().map(Pin::Folder).collect();
+        for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin) && !unsaved.contains(pin)) {
             notes.push(format!(
                 "{project} no longer uses {} as its data; that stays on {}, and new backups lack it",
                 in_words(pin),

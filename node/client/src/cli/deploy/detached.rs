@@ -1,9 +1,13 @@
 //! Sends the user's changes of a folder that the containers no longer use in place.
 //!
-//! The folder still has the containers' old files, and may be huge. So only the files are sent whose
-//! ctime is from after the containers have left. Unlike the mtime, no `mv` or `cp -p` preserves it.
+//! The folder still has the containers' old files, and may be huge. So only the files are sent that
+//! were written or moved there after the containers have left.
+//!
+//! Must never: take a `chown -R` or a copy of the whole folder for changes. The old files would
+//! replace restored ones.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +20,7 @@ use longshore_model::container::written_path;
 
 use crate::cli::build::{Packed, archive};
 use crate::cli::error::{CliError, Exit};
-use crate::cli::output::count;
+use crate::cli::output::{count, time};
 use crate::cli::session::Session;
 
 /// The clock that stamps files lags by up to a tick of the kernel.
@@ -26,18 +30,34 @@ const SUBFOLDERS_AT_ONCE: usize = 200;
 /// The project's host fetches and writes the files before the node replies.
 pub(super) const FOLDER_TIMEOUT: Duration = Duration::from_mins(11);
 
-/// Paths relative to the user's folder.
+/// More than the headers of one entry of a tar.
+const ENTRY_BYTES: u64 = 8 << 10;
+
+/// Paths relative to the user's folder, each with its size. A subfolder has none.
+type Entries = BTreeMap<PathBuf, Option<u64>>;
+
 #[derive(Debug, Default)]
 struct Changed {
-    files: BTreeSet<PathBuf>,
-    subfolders: BTreeSet<PathBuf>,
+    /// Files with new content.
+    written: Entries,
+    /// What may have been moved here, with old content. It counts only if the host lacks it.
+    arrived: Entries,
 }
 
-/// Finds what has changed at or below the relative paths `from`.
+fn is_after(seconds: i64, nanoseconds: i64, unix_ms: u64) -> bool {
+    i128::from(seconds) * 1_000 + i128::from(nanoseconds) / 1_000_000 > i128::from(unix_ms)
+}
+
+/// False if the file system does not tell.
+fn is_created_after(found: &Metadata, unix_ms: u64) -> bool {
+    found.created().is_ok_and(|created| created > std::time::UNIX_EPOCH + Duration::from_millis(unix_ms))
+}
+
+/// Finds what has changed at or below the relative paths `from`. `after_ms` 0 finds everything.
 fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<Changed> {
     let mut changed = Changed::default();
-    let mut open = from;
-    while let Some(path) = open.pop() {
+    let mut open = Vec::from_iter(from.into_iter().map(|path| (path, false)));
+    while let Some((path, is_parent_modified)) = open.pop() {
         let is_root = path.as_os_str().is_empty();
         let full = if is_root { root.to_owned() } else { root.join(&path) };
         let named = |error: io::Error| io::Error::other(format!("{}: {error}", full.display()));
@@ -45,27 +65,50 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             found => found.map_err(named)?,
         };
-        let changed_ms = found.ctime() * 1_000 + found.ctime_nsec() / 1_000_000;
-        let is_changed = u64::try_from(changed_ms).is_ok_and(|ms| ms > after_ms);
-        if !found.is_dir() {
-            if is_changed && (found.is_file() || found.is_symlink()) {
-                changed.files.insert(path);
+        let is_touched = is_after(found.ctime(), found.ctime_nsec(), after_ms);
+        let is_modified = after_ms == 0 || is_after(found.mtime(), found.mtime_nsec(), after_ms);
+        let is_written = is_touched && (is_modified || is_created_after(&found, after_ms));
+        let may_have_arrived = is_touched && is_parent_modified;
+
+        if found.is_file() || found.is_symlink() {
+            if is_written {
+                changed.written.insert(path, Some(found.len()));
+            } else if may_have_arrived {
+                changed.arrived.insert(path, Some(found.len()));
             }
-            continue;
-        }
-        let entries = match full.read_dir() {
-            // A database keeps its folder to itself.
-            Err(error) if error.kind() == ErrorKind::PermissionDenied && !is_changed => continue,
-            entries => entries.map_err(named)?,
-        };
-        for entry in entries {
-            open.push(path.join(entry.map_err(named)?.file_name()));
-        }
-        if is_changed && !is_root {
-            changed.subfolders.insert(path);
+        } else if found.is_dir() {
+            let entries = match full.read_dir() {
+                // A database keeps its folder to itself.
+                Err(error) if error.kind() == ErrorKind::PermissionDenied && !is_written => continue,
+                entries => entries.map_err(named)?,
+            };
+            for entry in entries {
+                open.push((path.join(entry.map_err(named)?.file_name()), is_modified));
+            }
+            if !is_root && (is_written || may_have_arrived) {
+                changed.arrived.insert(path, None);
+            }
         }
     }
     Ok(changed)
+}
+
+/// Groups entries so that each archive stays well below `limit`, or has a single file.
+fn batches(entries: Entries, limit: u64) -> Vec<Vec<PathBuf>> {
+    let mut batches: Vec<Vec<PathBuf>> = Vec::new();
+    let mut batch_bytes = 0;
+    for (path, size) in entries {
+        let bytes = size.unwrap_or(0) + ENTRY_BYTES;
+        batch_bytes += bytes;
+        match batches.last_mut() {
+            Some(batch) if batch_bytes <= limit / 2 => batch.push(path),
+            _ => {
+                batches.push(vec![path]);
+                batch_bytes = bytes;
+            }
+        }
+    }
+    batches
 }
 
 /// One folder of a deploy.
@@ -99,22 +142,50 @@ impl UserFolder<'_> {
         scanned.map_err(|error| self.unsendable(error))
     }
 
-    /// The changed files, and the subfolders that the project's host lacks.
-    async fn news(&self, session: &Session<'_>, after_ms: u64) -> Result<Changed, CliError> {
+    /// Whether the folder is a copy or a checkout from after this time, in which all files look new.
+    fn is_newer_than(&self, unix_ms: u64) -> bool {
+        let mut existing = self.local.ancestors().filter_map(|path| path.metadata().ok());
+        existing.find(Metadata::is_dir).is_some_and(|folder| is_created_after(&folder, unix_ms))
+    }
+
+    /// The written files, and what has arrived that the project's host lacks.
+    async fn news(&self, session: &Session<'_>, after_ms: u64) -> Result<Entries, CliError> {
         let changed = self.scan(vec![PathBuf::new()], after_ms).await?;
-        let subfolders =
-            Vec::from_iter(changed.subfolders.iter().filter_map(|path| path.to_str()).map(str::to_owned));
+        let arrived =
+            Vec::from_iter(changed.arrived.keys().filter_map(|path| path.to_str()).map(str::to_owned));
         let mut missing = Vec::new();
-        for some in subfolders.chunks(SUBFOLDERS_AT_ONCE) {
+        for some in arrived.chunks(SUBFOLDERS_AT_ONCE) {
             let mut query = self.query.clone();
             query.subfolders = some.to_vec();
             let view = session.client.compare_folder(self.project, &query).await?;
             missing.extend(some.iter().filter(|path| view.missing.contains(path)).map(PathBuf::from));
         }
-        // The files in a subfolder that was moved here keep their ctime.
-        let mut news = self.scan(missing, 0).await?;
-        news.files.extend(changed.files);
-        Ok(news)
+        // The files in a subfolder that was moved here keep all their times.
+        let whole = self.scan(missing, 0).await?;
+        Ok(changed.written.into_iter().chain(whole.written).chain(whole.arrived).collect())
+    }
+
+    /// Sends these paths, and notes that the host has all changes up to `scanned_ms`.
+    async fn send(
+        &self,
+        session: &mut Session<'_>,
+        paths: Vec<PathBuf>,
+        limit: u64,
+        scanned_ms: u64,
+    ) -> Result<(), CliError> {
+        let mut digest = None;
+        if !paths.is_empty() {
+            digest = match archive(session, Packed::Selected(self.local.clone(), paths), limit, true).await {
+                Ok(archive) => Some(archive.digest),
+                Err(error) if error.exit == Exit::Interrupted || error.request_id.is_some() => {
+                    return Err(error);
+                }
+                Err(error) => return Err(self.unsendable(error.message)),
+            };
+        }
+        let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+        client.update_folder(self.project, &FolderFiles::new(self.query.clone(), digest, scanned_ms)).await?;
+        Ok(())
     }
 
     /// Returns a note for the user. `limit`: the most bytes that the node takes.
@@ -127,30 +198,47 @@ impl UserFolder<'_> {
     ) -> Result<String, CliError> {
         let written = written_path(&self.query.path);
         let scanned_ms = Runtime::unix_time_ms().saturating_sub(TICK_MS);
-        let news = self.news(session, view.updated_at_ms.unwrap_or(scanned_ms)).await?;
-        let sent = match view.updated_at_ms {
-            Some(_) => count(news.files.len(), "changed file"),
-            None => "the files that you change from now on".to_owned(),
+        let Some(after_ms) = view.updated_at_ms.filter(|ms| !self.is_newer_than(*ms)) else {
+            if !dry_run {
+                self.send(session, Vec::new(), limit, scanned_ms).await?;
+            }
+            return Ok(format!(
+                "nothing of {written} is sent, since your changes cannot be told from old data; \
+                 later deploys send the files that you change or touch from now on"
+            ));
         };
 
-        let paths = Vec::from_iter(news.files.into_iter().chain(news.subfolders));
-        let mut digest = None;
-        if !paths.is_empty() {
-            digest =
-                match archive(session, Packed::Selected(self.local.clone(), paths), limit, !dry_run).await {
-                    Ok(archive) => Some(archive.digest),
-                    Err(error) if error.exit == Exit::Interrupted || error.request_id.is_some() => {
-                        return Err(error);
-                    }
-                    Err(error) => return Err(self.unsendable(error.message)),
-                };
+        let fits = |size: Option<u64>| size.unwrap_or(0) + ENTRY_BYTES <= limit;
+        let news = self.news(session, after_ms).await?;
+        let (news, too_large): (Entries, Entries) = news.into_iter().partition(|(_, size)| fits(*size));
+        for path in too_large.keys() {
+            session.terminal.report(&format!(
+                "warning: {path:?} of {written} is not sent, since it exceeds limits.build_context; use `longshore cp`\n"
+            ));
         }
-        if !dry_run && (digest.is_some() || view.updated_at_ms.is_none()) {
-            let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
-            client.update_folder(self.project, &FolderFiles::new(self.query, digest, scanned_ms)).await?;
+        let sent = count(news.values().flatten().count(), "changed file");
+        if !dry_run && !news.is_empty() {
+            for batch in batches(news, limit) {
+                self.send(session, batch, limit, after_ms).await?;
+            }
+            self.send(session, Vec::new(), limit, scanned_ms).await?;
         }
         Ok(format!(
-            "the containers use a copy of {written}; it gets {sent}, and keeps those that you delete here"
+            "the containers use a copy of {written}; it gets {sent}, and no deletions; \
+             to send a file from before {}, touch it",
+            time(after_ms)
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_above_the_limit_are_sent_in_batches() {
+        let sizes = [("a", 20), ("b", 20), ("c", 90), ("d", 1)];
+        let entries = sizes.map(|(name, mib)| (PathBuf::from(name), Some(mib << 20)));
+        assert_eq!(Vec::from_iter(batches(entries.into(), 100 << 20).iter().map(Vec::len)), [2, 1, 1]);
     }
 }

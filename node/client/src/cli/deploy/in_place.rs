@@ -111,6 +111,7 @@ async fn plan(
     let name = &project.name;
     let now = chrono::DateTime::from_timestamp_millis(Runtime::unix_time_ms() as i64).unwrap_or_default();
     let suffix = format!("before-{}", now.format("%Y%m%d-%H%M%S"));
+    let all_projects = session.client.list_projects().await?;
     let mut returns = Vec::new();
     for folder in request.folders.iter().filter(|folder| !folder.is_file) {
         let written = written_path(&folder.path);
@@ -136,6 +137,13 @@ async fn plan(
             return Err(planned
                 .failed("the project is not deployed")
                 .hint("first deploy it without --in-place"));
+        }
+        let shares_it = |other: &StoreView| {
+            other.node == store.node && Path::new(&other.location).starts_with(&planned.local)
+        };
+        if let Some(other) = all_projects.iter().find(|other| other.stores.iter().any(shares_it)) {
+            let error = planned.failed(format!("the project {} uses that folder", other.name));
+            return Err(error.hint("leave out --in-place: the project's copy gets your changes"));
         }
         planned.check(request.checkout.as_ref())?;
         returns.push(planned);

@@ -116,6 +116,12 @@ impl Hosting {
             return Err(failed(volume, "a running container uses it"));
         }
 
+        let users = host.mount_users().await?;
+        let mut running = users.iter().filter(|user| user.is_up);
+        if let Some(user) = running.find(|user| user.mounts.iter().any(|mount| mount.is_of(path))) {
+            return Err(failed(path, format!("the container {} uses it", user.name)));
+        }
+
         let link = returned_copy(volume);
         host.link(&link, Some(path)).await?;
         let copy = host.files(&link).await?.ok_or_else(|| failed(path, "the node does not see it"))?;
