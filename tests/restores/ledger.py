@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-# The files of a point are read within the longest pause after its time.
+# A point may still get writes for the longest pause, since the markers are written from outside the paused containers.
 PAUSE_S = 5
 
 
@@ -46,7 +46,7 @@ class Ledger:
 
     def content_of(self, point):
         taken = point["taken_at_ms"] / 1000
-        completed = self.completed.get(point["taken_at_ms"], taken + PAUSE_S)
+        completed = self.completed.get(point["taken_at_ms"], taken + point["paused_ms"] / 1000 + PAUSE_S)
         then = self.history[max(since for since in self.history if since <= taken)]
         earlier = {write for write in then.writes if write.acknowledged < taken}
         meanwhile = {write for write in then.writes - earlier if write.sent < completed}
