@@ -20,8 +20,8 @@ from sequence import Sequence
 
 from checks import eventually
 
-# Those of `scripts/test all`: small projects with many kinds of steps.
-USUAL = "1:1,2,3"
+# Those of `scripts/test all`: small projects with a move, restores, an undo, drills and failovers.
+USUAL = "2:7,12,19"
 AT_ONCE = 6
 
 
