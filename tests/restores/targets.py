@@ -56,11 +56,12 @@ def spare_host(hosts):
         hosts.power_off(number)
 
 
-def rebuild_on(hosts, number, words):
+def rebuild_on(hosts, number, words, code=0):
     node = f"--name p{number} --listen {hosts.addresses[number - 1]}:7400 --api none --docker {hosts.engines[number - 1]}"
     command = [hosts.longshore, "--data-dir", hosts.folder / str(number), "rebuild", *f"{hosts.vault} {words} {node}".split()]
-    ended = hosts.run(*hosts.within(number), *command)
-    hosts.start_guard(number)
+    ended = hosts.run(*hosts.within(number), *command, code=code)
+    if code == 0:
+        hosts.start_guard(number)
     return ended.stdout + ended.stderr
 
 
@@ -125,6 +126,7 @@ def check_copy_after_a_mistake_leaves_the_good_one(hosts):
     write_and_copy(hosts, "mistake")
     same(offline(hosts, f"get {hosts.first['id']} notes:/note"), "good\n")
     says(hosts.type(f"point get {hosts.first['id']} notes:/note --target vault"), "good\n")
+    assert "is imported" not in hosts.type(f"point files {hosts.first['id']} --target vault")
 
 
 def check_files_are_read_without_a_node(hosts):
@@ -187,7 +189,7 @@ def check_one_project_comes_into_another_fleet(hosts):
             eventually(lambda: hosts.attempt_on(other, "session", "ls").returncode == 0)
             hosts.start_guard(other)
             set_secret(hosts, other, "clashing", "other")
-            says(type_on(hosts, other, f"target add vault {hosts.place('vault')}", 1), "longshore rebuild", "point restore")
+            says(type_on(hosts, other, f"target add vault {hosts.place('vault')}", 1), "longshore rebuild", "--endpoint")
             type_on(hosts, other, f"point restore shop --target {hosts.vault}")
             same(digests(hosts, other), digests(hosts, 1))
             type_on(hosts, other, "restart shop")
@@ -213,6 +215,7 @@ def check_rehearsal_at_a_time_without_a_snapshot_writes_nothing(hosts):
         says(rebuild_on(hosts, other, f"--rehearse --at {at}"), "users and settings are as of", "shop is back")
         same(shell(hosts, other, "db", "cat /notes/note"), "good\n")
         says(type_on(hosts, other, "status"), "this fleet is a rehearsal")
+        says(rebuild_on(hosts, other, "--confirmed-off", code=1), "is a rehearsal")
         for line in ["copy shop", f"prune {hosts.first['writer']} --force", f"add vault {hosts.place('vault')}"]:
             says(type_on(hosts, other, f"target {line}", 1), "rehearsal")
     same({key.split("/")[1] for key in hosts.keys("vault")}, {hosts.first["writer"]})
@@ -222,6 +225,7 @@ def check_test_data_is_never_taken_for_production(hosts):
     production = hosts.first["writer"]
     with spare_host(hosts) as other:
         rebuild_on(hosts, other, "--confirmed-off")
+        says(rebuild_on(hosts, other, "--rehearse", code=1), "is no rehearsal")
         shell(hosts, other, "db", "echo test >/notes/note")
         type_on(hosts, other, "point create shop --consistency stop")
         type_on(hosts, other, "target copy shop")

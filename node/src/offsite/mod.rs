@@ -65,6 +65,17 @@ pub(crate) fn location(place: &TargetPlace) -> Location {
     Location { url, endpoint, region, virtual_host, ca_pem }
 }
 
+/// A target's URL with its options, for a hint.
+pub(crate) fn as_arguments(place: &TargetPlace) -> String {
+    let mut words = vec![place.url.clone()];
+    words.extend(place.endpoint.iter().map(|endpoint| format!("--endpoint {endpoint}")));
+    words.extend(place.region.iter().map(|region| format!("--region {region}")));
+    words.extend(place.virtual_host.then(|| "--virtual-host".to_owned()));
+    words.extend(place.ca_pem.is_some().then(|| "--ca FILE".to_owned()));
+    words.extend(place.url.starts_with("s3:").then(|| "--credentials-file FILE".to_owned()));
+    words.join(" ")
+}
+
 /// Whether `rebuild --rehearse` has made the fleet, which then only reads this target.
 pub(crate) fn is_rehearsal(record: &TargetRecord) -> bool {
     WriterId(record.writer) == WriterId::REHEARSAL

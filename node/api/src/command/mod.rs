@@ -9,4 +9,6 @@ mod targets;
 pub use announcer::{Announcer, READY_LINE};
 pub use error::{CliError, Exit};
 pub use restore::{RebuildSource, RestoreSource, RestoredFleet, TargetSurvey, open_file, unusable};
-pub use targets::{Content, Operator, PointReader, RebuildRequest, RebuildSurvey, TargetReader};
+pub use targets::{
+    Content, Operator, PointReader, REHEARSAL_WRITER, RebuildRequest, RebuildSurvey, TargetReader,
+};

@@ -8,6 +8,9 @@ use super::error::CliError;
 use super::restore::{RebuildSource, TargetSurvey};
 use crate::types::{PointFile, TargetPointView};
 
+/// The `writer` of each target of a rehearsal: "rehearse" in hex.
+pub const REHEARSAL_WRITER: &str = "7265686561727365";
+
 /// The person who runs a command.
 pub trait Operator: Send {
     /// Shows a line of progress, or a warning.

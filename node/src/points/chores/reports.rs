@@ -4,11 +4,11 @@ use bincode::{Decode, Encode};
 use longshore_api::types::{OffsiteView, OffsiteWork, PointRetention};
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, Runtime};
-use longshore_model::offsite::{Retention, TargetPlace};
+use longshore_model::offsite::{Retention, TargetRecord};
 use longshore_model::sessions::*;
 
 use super::due::to_copy;
-use crate::offsite::is_rehearsal;
+use crate::offsite::{as_arguments, is_rehearsal};
 use crate::points::Points;
 use crate::points::uncovered::{Gap, in_words};
 
@@ -26,12 +26,9 @@ pub(crate) struct CopyFact {
     pub(crate) proved_ago_ms: Option<u64>,
 }
 
-fn rebuild_command(place: &TargetPlace) -> String {
-    let given = [("endpoint", &place.endpoint), ("region", &place.region)];
-    let options =
-        given.into_iter().filter_map(|(name, value)| Some(format!(" --{name} {}", value.as_ref()?)));
-    let credentials = if place.url.starts_with("s3:") { " --credentials-file FILE" } else { "" };
-    format!("longshore rebuild {}{}{credentials}", place.url, String::from_iter(options))
+fn rebuild_command(record: &TargetRecord) -> String {
+    let mode = if is_rehearsal(record) { " --rehearse" } else { "" };
+    format!("longshore rebuild {}{mode}", as_arguments(&record.place))
 }
 
 fn error_of(attempt: &Option<ChoreAttempt>) -> Option<String> {
@@ -161,7 +158,7 @@ impl Points {
             let unfinished = rebuilt_from.filter_map(|it| state.targets.all.get(&it.target)).map(|it| Gap {
                 session: String::new(),
                 what: "all projects wait until the rebuild is finished".to_owned(),
-                hint: rebuild_command(&it.place),
+                hint: rebuild_command(it),
                 is_failure: true,
             });
             let rehearsed =

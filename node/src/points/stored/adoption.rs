@@ -28,9 +28,9 @@ const LOST_HOST: NodeId = NodeId(0);
 /// A point whose records fit this fleet, and whose files have yet to arrive.
 pub(crate) struct Adoption {
     pub(crate) session: SessionId,
+    /// Also those from before a deploy that was under way, which a restore may start.
     pub(crate) services: Vec<Service>,
-    /// Its runs that belong to no project.
-    pub(crate) plain_runs: Vec<RunSpec>,
+    pub(crate) runs: Vec<RunSpec>,
     /// The fleet-wide secrets that it uses and this fleet lacks, encrypted.
     pub(crate) new_secrets: BTreeMap<String, Vec<u8>>,
     payload: Vec<u8>,
@@ -151,18 +151,20 @@ impl Points {
             codec::encode_into(application, &mut payload);
         }
 
-        let services = manifest.project().map(|project| project.services.clone()).unwrap_or_default();
+        let services = manifest
+            .project()
+            .map(|project| Vec::from_iter(project.all_services().cloned()))
+            .unwrap_or_default();
         let external = services.iter().flat_map(Service::secrets).filter(|secret| secret.is_external);
         let new_secrets = self.core.group.with_state(|fleet| {
             let lacking = external.filter(|secret| fleet.secrets.get(&secret.name).is_none());
             lacking.map(|secret| (secret.name.clone(), secret.sealed.clone())).collect()
         });
-        let runs = manifest.payload.runs.into_iter().map(|run| run.plan.spec);
-        let plain_runs = runs.filter(|run| services.is_empty() || run.container.service.is_none()).collect();
+        let runs = manifest.payload.runs.into_iter().map(|run| run.plan.spec).collect();
         Ok(Adoption {
             session: manifest.payload.session,
             services,
-            plain_runs,
+            runs,
             new_secrets,
             payload,
             outline,

@@ -25,8 +25,8 @@ use super::views::list_names;
 use super::{Service, group_error};
 use crate::fleet::membership::formats::until_agreed;
 use crate::offsite::{
-    History, OpenTarget, RecoveryKey, TargetSecrets, is_rehearsal, location, point_keys, point_view,
-    read_request,
+    History, OpenTarget, RecoveryKey, TargetSecrets, as_arguments, is_rehearsal, location, point_keys,
+    point_view, read_request,
 };
 use crate::points::TargetSource;
 
@@ -45,7 +45,7 @@ fn target_error(error: TargetError) -> ApiError {
     )
 }
 
-/// Why a target was not added. `url`: its own.
+/// Why a target was not added. `url`: its own, with the options.
 fn refusal_of(error: TargetError, url: &str) -> ApiError {
     let hint = match error.kind {
         ErrorKind::OtherFleet => format!(
@@ -139,7 +139,8 @@ impl TargetService for Service {
         let tested = async {
             self.work.points.offsite().connect(name.clone(), record.clone(), &secrets)?.target.claim().await
         };
-        let versions_warning = tested.await.map_err(|error| refusal_of(error, &new.url))?;
+        let versions_warning =
+            tested.await.map_err(|error| refusal_of(error, &as_arguments(&record.place)))?;
         let (place, is_locked) = (location(&record.place), record.lock_ms.is_some());
         self.change_targets(TargetCommand::Set { name: name.clone(), record, former }).await?;
         self.until_shown().await?;

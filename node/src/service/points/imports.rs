@@ -44,7 +44,7 @@ impl Service {
         self.permit_in(Permission::Restore, &name).await?;
         services.iter_mut().for_each(|service| service.container = service.container.unpinned());
         self.authorize_services(&name, &services).await?;
-        for run in std::mem::take(&mut adoption.plain_runs) {
+        for run in std::mem::take(&mut adoption.runs) {
             let run = RunSpec { container: run.container.unpinned(), ..run };
             self.authorize(&OperationKind::Run(Box::new(run)), &name).await?;
         }

@@ -7,6 +7,7 @@ mod targets;
 
 use std::collections::BTreeMap;
 
+use longshore_api::client::ClientError;
 use longshore_api::command::Operator;
 use longshore_api::types::*;
 
@@ -77,14 +78,13 @@ fn passed_over(all: &[&TargetPointView], chosen: &TargetPointView) -> Vec<String
     newest.values().map(|point| format!("{} is passed over for {}", named(point), named(chosen))).collect()
 }
 
-/// Imports the point with this id, or the newest one of the session with this name. Returns the id
-/// that it has in the fleet.
-pub(super) async fn fetch_named(
+/// The point with this id, or the newest one of the session with this name.
+async fn choose(
     session: &mut Session<'_>,
     target: &str,
     name: &str,
     agrees: bool,
-) -> Result<String, CliError> {
+) -> Result<TargetPointView, CliError> {
     let query = TargetPointsQuery { session: (!name.starts_with("pt-")).then(|| name.to_owned()) };
     let all = patient(session).list_target_points(target, &query).await?;
     let meant = Vec::from_iter(all.iter().filter(|point| point.id == name || point.session == name));
@@ -93,6 +93,44 @@ pub(super) async fn fetch_named(
             .hint(format!("see `longshore point ls --target {target}`"))
     })?;
     AtTerminal { terminal: session.terminal, agrees }.weigh(&passed_over(&meant, point))?;
+    Ok(TargetPointView::clone(point))
+}
+
+/// Imports the point that [`choose`] finds. Returns the id that it has in the fleet.
+pub(super) async fn fetch_named(
+    session: &mut Session<'_>,
+    target: &str,
+    name: &str,
+    agrees: bool,
+) -> Result<String, CliError> {
+    let point = choose(session, target, name, agrees).await?;
+    import(session, target, &point).await
+}
+
+/// The same, but an earlier import counts, so that browsing a point downloads and pins it once.
+pub(super) async fn fetch_once(
+    session: &mut Session<'_>,
+    target: &str,
+    name: &str,
+) -> Result<String, CliError> {
+    let point = choose(session, target, name, true).await?;
+    let present = match session.client.list_points(&point.session).await {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Vec::new(),
+        present => present?,
+    };
+    let is_its_import =
+        |it: &PointView| it.taken_at_ms == point.taken_at_ms && it.id != point.id && !it.damaged;
+    match present.into_iter().find(is_its_import) {
+        Some(earlier) => Ok(earlier.id),
+        None => import(session, target, &point).await,
+    }
+}
+
+async fn import(
+    session: &mut Session<'_>,
+    target: &str,
+    point: &TargetPointView,
+) -> Result<String, CliError> {
     let id = fetch(session, target, point).await?;
     report_import(session, point, &id);
     Ok(id)

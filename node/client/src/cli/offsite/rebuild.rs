@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use longshore_api::client::{Client, ClientError};
-use longshore_api::command::{RebuildRequest, RebuildSource, RebuildSurvey};
+use longshore_api::command::{REHEARSAL_WRITER, RebuildRequest, RebuildSource, RebuildSurvey};
 use longshore_api::config::SystemHost;
 use longshore_api::types::*;
 use longshore_core::Instant;
@@ -112,6 +112,7 @@ pub(in crate::cli) fn rebuild(
     let query = &RebuildQuery { until_ms: args.at, session: None };
     Session::of_this_host(&data_dir, terminal, async |session| {
         start_node(session, &data_dir).await?;
+        check_mode(&session.client, args.rehearse).await?;
         let view = match patient(session).inspect_rebuild(query).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
                 return session.print("The fleet runs here, and no rebuild is under way.\n");
@@ -121,6 +122,18 @@ pub(in crate::cli) fn rebuild(
         wait_for_hosts(session, args.hosts, service::check(&data_dir).is_ok()).await?;
         bring_back(session, view, query).await
     })
+}
+
+/// The data folder may be from an earlier command. A rehearsal's test data must not pass for a rebuild.
+async fn check_mode(client: &Client, wants_rehearsal: bool) -> Result<(), CliError> {
+    let is_rehearsal = client.list_targets().await?.iter().any(|target| target.writer == REHEARSAL_WRITER);
+    let (message, advice) = match (is_rehearsal, wants_rehearsal) {
+        (true, false) => ("the fleet on this host is a rehearsal", "add --rehearse"),
+        (false, true) => ("the fleet on this host is no rehearsal", "leave out --rehearse"),
+        _ => return Ok(()),
+    };
+    Err(CliError::new(Exit::Failed, message)
+        .hint(format!("to go on with it, {advice}; a new fleet needs a host with an empty data folder")))
 }
 
 /// Under systemd if that can run it, and otherwise as a process that outlives this one.

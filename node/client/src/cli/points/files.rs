@@ -172,7 +172,7 @@ impl ExportArgs {
 /// A point in one of the fleet's targets is imported first.
 async fn find_in(session: &mut Session<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
     let name = match from.name()? {
-        Some(target) => offsite::fetch_named(session, target, name, true).await?,
+        Some(target) => offsite::fetch_once(session, target, name).await?,
         None => name.to_owned(),
     };
     super::find(session, &name).await
