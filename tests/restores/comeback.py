@@ -113,7 +113,7 @@ def check_volume_without_a_container_is_named(hosts):
     lack = "new recovery points lack the volume idle_data"
     says(deploy(hosts, "idle", ["data:/data"], "--scale app=0"), lack)
     says(printed(hosts, "status"), lack)
-    assert lack not in deploy(hosts, "idle", ["data:/data"]) + hosts.type("stop -p idle app") + printed(hosts, "status")
+    assert lack not in deploy(hosts, "idle", ["data:/data"]) + hosts.type("stop idle app") + printed(hosts, "status")
     hosts.type("down idle")
 
 
@@ -138,7 +138,10 @@ def check_rebuild_names_empty_paths_and_a_missing_label(hosts):
     deploy(hosts, "fast", ["data:/data"], deploy={"placement": {"constraints": ["node.labels.disk == ssd"]}})
     shell(hosts, "fast", "echo kept >/data/marker")
     deploy(hosts, "bare", [bind(hosts.files / "bare")])
-    with_data = ("marked", "unmarked", "fast")
+    fill_only_on(hosts, 1, media := hosts.files / "media")
+    deploy(hosts, "films", ["data:/data", f"{media}:/media:ro"])
+    shell(hosts, "films", "echo kept >/data/marker")
+    with_data = ("marked", "unmarked", "fast", "films")
     for name in (*with_data, "bare"):
         hosts.type(f"project set {name} --drill 0s")
     words = f"{hosts.place('vault')} --key-file {hosts.add_target('vault')} --confirmed-off"
@@ -151,9 +154,10 @@ def check_rebuild_names_empty_paths_and_a_missing_label(hosts):
     paths = [f"{hosts.files}/{name}" for name in ("marked", "unmarked", "bare")]
     foreseen = hosts.run(*hosts.rebuild_command(f"{words} --dry-run"))
     first = hosts.rebuild(words).stdout
-    says(first, "fast is not back", "1 of ", *(f"without the content of {path}" for path in paths))
+    says(first, "fast is not back", "2 of ", *(f"without the content of {path}" for path in paths))
+    says(first, "films is not back", f"lack {media}", "add --without-paths")
     follow(hosts, first, "node update")
-    hosts.run(*hosts.rebuild_command(words))
-    same([shell(hosts, name, "cat /data/marker") for name in with_data], ["kept"] * 3)
+    says(hosts.run(*hosts.rebuild_command(f"{words} --without-paths")).stdout, f"without the content of {media}")
+    same([shell(hosts, name, "cat /data/marker") for name in with_data], ["kept"] * 4)
     same(shell(hosts, "bare", "echo runs"), "runs")
-    says(foreseen.stdout + foreseen.stderr, "a new host needs the label disk=ssd", *paths)
+    says(foreseen.stdout + foreseen.stderr, "a new host needs the label disk=ssd", f"a new host needs {media}", *paths)

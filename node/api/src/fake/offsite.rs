@@ -57,6 +57,10 @@ impl RebuildService for FakeFleet {
         self.lacks("rebuild_session", "imported point of", &name).await
     }
 
+    async fn rebuild_without_paths(&self, name: String, _: RebuildPoint) -> Result<JobPlan, ApiError> {
+        self.lacks("rebuild_without_paths", "imported point of", &name).await
+    }
+
     async fn end_rebuild(&self, _: RebuildQuery) -> Result<RebuildView, ApiError> {
         self.enter("end_rebuild", "").await.map(|()| RebuildView::default())
     }

@@ -58,13 +58,15 @@ pub enum ProjectChange {
         project: Box<SavedProject>,
     },
     /// What the hosts have answered about the record as of [`Project::edits`]. Since release
-    /// 0.26.0, like the next one.
+    /// 0.26.0, like the next two.
     Survey {
         edits: u64,
         survey: HostSurvey,
     },
     /// The project goes on without the writable paths of a lost host.
     LeavePaths,
+    /// Its services may run on hosts that lack these read-only paths.
+    ForgetPaths(Vec<String>),
 }
 
 /// What a project should become.
@@ -157,7 +159,7 @@ impl ProjectChange {
     pub fn level(&self) -> FormatLevel {
         match self {
             Self::Deploy(new) if new.services.iter().any(exceeds_old_limits) => FormatLevel::V0_26,
-            Self::Survey { .. } | Self::LeavePaths => FormatLevel::V0_26,
+            Self::Survey { .. } | Self::LeavePaths | Self::ForgetPaths(_) => FormatLevel::V0_26,
             Self::Deploy(new) if new.survey.is_some() => FormatLevel::V0_26,
             Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
             Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,

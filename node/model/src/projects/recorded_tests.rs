@@ -215,6 +215,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("change.stage", ProjectChange::Stage { job: RUN, project: Box::new(saved) }),
         ("change.spots", ProjectChange::Spots { node: NODE, reports: vec![report] }),
         ("change.survey", ProjectChange::Survey { edits: 729, survey: survey() }),
+        ("change.forget_paths", ProjectChange::ForgetPaths(vec!["/srv".into()])),
         ("change.leave_paths", ProjectChange::LeavePaths),
         ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]

@@ -9,7 +9,7 @@ use longshore_core::NodeId;
 use super::daily::Routine;
 use crate::added::Added;
 use crate::codec;
-use crate::container::{ContainerSpec, MountSource, ServiceSetup, Spot, volume_folder};
+use crate::container::{ContainerSpec, MountSource, REQUIRED_PATHS_LABEL, ServiceSetup, Spot, volume_folder};
 use crate::control::WholeSettings;
 use crate::operations::placement::PlacementConstraints;
 
@@ -319,6 +319,8 @@ pub fn set_versions(services: &mut [Service]) {
         let (earlier, rest) = services.split_at_mut(at);
         let (service, mut bytes) = (&mut rest[0], Vec::new());
         let mut plain = service.container.clone().anonymous();
+        // It only decides where a container may be created.
+        plain.labels.remove(REQUIRED_PATHS_LABEL);
         let Some(setup) = plain.service.as_deref_mut() else { continue };
         (setup.version, *setup.data) = (0, setup.data.for_version());
         setup.folders.iter_mut().for_each(|folder| folder.seed = None);

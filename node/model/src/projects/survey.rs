@@ -14,9 +14,9 @@ use super::record::Project;
 use super::service::{Copies, Pin, Service, can_have_data};
 use super::table::Surroundings;
 use crate::codec;
-use crate::container::HostPath;
-use crate::operations::Kept;
+use crate::container::{HostPath, REQUIRED_PATHS_LABEL};
 use crate::operations::placement::Candidate;
+use crate::operations::{Kept, Operations};
 use crate::sessions::Step;
 
 /// Most encoded bytes of a survey. One command holds it beside the services.
@@ -138,10 +138,14 @@ impl Project {
 
     /// Its survey after these answers. `fleet`: all members.
     pub fn survey_after(&self, runs: &[Kept], fleet: &[Candidate], answers: &PathAnswers) -> HostSurvey {
+        let members = BTreeSet::from_iter(fleet.iter().map(|member| member.node));
         let mut contents: BTreeMap<&str, PathContent> = BTreeMap::new();
         for service in &self.services {
             for mount in service.surveyed_paths() {
-                let hosts = self.reference_hosts(service, mount.path, runs, fleet);
+                let mut hosts = self.reference_hosts(service, mount.path, runs, fleet);
+                // A host whose disk has died must not make the path needless while others have it.
+                let had_it = self.survey.paths.get(mount.path).filter(|it| it.content >= PathContent::File);
+                hosts.extend(had_it.iter().flat_map(|needed| needed.hosts.intersection(&members)));
                 let found = self.content_on(&hosts, mount.path, answers);
                 let content = if service.needs_content(mount) && found >= PathContent::File {
                     found
@@ -154,7 +158,6 @@ impl Project {
             }
         }
 
-        let members = BTreeSet::from_iter(fleet.iter().map(|member| member.node));
         let needed = |(path, content): (&str, PathContent)| {
             let earlier = self.survey.paths.get(path).filter(|earlier| earlier.content == content);
             let hosts = earlier.map(|earlier| &earlier.hosts & &members).unwrap_or_default();
@@ -228,6 +231,18 @@ impl Project {
         self.standby
             .take_if(|standby| at_home.any(|service| survey.missing(service, standby.node).next().is_some()));
         *self.survey = survey;
+    }
+
+    /// Gives the runs a change of `create_host_path`, which replaces no container.
+    pub(super) fn share_required_paths(&self, operations: &mut Operations) {
+        for container in operations.containers_of_project(&self.name) {
+            let version = container.service.as_ref().map(|setup| setup.version);
+            let Some(same) = self.services.iter().find(|it| Some(it.version()) == version) else { continue };
+            match same.container.labels.get(REQUIRED_PATHS_LABEL) {
+                Some(paths) => container.labels.insert(REQUIRED_PATHS_LABEL.to_owned(), paths.clone()),
+                None => container.labels.remove(REQUIRED_PATHS_LABEL),
+            };
+        }
     }
 
     /// The paths that pin it although all their mounts have `backup: false`.

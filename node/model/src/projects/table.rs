@@ -121,6 +121,12 @@ impl Projects {
                 project.take_survey(around, edits, survey)?;
                 (project.revision, false)
             }
+            ProjectChange::ForgetPaths(paths) => {
+                let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                project.survey.paths.retain(|path, _| !paths.contains(path));
+                project.edits += 1;
+                (project.revision, false)
+            }
             ProjectChange::LeavePaths => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
                 project.follow_paths(None);
@@ -213,6 +219,7 @@ impl Projects {
         }
         if around.level >= FormatLevel::V0_26 {
             project.unpin_disposable_paths();
+            project.share_required_paths(around.operations);
         }
         if let Some(survey) = new.survey.take() {
             project.set_survey(survey);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use longshore_api::service::RebuildService;
 use longshore_api::types::*;
 use longshore_macros::service;
+use longshore_model::comeback::Waiver;
 use longshore_model::offsite::{Rebuild, TargetCommand};
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project};
@@ -129,10 +130,37 @@ impl RebuildService for Service {
         Ok(RebuildView { target: rebuild.target.clone(), snapshot_at_ms: rebuild.snapshot_ms, sessions })
     }
 
-    async fn rebuild_session(
+    async fn rebuild_session(&self, name: String, point: RebuildPoint) -> Result<JobPlan, ApiError> {
+        self.rebuild_application(name, point, Waiver::None).await
+    }
+
+    async fn rebuild_without_paths(&self, name: String, point: RebuildPoint) -> Result<JobPlan, ApiError> {
+        self.rebuild_application(name, point, Waiver::AllPaths).await
+    }
+
+    async fn end_rebuild(&self, query: RebuildQuery) -> Result<RebuildView, ApiError> {
+        // The projects must not wait for a target that has failed meanwhile.
+        self.rebuild().await?;
+        self.note_networks().await?;
+        self.change_targets(TargetCommand::EndRebuild { is_complete: false }).await?;
+        let newest = RebuildQuery { until_ms: Some(u64::MAX), session: None };
+        let (view, all) = (self.inspect_rebuild(query).await?, self.inspect_rebuild(newest).await?);
+        let is_left = |it: &RebuildSession| {
+            matches!(it.state, RebuildState::Waiting | RebuildState::Imported | RebuildState::Busy)
+        };
+        if !view.sessions.iter().chain(&all.sessions).any(is_left) {
+            self.change_targets(TargetCommand::EndRebuild { is_complete: true }).await?;
+        }
+        Ok(view)
+    }
+}
+
+impl Service {
+    async fn rebuild_application(
         &self,
         name: String,
         RebuildPoint { taken_at_ms }: RebuildPoint,
+        waiver: Waiver,
     ) -> Result<JobPlan, ApiError> {
         let (name, rebuild) = (parse_session(&name)?, self.rebuild().await?);
         let refusal = |why: &str| ApiError::new(ErrorCode::Conflict, format!("{name} {why}"));
@@ -172,12 +200,14 @@ impl RebuildService for Service {
             let job = point.unix_ms ^ rebuild.began_ms;
             self.work.points.restore_caches(&name, point, (job, NO_SWITCH)).await.map_err(failed)?;
         }
-        let plan = match point.reason.has_data() && has_volumes {
+        let force = waiver == Waiver::AllPaths;
+        let lost_paths = if force { Box::pin(self.forget_lost_paths(&name)).await? } else { Vec::new() };
+        let mut plan = match point.reason.has_data() && has_volumes {
             true => {
                 let (kind, point) = (JobKind::Failover, Some(point.id.to_string()));
                 self.submit_job(
                     name.clone(),
-                    JobSubmission { kind, point, confirmed_off: true, ..Default::default() },
+                    JobSubmission { kind, point, force, confirmed_off: true, ..Default::default() },
                 )
                 .await?
             }
@@ -193,29 +223,12 @@ impl RebuildService for Service {
                 JobPlan { session: name.to_string(), kind: JobKind::Failover, discards, ..JobPlan::default() }
             }
         };
+        plan.discards.extend(lost_paths);
         self.change_targets(TargetCommand::Back(name.clone(), taken_at_ms)).await?;
         let unpin = SessionChange::Points { points: vec![point.id], change: PointChange::Pin(false) };
         self.change_session(&name, "rebuild", unpin).await.map(|_| plan)
     }
 
-    async fn end_rebuild(&self, query: RebuildQuery) -> Result<RebuildView, ApiError> {
-        // The projects must not wait for a target that has failed meanwhile.
-        self.rebuild().await?;
-        self.note_networks().await?;
-        self.change_targets(TargetCommand::EndRebuild { is_complete: false }).await?;
-        let newest = RebuildQuery { until_ms: Some(u64::MAX), session: None };
-        let (view, all) = (self.inspect_rebuild(query).await?, self.inspect_rebuild(newest).await?);
-        let is_left = |it: &RebuildSession| {
-            matches!(it.state, RebuildState::Waiting | RebuildState::Imported | RebuildState::Busy)
-        };
-        if !view.sessions.iter().chain(&all.sessions).any(is_left) {
-            self.change_targets(TargetCommand::EndRebuild { is_complete: true }).await?;
-        }
-        Ok(view)
-    }
-}
-
-impl Service {
     async fn rebuild(&self) -> Result<Rebuild, ApiError> {
         self.linearize().await?;
         let rebuild = self.core.group.with_state(|state| state.targets.rebuild.clone());

@@ -23,9 +23,12 @@ impl Draft {
 }
 
 /// The sentence that offers to repeat a request without the absolute paths.
-fn offer_of_a_waiver(name: &SessionId, asked: &JobSubmission) -> Option<String> {
+fn offer_of_a_waiver(name: &SessionId, asked: &JobSubmission, is_rebuilding: bool) -> Option<String> {
     let mut command = match asked.kind {
         JobKind::Move => format!("longshore project move {name}"),
+        JobKind::Failover if is_rebuilding => {
+            return Some("to go on without that data, add --without-paths".to_owned());
+        }
         JobKind::Failover => format!("longshore project failover {name}"),
         JobKind::Restore => return Some("to go on without that data, add --force".to_owned()),
         _ => return None,
@@ -88,7 +91,8 @@ impl Service {
         let name = &draft.info.session.name;
         let mut hints = vec!["nothing was changed".to_owned()];
         hints.extend(comeback.obstacles(waiver).first().map(|lack| lack.advice()));
-        hints.extend(offer_of_a_waiver(name, asked).filter(|_| comeback.needs_waiver()));
+        let is_rebuilding = self.core.group.with_state(|state| state.targets.rebuild.is_some());
+        hints.extend(offer_of_a_waiver(name, asked, is_rebuilding).filter(|_| comeback.needs_waiver()));
         let message =
             format!("the {} of {name} cannot begin: {}", draft.task.name(), comeback.refusal(waiver));
         Err(ApiError::new(ErrorCode::Conflict, message).hint(hints.join("; ")))
@@ -136,6 +140,29 @@ impl Service {
         names
     }
 
+    async fn give_up_paths(&self, name: &SessionId, change: ProjectChange) -> Result<(), ApiError> {
+        let replied =
+            self.router.change_project(name, change, self.core.me.into()).await.map_err(router_error)?;
+        replied.map(drop).map_err(|error| ApiError::new(ErrorCode::Conflict, error.to_string()))
+    }
+
+    /// Lets a rebuilt project run without the read-only paths that no host has. Returns what it loses.
+    pub(in crate::service) async fn forget_lost_paths(
+        &self,
+        name: &SessionId,
+    ) -> Result<Vec<String>, ApiError> {
+        let Some(info) = self.router.project(name).await.map_err(router_error)? else {
+            return Ok(Vec::new());
+        };
+        let mut paths = self.work.projects.survey_hosts(&info).await.paths;
+        paths.retain(|_, needed| needed.hosts.is_empty());
+        let losses = paths.keys().map(|path| format!("the content of {path}, which no host has")).collect();
+        if !paths.is_empty() {
+            self.give_up_paths(name, ProjectChange::ForgetPaths(paths.into_keys().collect())).await?;
+        }
+        Ok(losses)
+    }
+
     /// Lets a rebuilt project without volumes leave its lost host. Returns what it loses.
     pub(in crate::service) async fn leave_lost_paths(
         &self,
@@ -146,11 +173,7 @@ impl Service {
             return Ok(Vec::new());
         };
         if info.project.pins().values().any(|node| !self.work.points.is_member(*node)) {
-            let replied =
-                self.router.change_project(name, ProjectChange::LeavePaths, self.core.me.into()).await;
-            replied
-                .map_err(router_error)?
-                .map_err(|error| ApiError::new(ErrorCode::Conflict, error.to_string()))?;
+            self.give_up_paths(name, ProjectChange::LeavePaths).await?;
         }
         let subject =
             Subject { session: &Session::named(name.clone()), project: Some(&info.project), runs: &[] };

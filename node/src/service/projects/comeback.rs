@@ -23,12 +23,21 @@ fn after(deployment: &Deployment, session: &Session, known: Option<&ProjectInfo>
 
 /// Refuses a deploy whose containers would lack an absolute path on the host that they must use,
 /// or on all hosts. `is_chosen`: the user has named the project's host.
-fn check_paths(project: &Project, fleet: &[Candidate], is_chosen: bool) -> Result<(), ApiError> {
+fn check_paths(info: &ProjectInfo, fleet: &[Candidate], is_chosen: bool) -> Result<(), ApiError> {
+    let project = &info.project;
     let fixed_home = project.intended_home().filter(|_| is_chosen || !project.pins().is_empty());
     for service in &project.services {
+        // A project that runs without a path, as after `--without-paths`, can still be updated.
+        let runs_without = |path: &str, node| {
+            let mut there =
+                info.runs_of(&service.name).filter(|run| run.wanted().any(|(_, it)| it.node == node));
+            !service.container.requires_path(path)
+                && there.any(|run| run.spec.container.host_paths().any(|it| it.path == path))
+        };
+        let missing = |node| project.survey.missing(service, node).find(|path| !runs_without(path, node));
         let only = fixed_home.filter(|_| !service.is_spread(&project.services));
         let hosts = fleet.iter().filter(|host| only.is_none_or(|node| node == host.node));
-        let lacks = hosts.map(|host| Some((&host.name, project.survey.missing(service, host.node).next()?)));
+        let lacks = hosts.map(|host| Some((&host.name, missing(host.node)?)));
         if let Some((host, path)) = lacks.collect::<Option<Vec<_>>>().unwrap_or_default().first() {
             let hint = if service.container.requires_path(path) {
                 "create the path there, or remove `create_host_path: false`"
@@ -62,7 +71,7 @@ impl Service {
         *info.project.survey = survey;
 
         let fleet = self.work.points.fleet_at_its_best();
-        check_paths(&info.project, &fleet, request.on.is_some())?;
+        check_paths(&info, &fleet, request.on.is_some())?;
         let runs = Vec::from_iter(info.runs.iter().filter(|run| !run.volumes().is_empty()).map(RunPlan::of));
         let subject = Subject { session: &session, project: Some(&info.project), runs: &runs };
         let note = |lack: &Lack| format!("{lack}; {}", lack.advice());

@@ -52,6 +52,10 @@ endpoints! {
         POST "/v1/rebuild/{session}", ADMIN;
         fn rebuild_session(name: Path, point: Json<RebuildPoint>) -> Json<JobPlan>;
 
+        /// Rebuilds an application, also if the hosts lack absolute paths that it reads.
+        POST "/v1/rebuild/{session}/without-paths", ADMIN;
+        fn rebuild_without_paths(name: Path, point: Json<RebuildPoint>) -> Json<JobPlan>;
+
         /// Lets all projects start. The rebuild is over unless a session with a copy is left.
         DELETE "/v1/rebuild", ADMIN;
         fn end_rebuild(query: Query<RebuildQuery>) -> Json<RebuildView>;

@@ -56,6 +56,9 @@ pub(in crate::cli) struct RebuildArgs {
     /// The hosts of the old fleet are off, although it has written in the last two hours
     #[arg(long)]
     confirmed_off: bool,
+    /// Start projects although the new hosts lack absolute paths that they read
+    #[arg(long)]
+    without_paths: bool,
     /// Make a fleet for a test, which never writes to a target or deletes there
     #[arg(long)]
     rehearse: bool,
@@ -120,7 +123,7 @@ pub(in crate::cli) fn rebuild(
             view => view?,
         };
         wait_for_hosts(session, args.hosts, service::check(&data_dir).is_ok()).await?;
-        bring_back(session, view, query).await
+        bring_back(session, view, query, args.without_paths).await
     })
 }
 
@@ -211,6 +214,7 @@ async fn bring_one(
     session: &mut Session<'_>,
     (target, query): (&str, &RebuildQuery),
     one: &RebuildSession,
+    without_paths: bool,
 ) -> Result<(), CliError> {
     let (name, mut state) = (&one.name, one.state);
     if state == RebuildState::Busy {
@@ -233,8 +237,12 @@ async fn bring_one(
     if state != RebuildState::Imported {
         return Ok(());
     }
-    let plan =
-        patient(session).rebuild_session(name, &RebuildPoint { taken_at_ms: point.taken_at_ms }).await?;
+    let point = RebuildPoint { taken_at_ms: point.taken_at_ms };
+    let plan = if without_paths {
+        patient(session).rebuild_without_paths(name, &point).await?
+    } else {
+        patient(session).rebuild_session(name, &point).await?
+    };
     for loss in &plan.discards {
         session.print(&format!("{name} comes back without {}\n", output::one_line(loss)))?;
     }
@@ -259,6 +267,7 @@ async fn bring_back(
     session: &mut Session<'_>,
     view: RebuildView,
     query: &RebuildQuery,
+    without_paths: bool,
 ) -> Result<(), CliError> {
     let mut troubles = std::collections::BTreeMap::new();
     let is_due = |it: &&RebuildSession| {
@@ -266,7 +275,7 @@ async fn bring_back(
     };
     for one in view.sessions.iter().filter(is_due) {
         session.terminal.report(&format!("restoring {}\n", one.name));
-        match Box::pin(bring_one(session, (&view.target, query), one)).await {
+        match Box::pin(bring_one(session, (&view.target, query), one, without_paths)).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => {
                 let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();

@@ -319,3 +319,29 @@ fn volume_keeps_its_explicit_name_unless_a_retained_one_has_it() {
     assert!(session.retained.iter().all(|old| old.node == H1) && containers_on(&fleet, H2) == 1);
     assert_eq!(do_job(&mut fleet, Task::Move, H1), Err(SessionError::Changed));
 }
+
+#[test]
+fn path_stays_needed_when_only_the_home_has_lost_it() {
+    use PathContent::*;
+    let mut fleet = on_h1(vec![mounting(database("db:1"), "/srv/site:/www:ro")]);
+    for at_home in [FilledFolder, EmptyFolder] {
+        survey(&mut fleet, &[(H1, at_home), (H2, Missing), (H3, FilledFolder)]);
+        assert_eq!(elsewhere(&fleet).homes(Waiver::None), [H3]);
+    }
+    survey(&mut fleet, &[(H1, EmptyFolder), (H2, Missing), (H3, EmptyFolder)]);
+    assert_eq!(elsewhere(&fleet).homes(Waiver::None), [H2, H3]);
+}
+
+#[test]
+fn create_host_path_reaches_the_run_and_keeps_its_container() {
+    let plain = mounting(database("db:1"), "/srv/site:/www:ro");
+    let mut strict = plain.clone();
+    strict.container.labels.insert(REQUIRED_PATHS_LABEL.into(), "/srv/site".into());
+    let mut fleet = on_h1(vec![plain.clone()]);
+    let before = fleet.info().runs.remove(0).copies;
+    for (db, is_required) in [(strict, true), (plain, false)] {
+        fleet.deploy(vec![db]);
+        let run = fleet.info().runs.remove(0);
+        assert_eq!((run.spec.container.requires_path("/srv/site"), &run.copies), (is_required, &before));
+    }
+}
