@@ -54,6 +54,8 @@ struct Capture<'a> {
     caches: Vec<String>,
     /// A sentence for each dump that leaves out files.
     omissions: Vec<String>,
+    /// When its first dump began, by the wall clock.
+    dumped_ms: Option<u64>,
 }
 
 /// The moment that a point shows.
@@ -77,7 +79,7 @@ impl Attempt {
         self.points.lifecycle.hosting.check_gone(&names).await?;
         let mut capture = Capture::new(self, &self.info, volumes.clone()).await?;
         let is_draft = (&self.job.task, self.job.step) == (&Task::Move, Step::Capture);
-        let moment = match consistency {
+        let mut moment = match consistency {
             Consistency::Stop => {
                 check_strangers(&self.info, &host.users(&volumes).await?)?;
                 capture.while_running(if is_draft { 1 } else { ROUNDS_MAX }).await?;
@@ -106,6 +108,8 @@ impl Attempt {
                 capture.while_paused(clones).await?
             }
         };
+        // A dump may lack all that was written while it ran.
+        moment.unix_ms = capture.dumped_ms.unwrap_or(moment.unix_ms);
         let scope = match self.job.task {
             Task::Move => Scope::Kept,
             _ if self
@@ -290,6 +294,7 @@ impl<'a> Capture<'a> {
             base,
             bytes_per_s: None,
             omissions: Vec::new(),
+            dumped_ms: None,
             caches: attempt.caches().await?,
         })
     }
@@ -302,7 +307,6 @@ impl<'a> Capture<'a> {
     async fn take_tars(&mut self) -> Result<bool, Failure> {
         let (attempt, (host, engine)) = (self.attempt, self.attempt.points.host()?);
         let (info, project) = (&attempt.info, attempt.project().await?);
-        let mut has_tars = false;
         for run in &info.runs {
             let service = project
                 .as_ref()
@@ -325,11 +329,11 @@ impl<'a> Capture<'a> {
             attempt.progress.begin(format!("reading the tar of {name}"), 0);
             self.volumes.retain(|other| other != volume || !folder.is_empty());
             let place = (info.session.given_name(volume).to_owned(), folder);
+            self.dumped_ms.get_or_insert_with(Runtime::unix_time_ms);
             let omitted = self.reading.take_tar((&**engine, &user.id), hook, place).await.map_err(failed)?;
             self.omissions.extend(omission(name, &hook.path, omitted));
-            has_tars = true;
         }
-        match has_tars {
+        match self.dumped_ms.is_some() {
             true => self.reading.scan(AHEAD, |scanner| scanner.has_files_outside_tars()).await,
             false => Ok(!self.volumes.is_empty()),
         }
