@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use longshore_model::container::{Spot, written_path};
+use longshore_model::container::{Spot, absolute_path, written_path};
 use longshore_model::projects::{self as model, Deployment, Pin, Project, cache_name};
 
 use super::beginnings::Beginning;
@@ -62,10 +62,12 @@ impl Service {
         let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
 
         let mut notes = Vec::new();
-        // With `backup: false`, a path is still mounted, and only pins no more.
-        let unsaved = new.services.iter().flat_map(|service| &service.setup().data.unsaved);
-        let unsaved: BTreeSet<Pin> = unsaved.cloned().map(Pin::Folder).collect();
-        for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin) && !unsaved.contains(pin)) {
+        // With `backup: false` or `true`, a path is still mounted, and only its pin changes.
+        let setups = || new.services.iter().map(model::Service::setup);
+        let unsaved = setups().flat_map(|setup| setup.data.unsaved.clone());
+        let saved = setups().flat_map(|setup| &setup.data.sources).filter_map(|it| absolute_path(&it.path));
+        let marked: BTreeSet<Pin> = unsaved.chain(saved).map(Pin::Folder).collect();
+        for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin) && !marked.contains(pin)) {
             notes.push(format!(
                 "{project} no longer uses {} as its data; that stays on {}, and new backups lack it",
                 in_words(pin),
