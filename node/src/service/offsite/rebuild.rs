@@ -131,11 +131,11 @@ impl RebuildService for Service {
     }
 
     async fn rebuild_session(&self, name: String, point: RebuildPoint) -> Result<JobPlan, ApiError> {
-        self.rebuild_application(name, point, Waiver::None).await
+        Box::pin(self.rebuild_application(name, point, Waiver::None)).await
     }
 
     async fn rebuild_without_paths(&self, name: String, point: RebuildPoint) -> Result<JobPlan, ApiError> {
-        self.rebuild_application(name, point, Waiver::AllPaths).await
+        Box::pin(self.rebuild_application(name, point, Waiver::AllPaths)).await
     }
 
     async fn end_rebuild(&self, query: RebuildQuery) -> Result<RebuildView, ApiError> {
