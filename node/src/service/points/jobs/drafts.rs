@@ -1,0 +1,289 @@
+//! Turns a request into the draft of a job: its point, its containers, and the nodes that can take it.
+
+use longshore_api::types::*;
+use longshore_core::{FormatLevel, NodeId};
+use longshore_model::access::Permission;
+use longshore_model::control::LeaseState;
+use longshore_model::operations::SessionId;
+use longshore_model::projects::SavedProject;
+use longshore_model::sessions::*;
+
+use super::{Draft, conflict, failed};
+use crate::fleet::membership::formats::until_agreed;
+use crate::points::{Preview, test_session};
+use crate::service::keys::router_error;
+use crate::service::points::sessions::session_error;
+use crate::service::points::views::consistency_of;
+use crate::service::{Service, group_error};
+
+fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
+    SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now: like.now }
+}
+
+impl Service {
+    /// The session of a point or a move. A project without data has none, or an empty one.
+    pub(super) async fn session_with_data(&self, name: &SessionId) -> Result<SessionInfo, ApiError> {
+        let found = self.known_session(name, false).await;
+        let code = match &found {
+            Ok(info) if info.runs.is_empty() => session_error(name, SessionError::NoVolumes).code,
+            Err(error) if error.code == ErrorCode::NotFound => error.code,
+            _ => return found,
+        };
+        let project = self.work.points.deployed(name).await.map_err(failed)?;
+        if project.is_none_or(|project| project.services.iter().any(|service| service.cache.is_some())) {
+            return found;
+        }
+        Err(ApiError::new(
+            code,
+            format!("no container of {name} has a volume, or has written to a folder of the project"),
+        )
+        .hint("there is nothing to back up; `longshore up --on NODE` brings it to another host"))
+    }
+
+    /// The node that the client has named, or else all that take work.
+    fn targets_for(
+        &self,
+        draft: &Draft,
+        to: Option<&str>,
+        avoid: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, ApiError> {
+        let point = draft.source.as_ref().map(|(point, _)| point).or(draft.info.session.newest());
+        let named = to.map(|node| self.resolve(node)).transpose()?;
+        if let Some(home) = named.filter(|_| named == avoid) {
+            return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
+        }
+        let able = self.work.points.ranked(&draft.info.session, &draft.runs, point, avoid);
+        let able = able.map_err(|why| conflict(format!("no node can take {}: {why}", draft.name())))?;
+        match named {
+            None => Ok(able),
+            Some(node) if able.contains(&node) => Ok(vec![node]),
+            Some(node) => {
+                let name = self.node_name(node);
+                let why = "it does not respond, is drained, or has no engine";
+                Err(conflict(format!("{name} cannot take {}: {why}", draft.name()))
+                    .hint(format!("see `longshore node inspect {name}`")))
+            }
+        }
+    }
+
+    fn check_responds(&self, draft: &Draft, home: NodeId) -> Result<NodeId, ApiError> {
+        let silent = || {
+            let (name, host) = (draft.name(), self.node_name(home));
+            let named =
+                draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
+            let named =
+                named.map(|(point, _)| format!("longshore project failover {name} --point {}", point.id));
+            let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
+            conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
+                Some(command) => format!("bring it up elsewhere with `{command}`"),
+                None => format!("bring {host} back: no other node that responds has a recovery point"),
+            })
+        };
+        self.work.points.responds(home).then_some(home).ok_or_else(silent)
+    }
+
+    /// The host of a project whose only data is in a cache.
+    async fn host_of_cache(&self, draft: &Draft) -> Result<Option<NodeId>, ApiError> {
+        if !draft.info.runs.is_empty() {
+            return Ok(None);
+        }
+        let info = self.router.project(draft.name()).await.map_err(router_error)?;
+        Ok(info.filter(|it| it.project.has_cache()).map(|it| it.project.home.unwrap_or(self.core.me)))
+    }
+
+    pub(super) async fn draft_point(
+        &self,
+        info: SessionInfo,
+        asked: &JobSubmission,
+    ) -> Result<Draft, ApiError> {
+        let usual = info.session.policy.map(|policy| policy.consistency).unwrap_or_default();
+        let consistency = asked.consistency.map_or(usual, consistency_of);
+        let draft = Draft::new(
+            info,
+            Task::Point { reason: PointReason::Manual, label: asked.label.clone(), consistency },
+        );
+        let home = self.host_of_cache(&draft).await?.map_or_else(|| draft.needed_home(), Ok)?;
+        Ok(Draft { targets: vec![self.check_responds(&draft, home)?], ..draft })
+    }
+
+    pub(super) fn draft_move(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
+        let draft = Draft::new(info, Task::Move);
+        let home = self.check_responds(&draft, draft.needed_home()?)?;
+        Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
+    }
+
+    /// `number`: `None` for the generation that the last switch has replaced.
+    pub(super) async fn draft_undo(&self, info: SessionInfo, number: Option<u32>) -> Result<Draft, ApiError> {
+        let draft = Draft::new(info, Task::Undo);
+        let name = draft.name();
+        draft.home()?.map(|home| self.check_responds(&draft, home)).transpose()?;
+        let chosen = self.reachable_generation(&draft.info, number)?;
+        let stand_in = self.host_of_cache(&draft).await?;
+        let node =
+            chosen.home.or(stand_in).ok_or_else(|| session_error(name, SessionError::NothingToUndo))?;
+
+        let runs =
+            self.work.points.runs_of_undo(&draft.info.session, Some(chosen.number)).await.map_err(failed)?;
+        let replaced = self.router.replaced_project(name, chosen.switch).await.map_err(router_error)?;
+        let project = replaced.and_then(|info| SavedProject::of(&info.project, &[]));
+        let discards = self.losses_of_undo(&draft.info, &chosen).await?;
+        let generation = self.router.knows(FormatLevel::V0_26).then_some(chosen.number);
+        Ok(Draft { targets: vec![node], runs, project, discards, generation, ..draft })
+    }
+
+    pub(super) async fn draft_save(&self, info: SessionInfo, number: u32) -> Result<Draft, ApiError> {
+        until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
+        let node = self.reachable_generation(&info, Some(number))?.home;
+        let node = node.ok_or_else(|| conflict(format!("generation {number} has no volumes")))?;
+        Ok(Draft { targets: vec![node], generation: Some(number), ..Draft::new(info, Task::Save) })
+    }
+
+    /// The named point or else the session's newest, with the session that has it.
+    async fn point_to_restore(
+        &self,
+        name: &SessionId,
+        id: Option<&str>,
+    ) -> Result<(SessionInfo, Point), ApiError> {
+        let (info, point) = match id {
+            Some(id) => self.known_point(id).await?,
+            None => {
+                let info = self.known_session(name, false).await?;
+                let none = || conflict(format!("{name} has no intact recovery point"));
+                let newest =
+                    self.work.points.usual_point(&info.session).or(info.session.last_deploy()).cloned();
+                let hint = match info.session.points.is_empty() {
+                    true => "it has none at all: only the disk of its host has its data".to_owned(),
+                    false => format!("see `longshore point ls {name}`"),
+                };
+                (info, newest.ok_or_else(|| none().hint(hint))?)
+            }
+        };
+        self.permit_in(Permission::Restore, &info.session.name).await?;
+        match point.reason.has_data() || self.work.points.deployed(name).await.map_err(failed)?.is_none() {
+            true => Ok((info, point)),
+            false => {
+                Err(conflict(format!("{} has no data, and {name} is deployed", point.id)).hint(format!(
+                    "`longshore history -p {}` lists the deploys to which you can return",
+                    info.session.name
+                )))
+            }
+        }
+    }
+
+    async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
+        let preview = Box::pin(self.work.points.preview(&point, &draft.task, &draft.info)).await;
+        let Preview { runs, project, discards, remarks } = preview.map_err(failed)?;
+        let view = self.point_view(owner, &point);
+        Ok(Draft { source: Some((point, view)), runs, project, discards, remarks, ..draft })
+    }
+
+    /// A point goes to another session: a new one, or a project that gives up its own data.
+    async fn draft_copy(
+        &self,
+        info: SessionInfo,
+        point: &Point,
+        asked: &JobSubmission,
+    ) -> Result<Draft, ApiError> {
+        let name = &info.session.name;
+        let knows_copies = self.router.knows(FormatLevel::V0_26);
+        let is_project = knows_copies && self.router.project(name).await.map_err(router_error)?.is_some();
+        if !is_project && info.session.version == 0 && info.runs.is_empty() {
+            return Ok(Draft::new(info, Task::Copy));
+        }
+
+        let is_unused = knows_copies && info.runs.is_empty();
+        if !is_project && !is_unused {
+            return Err(conflict(format!("the session {name} exists")).hint("choose a new name for the copy"));
+        }
+        if !asked.force && !asked.dry_run {
+            let command = format!("longshore point restore {} --as {name} --force", point.id);
+            return Err(conflict(format!("{name} exists, or has left data behind")).hint(format!(
+                "choose a new name for the copy, or replace all data of {name} with `{command}`"
+            )));
+        }
+        Ok(Draft::new(info, Task::Restore))
+    }
+
+    pub(super) async fn draft_restore(
+        &self,
+        name: SessionId,
+        asked: &JobSubmission,
+    ) -> Result<Draft, ApiError> {
+        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        let draft = match (asked.kind, self.session(&name, true).await?) {
+            (JobKind::Test, _) => Draft::new(without_record(test_session(&name), &owner), Task::Test),
+            (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
+            (_, present) => {
+                self.draft_copy(present.unwrap_or_else(|| without_record(name, &owner)), &point, asked)
+                    .await?
+            }
+        };
+        let draft = self.with_source(draft, &owner, point).await?;
+        if !draft.discards.is_empty() && !asked.force && !asked.dry_run {
+            let changes = draft.discards.join(", ");
+            return Err(conflict(format!("{} has changed since the point: {changes}", draft.name()))
+                .hint("use --force to discard that, or --as NAME to restore a copy"));
+        }
+        let targets = match (draft.home()?, &asked.to) {
+            (None, _) if draft.runs.is_empty() && draft.task != Task::Restore && draft.project.is_none() => {
+                return Err(conflict("the point has only a cache, and a copy has none".to_owned()));
+            }
+            (None, _) if draft.runs.is_empty() => {
+                vec![self.host_of_cache(&draft).await?.unwrap_or(self.core.me)]
+            }
+            (None, to) => {
+                let mut targets = self.targets_for(&draft, to.as_deref(), None)?;
+                // Its former host has its paths, and the volumes that the restore replaces.
+                targets.sort_by_key(|node| Some(*node) != draft.info.session.home);
+                targets
+            }
+            (Some(home), Some(to)) if self.resolve(to)? != self.check_responds(&draft, home)? => {
+                return Err(conflict(format!(
+                    "{} is restored where it runs, on {}",
+                    draft.name(),
+                    self.node_name(home)
+                ))
+                .hint(format!("move it afterwards with `longshore project move {}`", draft.name())));
+            }
+            (Some(home), _) => vec![self.check_responds(&draft, home)?],
+        };
+        Ok(Draft { targets, ..draft })
+    }
+
+    pub(super) async fn draft_failover(
+        &self,
+        info: SessionInfo,
+        asked: &JobSubmission,
+    ) -> Result<Draft, ApiError> {
+        let mut draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
+        let (name, home) = (draft.name().clone(), draft.needed_home()?);
+        if asked.confirmed_off {
+            self.until_alive_or_failed(home).await;
+        }
+        let host = self.node_name(home);
+        let lease = self.work.points.lease_of(&draft.info.session, home);
+        let ending = lease.filter(|(_, state)| *state != LeaseState::Open).map(|(epoch, _)| epoch);
+        match (self.work.points.responds(home), asked.confirmed_off) {
+            // The end of the lease proves what the operator would have to confirm.
+            (_, false) if let Some(epoch) = ending => draft.task = Task::AutoFailover { epoch },
+            (true, true) => {
+                let hint = format!("`longshore project move {name}` loses nothing");
+                return Err(conflict(format!("{host} is not off: it has just responded")).hint(hint));
+            }
+            (false, false) if !asked.dry_run => {
+                let message = format!("{host} does not respond, and may still run the containers of {name}");
+                let waiver = if asked.force { " --without-paths" } else { "" };
+                return Err(conflict(message).hint(format!(
+                    "make sure that {host} is off, then run `longshore project failover {name} --confirmed-off{waiver}`"
+                )));
+            }
+            _ => {}
+        }
+        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        if owner.session.name != name {
+            return Err(session_error(&name, SessionError::NoPoint(point.id)));
+        }
+        let draft = self.with_source(draft, &owner, point).await?;
+        Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
+    }
+}
