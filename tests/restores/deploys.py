@@ -90,7 +90,7 @@ def check_copy_is_a_project_and_a_deployed_one_takes_the_point(hosts):
     same(row(hosts, "staging"), "saved")
 
     hosts.type("point create live")
-    follow(hosts, hosts.type("point restore live --as staging", code=1))
+    says(follow(hosts, hosts.type("point restore live --as staging", code=1)), "all data of staging is replaced")
     same((row(hosts, "staging"), shell(hosts, "staging", "echo $PASSWORD", "web")), ("later", "staging"))
     hosts.type("down staging")
     same(shell(hosts, "live", "cat /d/password"), "old")
@@ -187,3 +187,8 @@ def check_plain_copies_talk_to_each_other(hosts):
 
     hosts.type("point restore pair --as twin --on p1")
     same(hosts.docker(1, "exec", "front.twin", "sh", "-c", "wget -qO- http://store/row"), "saved\n")
+
+
+def check_project_without_data_is_told_how_to_move(hosts):
+    deploy(hosts, "bare", {"web": busybox(hosts)})
+    says(hosts.type("project move bare --to p2", code=1), "no container of bare has a volume", "up --on")

@@ -45,8 +45,8 @@ pub(super) fn is_absolute(folder: &DeployFolder) -> bool {
 /// What to do about a file that both the user and a container on `node` have changed.
 pub(super) fn conflict_hint(node: &str) -> String {
     format!(
-        "fetch the container's version with `longshore cp`, deploy, and change it again; or give the mount \
-         `x-longshore: {{data: true}}`, which keeps what {node} has"
+        "save your version, replace it by the container's with `longshore cp`, deploy, and change it \
+         again; or give the mount `x-longshore: {{data: true}}`, which keeps what {node} has"
     )
 }
 
@@ -422,7 +422,11 @@ impl Service {
         let note = if is_renamed {
             format!("{folder} is used at {local}, since nothing is at {} any more", found.path)
         } else {
-            format!("{folder} here is not used: its data stays at {}", found.path)
+            format!(
+                "{folder} here is not used: its data stays at {}; to use it here, run `longshore down`, \
+                 put that folder in the place of {local}, and deploy again",
+                found.path
+            )
         };
         if !plan.notes.contains(&note) {
             plan.notes.push(note);

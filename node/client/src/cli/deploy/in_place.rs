@@ -175,6 +175,11 @@ pub(super) async fn return_folders(
         );
         session.terminal.report(&note);
     }
+    if returns.is_empty() {
+        session
+            .terminal
+            .report("warning: --in-place returns nothing: no data of this project has left a folder here\n");
+    }
     if returns.is_empty() || request.dry_run {
         return Ok(());
     }

@@ -82,6 +82,11 @@ fn read_text(path: &Path, terminal: &mut Terminal) -> Result<String, CliError> {
 
 pub(super) fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<String, CliError> {
     match file {
+        // The error of a missing file would repeat the key.
+        Some(path) if !path.exists() && path.to_string_lossy().to_uppercase().starts_with("LSRK-") => {
+            Err(CliError::new(Exit::Usage, "--key-file takes the path of a file, not the key")
+                .hint("save the key in a file, or leave the option out to type it"))
+        }
         Some(path) => read_text(path, terminal),
         None if terminal.stdin_is_terminal => terminal.ask_secret("Recovery key: "),
         None => Err(CliError::new(

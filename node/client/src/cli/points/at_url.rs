@@ -39,7 +39,13 @@ pub(in crate::cli) async fn point_at_url(
         PointCommand::Ls { session: project, from, list } => {
             let source = from.read(session.terminal)?;
             let operator = &mut AtTerminal { terminal: session.terminal, agrees: true };
+            let is_named = project.is_some();
             let all = reader.list(&source, project, operator).await?;
+            if is_named && all.is_empty() {
+                session
+                    .terminal
+                    .report("note: the target has no such project; without a name, this lists all\n");
+            }
             offsite::show_points(session, &all, list)
         }
         PointCommand::Files(args) => {

@@ -111,6 +111,11 @@ pub(in crate::cli) async fn until_done(
         render::kind(job.kind),
         output::one_line(error)
     );
+    let is_new_copy = job.kind == JobKind::Restore && name != about && view.retained.is_empty();
+    if is_new_copy && !view.runs.is_empty() {
+        let hint = format!("see `longshore project inspect {name}`; {about} is unchanged");
+        return Err(CliError::new(Exit::Failed, message).hint(hint));
+    }
     let data = render::data_at(name, &job).map(|data| data + "; ").unwrap_or_default();
     Err(CliError::new(Exit::Failed, message).hint(format!("{data}see `longshore project inspect {about}`")))
 }

@@ -142,7 +142,10 @@ pub(super) fn plan(plan: &JobPlan) -> String {
     if let Some(point) = &plan.point {
         let taken = output::time(point.taken_at_ms);
         text += &format!("  point {} of {taken}, {}\n", point.id, bytes(point.bytes));
-        if replaces_data(plan) {
+        if replaces_data(plan) && *of != plan.session {
+            text +=
+                &format!("  all data of {} is replaced; the present volumes are retained\n", plan.session);
+        } else if replaces_data(plan) {
             let minutes = output::count(point.age_ms.div_ceil(60_000).max(1) as usize, "minute");
             text += &format!("  writes of up to {minutes} are lost; the present volumes are retained\n");
         }

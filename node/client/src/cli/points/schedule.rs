@@ -219,6 +219,9 @@ impl<'a> Fields<'a> {
 }
 
 fn parse(text: &str) -> Result<Points, String> {
+    if ["off", "none"].contains(&text) {
+        return Err("to end the schedule, use --no-points".to_owned());
+    }
     let fields = Fields::of(text, &["every", "keep", "pause"])?;
     if fields.0.is_empty() {
         return Err("say how often, such as every=15m".to_owned());
