@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 from checks import eventually, same, says
 from image_hosts import at_once
@@ -192,3 +193,12 @@ def check_plain_copies_talk_to_each_other(hosts):
 def check_project_without_data_is_told_how_to_move(hosts):
     deploy(hosts, "bare", {"web": busybox(hosts)})
     says(hosts.type("project move bare --to p2", code=1), "no container of bare has a volume", "up --on")
+
+
+def check_point_of_an_abandoned_generation_states_its_whole_loss(hosts):
+    backed_up(hosts, "fork", {"db": busybox(hosts, volumes=["data:/d"])})
+    written = time.monotonic()
+    for verb in ("point restore", "point create", "project undo"):
+        hosts.type(f"{verb} fork")
+    since_ms = (time.monotonic() - written) * 1000
+    assert hosts.view("point restore fork --dry-run")["point"]["age_ms"] >= since_ms

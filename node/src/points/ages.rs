@@ -34,6 +34,16 @@ impl Points {
         now.0.saturating_sub(taken.0) + self.stalled_ms(session, taken, unix_ms, now)
     }
 
+    /// How much older than a point the oldest write may be that a return to it loses. After an undo,
+    /// the newest point can be of a generation that never had the present one's writes.
+    pub(crate) fn loss_before_ms(session: &Session, unix_ms: u64) -> u64 {
+        let replaced_since = session.generations.retained.iter().filter(|it| it.replaced_ms >= Some(unix_ms));
+        let existed =
+            replaced_since.filter(|it| it.start.as_ref().is_none_or(|start| start.unix_ms <= unix_ms));
+        let diverged_ms = existed.filter_map(|generation| session.diverged_ms(generation)).min();
+        unix_ms.saturating_sub(diverged_ms.unwrap_or(unix_ms))
+    }
+
     /// Whether a point has become due while log time stood still.
     pub(super) fn is_overdue(&self, session: &Session, every_ms: u64, now: LogTime) -> bool {
         let Some((last, newest)) = session.last_attempt.as_ref().zip(session.own_points().next()) else {

@@ -10,7 +10,7 @@ use longshore_model::sessions::*;
 
 use super::{Draft, conflict, failed};
 use crate::fleet::membership::formats::until_agreed;
-use crate::points::{Preview, test_session};
+use crate::points::{Points, Preview, test_session};
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
 use crate::service::points::views::consistency_of;
@@ -173,7 +173,9 @@ impl Service {
     async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
         let preview = Box::pin(self.work.points.preview(&point, &draft.task, &draft.info)).await;
         let Preview { runs, project, discards, remarks } = preview.map_err(failed)?;
-        let view = self.point_view(owner, &point);
+        let mut view = self.point_view(owner, &point);
+        // Clients of all releases state this age as the loss.
+        view.age_ms += Points::loss_before_ms(&draft.info.session, point.unix_ms);
         Ok(Draft { source: Some((point, view)), runs, project, discards, remarks, ..draft })
     }
 
