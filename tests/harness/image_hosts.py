@@ -225,6 +225,8 @@ class ImageHosts(Hosts):
 
     def lose(self, number: int) -> None:
         self.power_off(number)
+        # After a rebuild, a process outside the host stands for the first node.
+        self.nodes[number].kill()
         self.nodes[number].wait()
 
     def fail_over(self, project: str) -> None:
