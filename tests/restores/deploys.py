@@ -143,7 +143,8 @@ def check_move_returns_if_nothing_could_start(hosts):
 
 
 def check_plain_container_with_a_rare_check_moves(hosts):
-    options = "--name plain --on p1 -v plain:/d --restart-on-failure --session plain --health-cmd true --health-interval 10m --init"
+    options = "--name plain --on p1 -v plain:/d --restart-on-failure --session plain --init"
+    options += " --health-cmd true --health-interval 10m"
     hosts.type(f"run {options} {hosts.registry}/shell:1 sleep 99999")
     says(hosts.type("project move plain --to p2"), "runs on p2")
 
@@ -180,8 +181,8 @@ def check_restored_volume_that_stays_behind_is_found_again(hosts):
 def check_plain_copies_talk_to_each_other(hosts):
     hosts.docker(1, "network", "create", "pair")
     for name in ("store", "front"):
-        options = f"--name {name} --on p1 -v {name}:/d --network pair --restart-on-failure --session pair --health-cmd true --init"
-        hosts.type(f"run {options} {hosts.registry}/shell:1 busybox httpd -f -h /d")
+        options = f"--name {name} --on p1 -v {name}:/d --network pair --restart-on-failure --session pair --init"
+        hosts.type(f"run {options} --health-cmd true {hosts.registry}/shell:1 busybox httpd -f -h /d")
     hosts.docker(1, "exec", "store", "sh", "-c", "echo saved >/d/row")
     hosts.type("point create pair")
     hosts.docker(1, "exec", "store", "sh", "-c", "echo later >/d/row")

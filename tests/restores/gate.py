@@ -1,4 +1,4 @@
-"""A container that does not listen never replaces one that did: in an update, in a drain, and after an outage. Needs three hosts."""
+"""A container that does not listen never replaces one that did: in updates, drains and outages. Needs three hosts."""
 
 import contextlib
 import http.client
