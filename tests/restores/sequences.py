@@ -25,6 +25,12 @@ USUAL = "2:7,12,19"
 AT_ONCE = 6
 
 
+def is_completed_job(container):
+    """A host that returns removes its old containers. One that has done its work without data was not replaced."""
+    has_completed = container["Status"].startswith("Exited (0)") and container["Names"][0].endswith("-migrate")
+    return has_completed and not any(mount["RW"] for mount in container["Mounts"])
+
+
 class Run:
     def __init__(self, hosts, scripts):
         self.hosts = hosts
@@ -71,8 +77,7 @@ class Run:
         self.each(sequences, lambda it: it.step("failover") if it.home == victim else it.verify())
         self.hosts.power_on(victim)
         self.hosts.until_all_are_alive()
-        # The host removes its old containers.
-        eventually(lambda: not self.hosts.ask_engine(victim, "/containers/json?all=1"), 180)
+        eventually(lambda: all(map(is_completed_job, self.hosts.ask_engine(victim, "/containers/json?all=1"))), 180)
         self.each(sequences, Sequence.verify)
 
     def rebuild(self, sequences):
