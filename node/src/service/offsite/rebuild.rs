@@ -191,6 +191,7 @@ impl Service {
                 .map_err(router_error)?
                 .map_err(|error| session_error(&name, error))?;
         }
+        Box::pin(self.remove_lost_imports(&name)).await?;
         self.note_networks().await?;
         // The snapshot has the caches too. Beside volumes, those of the same moment count. If the
         // snapshot knows a later copy, `--at` has asked for the older keys.
@@ -255,6 +256,26 @@ impl Service {
             new if new.is_empty() => Ok(()),
             new => self.change_targets(TargetCommand::Networks(new)).await,
         }
+    }
+
+    /// The snapshot lists imports whose holders were lost with the fleet. No schedule removes a
+    /// pinned one, so `status` would call it damaged for good.
+    async fn remove_lost_imports(&self, name: &SessionId) -> Result<(), ApiError> {
+        let is_lost = |point: &&Point| {
+            let is_held = point.holders.iter().any(|holder| self.work.points.is_member(holder.node));
+            point.reason == PointReason::Import && !is_held
+        };
+        let Some(info) = self.session(name, false).await? else { return Ok(()) };
+        let lost = Vec::from_iter(info.session.points.iter().filter(is_lost).map(|point| point.id));
+        if lost.is_empty() {
+            return Ok(());
+        }
+
+        for change in [PointChange::Pin(false), PointChange::Remove] {
+            self.change_session(name, "rebuild", SessionChange::Points { points: lost.clone(), change })
+                .await?;
+        }
+        Ok(())
     }
 
     fn is_back(&self, rebuild: &Rebuild, known: Known<'_>) -> bool {
