@@ -460,8 +460,11 @@ impl<'a> Capture<'a> {
         self.reading.read(Pace { hurries: true, deadline: None }).await?;
         let (info, caches) = (attempt.reread(true).await?, attempt.freeze(&self.caches).await);
         self.check_writers(&paused).await?;
+        // Containers write while they stop. After a move, files that are newer count as the user's.
+        let unix_ms = Runtime::unix_time_ms();
         if is_move {
             return Ok(Moment {
+                unix_ms,
                 _stopped: Some(stopped),
                 caches: attempt.fetch_caches(caches).await,
                 ..Moment::of(info, began)
@@ -469,7 +472,7 @@ impl<'a> Capture<'a> {
         }
         attempt.start_again(stopped).await?;
         let moment = Moment::of(info, began);
-        Ok(Moment { caches: attempt.fetch_caches(caches).await, ..moment })
+        Ok(Moment { unix_ms, caches: attempt.fetch_caches(caches).await, ..moment })
     }
 
     /// Returns once the holders have the whole point.
