@@ -14,6 +14,11 @@ pub fn resident_bytes(pid: u32) -> u64 {
     memory(pid, "VmRSS:")
 }
 
+/// The part of it that is not mapped from files, such as the binary.
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    memory(pid, "RssAnon:")
+}
+
 /// The most resident memory that a process has had, in bytes.
 pub fn peak_resident_bytes(pid: u32) -> u64 {
     memory(pid, "VmHWM:")
