@@ -1,7 +1,8 @@
 //! What the writers of a fleet have stored in a target, and which of it a rebuild takes.
 //!
-//! A fleet gets a new writer with each rebuild and each new key. A rehearsal with test data looks like
-//! any other writer. Choices use the times in names and markers, which a copy of the bucket keeps.
+//! A fleet gets a new writer with each rebuild and each new key. A rehearsal with test data looks
+//! like any other writer. Choices use the times in names and markers, which a copy of the bucket
+//! keeps.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -102,7 +103,8 @@ impl History {
         rivals.min_by_key(|other| self.began_ms(*other))
     }
 
-    /// A writer's snapshots, the best first. Points stay longer than snapshots, so later ones count too.
+    /// A writer's snapshots, the best first. Points stay longer than snapshots, so later ones count
+    /// too.
     pub(crate) fn snapshots_for(&self, writer: WriterId, until_ms: u64) -> Vec<StoredSnapshot> {
         let mut all = Vec::from_iter(self.snapshots_of(writer).copied());
         all.sort_by_key(|it| (it.unix_ms.saturating_sub(until_ms), Reverse(it.unix_ms)));

@@ -34,8 +34,8 @@ impl Points {
         now.0.saturating_sub(taken.0) + self.stalled_ms(session, taken, unix_ms, now)
     }
 
-    /// How much older than a point the oldest write may be that a return to it loses. After an undo,
-    /// the newest point can be of a generation that never had the present one's writes.
+    /// How much older than a point the oldest write may be that a return to it loses. After an
+    /// undo, the newest point can be of a generation that never had the present one's writes.
     pub(crate) fn loss_before_ms(session: &Session, unix_ms: u64) -> u64 {
         let replaced_since = session.generations.retained.iter().filter(|it| it.replaced_ms >= Some(unix_ms));
         let existed =

@@ -131,8 +131,8 @@ impl Attempt {
         Ok(Report::SwitchBack { error })
     }
 
-    /// Whether a move or a failover has hit a host on which nothing starts. The old host, or another
-    /// one, then does better. The files prove that no client has written.
+    /// Whether a move or a failover has hit a host on which nothing starts. The old host, or
+    /// another one, then does better. The files prove that no client has written.
     async fn can_switch_back(&self) -> Result<bool, Failure> {
         longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(true).await.map(|_| true));
         let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();

@@ -60,7 +60,8 @@ pub(crate) enum Call {
     Traffic,
     /// `Vec<LoggedRequest>`.
     AccessLog { project: String, count: u16 },
-    /// `Option<Vec<Found>>`, in the order of these volumes. Since release 0.26.0, like the next two.
+    /// `Option<Vec<Found>>`, in the order of these volumes. Since release 0.26.0, like the next
+    /// two.
     FindVolumes(Vec<String>),
     /// `Result<Vec<String>, String>`: those of the paths that a folder lacks.
     MissingSubfolders { volume: String, paths: Vec<String> },

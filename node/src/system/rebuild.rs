@@ -218,7 +218,8 @@ impl<'a> Choice<'a> {
         source.check_presence().await
     }
 
-    /// The best intact snapshot with the keys of the chosen points. Failing that, the best intact one.
+    /// The best intact snapshot with the keys of the chosen points. Failing that, the best intact
+    /// one.
     async fn choose_snapshot(
         &mut self,
         key: &RecoveryKey,

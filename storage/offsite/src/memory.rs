@@ -206,7 +206,8 @@ impl MemoryObjects {
         true
     }
 
-    /// Moves the current version to an archive, as a lifecycle rule does. Returns whether it has one.
+    /// Moves the current version to an archive, as a lifecycle rule does. Returns whether it has
+    /// one.
     pub fn archive(&self, key: &str) -> bool {
         self.state.lock().current(key).map(|version| version.is_archived = true).is_ok()
     }

@@ -79,8 +79,8 @@ impl Root {
         self.trees.iter().filter_map(|chunk| self.packs.get(&chunk.pack).copied()).collect()
     }
 
-    /// Stores the trees of a point whose files are packed. Returns the root, its stored form, and the
-    /// last packs. `known`: the chunks of the previous point's trees.
+    /// Stores the trees of a point whose files are packed. Returns the root, its stored form, and
+    /// the last packs. `known`: the chunks of the previous point's trees.
     pub(crate) fn complete(
         mut packer: Packer,
         known: &mut Known,

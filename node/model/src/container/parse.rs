@@ -8,7 +8,8 @@ use std::str::FromStr;
 use super::{EnvVar, Mount, MountSource, PORTS_MAX, PortMapping, Protocol, RestartPolicy, SpecError};
 
 impl PortMapping {
-    /// Parses mappings and ranges. A few bytes can name thousands of ports, so it stops at the limit.
+    /// Parses mappings and ranges. A few bytes can name thousands of ports, so it stops at the
+    /// limit.
     pub fn all_of_each(texts: &[String]) -> Result<Vec<Self>, SpecError> {
         let mut all = Vec::new();
         for text in texts {

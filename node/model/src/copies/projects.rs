@@ -16,7 +16,8 @@ pub struct ProjectCopy {
     pub runs: Vec<RunPlan>,
     /// The services that stay stopped, because they could act on the original through their host.
     pub left_out: BTreeSet<String>,
-    /// The services whose failure says nothing about the point: they may need what a test withholds.
+    /// The services whose failure says nothing about the point: they may need what a test
+    /// withholds.
     pub excused: BTreeSet<String>,
 }
 

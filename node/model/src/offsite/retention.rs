@@ -50,7 +50,8 @@ impl Retention {
         kept
     }
 
-    /// The same, and all of the last day: a copy from after a mistake must not displace the good one.
+    /// The same, and all of the last day: a copy from after a mistake must not displace the good
+    /// one.
     pub fn keep_in_target(self, times: &[u64], now_ms: u64) -> BTreeSet<u64> {
         let mut kept = self.keep(times.iter().copied(), now_ms);
         kept.extend(times.iter().filter(|ms| now_ms.saturating_sub(**ms) < 24 * HOUR_MS));

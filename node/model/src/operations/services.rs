@@ -123,7 +123,8 @@ impl Operations {
         self.repair(id, now, submission, Replaced { copy: of, part }).transpose().map(drop)
     }
 
-    /// Sets [`serves_alone`](super::PreviousContainer::serves_alone), if the copy has such a container.
+    /// Sets [`serves_alone`](super::PreviousContainer::serves_alone), if the copy has such a
+    /// container.
     pub(crate) fn let_previous_serve_alone(&mut self, of: CopyId, serves_alone: bool) {
         if let Some(previous) = self.copy_mut(of).and_then(|copy| copy.previous.as_mut()) {
             previous.serves_alone = serves_alone;

@@ -44,7 +44,8 @@ impl Project {
     /// Whether the present rollout no longer waits for this service.
     pub(super) fn has_given_up(&self, service: &str) -> bool {
         let has_failed = self.is_starting() && self.startup_failure(service).is_some();
-        // A server that a deploy has given up may have recovered since. Only a deploy repeats a job.
+        // A server that a deploy has given up may have recovered since. Only a deploy repeats a
+        // job.
         let stays_unready = self.phase.is_rolling() || self.is_starting() && self.is_job(service);
         has_failed || stays_unready && self.unready.contains(service)
     }

@@ -238,7 +238,8 @@ impl Stored {
             && session.volumes.keys().any(|given| has_runs || context.places.contains_key(given))
     }
 
-    /// What stays of a removed session while [`Self::names_are_needed`]. None of its volumes expire.
+    /// What stays of a removed session while [`Self::names_are_needed`]. None of its volumes
+    /// expire.
     pub(super) fn into_names(self, now: LogTime) -> Self {
         let Session { name, home, switches, volumes, folders, generations, .. } = self.session;
         let session = Session {

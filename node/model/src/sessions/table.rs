@@ -379,7 +379,8 @@ impl Stored {
             return Err(invalid("a session has at most 64 labels, with names and values of 128 bytes"));
         }
         if let Some(mut checked) = update.policy.flatten() {
-            // More frequent points must not force a shorter `keep`. Retention then limits their number.
+            // More frequent points must not force a shorter `keep`. Retention then limits their
+            // number.
             let has_same_keep = session.policy.is_some_and(|old| old.keep_ms == checked.keep_ms);
             if has_same_keep && context.level >= FormatLevel::V0_26 {
                 checked.keep_ms = checked.keep_ms.min(checked.every_ms);

@@ -1,5 +1,5 @@
-//! Makes a point of another fleet one of this fleet: its keys, its node ids and its users. Afterwards
-//! it is an ordinary import, so restores need no rules for it.
+//! Makes a point of another fleet one of this fleet: its keys, its node ids and its users.
+//! Afterwards it is an ordinary import, so restores need no rules for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +65,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// The same ids stand for other hosts here. A constraint goes to the host with the same name, if any.
+    /// The same ids stand for other hosts here. A constraint goes to the host with the same name,
+    /// if any.
     fn replace_hosts(&mut self, fleet: &ControlState) {
         let names = std::mem::take(&mut self.hosts);
         let namesake = |old: &NodeId| {
@@ -101,8 +102,8 @@ impl Manifest {
         }
     }
 
-    /// Encrypted secrets count for a version. Without this, the next `up` would replace containers and
-    /// run completed jobs again.
+    /// Encrypted secrets count for a version. Without this, the next `up` would replace containers
+    /// and run completed jobs again.
     fn renew_versions(&mut self) {
         let Some(project) = self.project() else { return };
         let mut renewed = BTreeMap::new();

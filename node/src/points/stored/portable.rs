@@ -1,8 +1,8 @@
 //! A point on its way to another fleet. The command line decrypts it and the node encrypts it, so
 //! neither fleet learns the keys of the other.
 //!
-//! The stream has [`MAGIC`], a [`Manifest`] and an [`Outline`], each after its length in 4 bytes, and
-//! then the plain bytes of [`Outline::chunks`].
+//! The stream has [`MAGIC`], a [`Manifest`] and an [`Outline`], each after its length in 4 bytes,
+//! and then the plain bytes of [`Outline::chunks`].
 //!
 //! Must never: be stored or logged.
 
@@ -91,7 +91,8 @@ impl Manifest {
     fn open_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let locked = |name: &str| Failure::lasting(format!("no key in the snapshot opens the secret {name}"));
         for mut workload in self.workloads() {
-            // The logins of a route follow the fleet's secret without a deploy, so the point's may be old.
+            // The logins of a route follow the fleet's secret without a deploy, so the point's may
+            // be old.
             for login in workload.logins.iter_mut().filter(|login| login.is_external) {
                 if let Some(present) = fleet.secrets.get(&login.name) {
                     login.sealed.clone_from(&present.sealed);

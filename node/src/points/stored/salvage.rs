@@ -19,7 +19,8 @@ use crate::points::failure::Failure;
 struct Damage(BTreeMap<Vec<u8>, String>);
 
 impl Damage {
-    /// Notes a file if there is a reason, or if it is a hard link to a damaged one. Returns whether it has.
+    /// Notes a file if there is a reason, or if it is a hard link to a damaged one. Returns whether
+    /// it has.
     fn note(&mut self, entry: &Entry, why: Option<String>) -> bool {
         let Some(why) = why.or_else(|| self.0.get(entry.same_as.as_ref()?).cloned()) else { return false };
         self.0.insert(entry.path.clone(), why);

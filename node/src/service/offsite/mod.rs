@@ -57,8 +57,8 @@ fn refusal_of(error: TargetError, url: &str) -> ApiError {
     target_error(error).hint(hint)
 }
 
-/// Refuses to delete the backups of a fleet that may live, and what nothing has replaced. `pinned`: the
-/// points that the fleet has pinned, or knows as the last of a volume.
+/// Refuses to delete the backups of a fleet that may live, and what nothing has replaced. `pinned`:
+/// the points that the fleet has pinned, or knows as the last of a volume.
 fn check_dispensable(history: &History, writer: WriterId, pinned: &BTreeSet<String>) -> Result<(), ApiError> {
     let mut reasons = Vec::new();
     if let Some(minutes) = history.recent_write_min(writer, Runtime::unix_time_ms()) {

@@ -106,8 +106,8 @@ impl RebuildService for Service {
                 _ if !is_back => point_until(chosen_ms).map(|point| point_view(point, None)),
                 restored => own.rfind(|point| Some(&point.taken_at_ms) == restored).cloned(),
             };
-            // The snapshot can be newer than the chosen time. A point between the two shows that the
-            // project was removed only after that time.
+            // The snapshot can be newer than the chosen time. A point between the two shows that
+            // the project was removed only after that time.
             let has_lasted =
                 point_until(rebuild.snapshot_ms).is_some_and(|last| last.name.unix_ms > chosen_ms);
             let is_removed = project.is_none() && !known.has_data() && !has_lasted;

@@ -146,7 +146,8 @@ impl Service {
         replied.map(drop).map_err(|error| ApiError::new(ErrorCode::Conflict, error.to_string()))
     }
 
-    /// Lets a rebuilt project run without the read-only paths that no host has. Returns what it loses.
+    /// Lets a rebuilt project run without the read-only paths that no host has. Returns what it
+    /// loses.
     pub(in crate::service) async fn forget_lost_paths(
         &self,
         name: &SessionId,

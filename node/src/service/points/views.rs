@@ -80,7 +80,8 @@ impl Service {
 
     pub(super) fn point_view(&self, info: &SessionInfo, point: &Point) -> PointView {
         let SessionInfo { session, now, .. } = info;
-        // A check has no wall clock, but the next point tells how long log time has stood still since.
+        // A check has no wall clock, but the next point tells how long log time has stood still
+        // since.
         let stalled_since = |checked: LogTime| {
             let next = session.points.iter().find(|it| it.taken >= checked && it.reason.is_own());
             next.map_or(0, |it| self.work.points.stalled_ms(session, it.taken, it.unix_ms, *now))

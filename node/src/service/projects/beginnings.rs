@@ -1,7 +1,7 @@
 //! Finds the volumes that a deploy or a run begins anew, and pins their last backups.
 //!
 //! A host refuses to start a running project without its data. So only volumes that no container
-//! uses at present can begin anew, and an ordinary deploy asks nobody.
+//! uses at present can begin anew, and an ordinary deploy queries no host.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -118,7 +118,8 @@ impl Service {
             return Err(conflict(message, format!("deploy it as an admin on {}", self.node_name(node))));
         }
 
-        // The log comes first: the next switch must know that containers have written to the folder.
+        // The log comes first: the next switch must know that containers have written to the
+        // folder.
         let change = SessionChange::Folder { on_engine: on_engine.clone(), change: FolderChange::Returning };
         self.change_session(name, "return folder", change).await?;
         // Only these generations can stand for the user's folder.

@@ -84,7 +84,8 @@ impl Target {
         self.read(index, |bytes| decode_index(&bytes)).await
     }
 
-    /// Whether its index is valid and all its parts are listed. An archived index is taken on trust.
+    /// Whether its index is valid and all its parts are listed. An archived index is taken on
+    /// trust.
     async fn is_complete(&self, writer: WriterId, unix_ms: u64, listed: &Objects) -> Result<bool> {
         let Some(index) = listed.get(&writer.index(unix_ms)) else { return Ok(false) };
         if index.is_archived {

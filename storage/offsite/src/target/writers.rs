@@ -48,8 +48,8 @@ impl Target {
         self.read(&key, |bytes| WriterInfo::decode(id, &bytes)).await
     }
 
-    /// The writers of all fleets, oldest first. A damaged marker hides only its own writer. It is an
-    /// error if there is no other.
+    /// The writers of all fleets, oldest first. A damaged marker hides only its own writer. It is
+    /// an error if there is no other.
     pub async fn markers(&self) -> Result<Vec<WriterInfo>> {
         let (mut writers, mut damage) = (Vec::new(), None);
         for folder in self.folders("").await? {

@@ -142,7 +142,8 @@ impl UserFolder<'_> {
         scanned.map_err(|error| self.unsendable(error))
     }
 
-    /// Whether the folder is a copy or a checkout from after this time, in which all files look new.
+    /// Whether the folder is a copy or a checkout from after this time, in which all files look
+    /// new.
     fn is_newer_than(&self, unix_ms: u64) -> bool {
         let mut existing = self.local.ancestors().filter_map(|path| path.metadata().ok());
         existing.find(Metadata::is_dir).is_some_and(|folder| is_created_after(&folder, unix_ms))

@@ -169,7 +169,7 @@ pub(super) async fn return_folders(
     let returns = plan(session, &project, request).await?;
     for Return { local, former, .. } in &returns {
         let note = format!(
-            "note: the data returns to {}; what is there stays as {}\n",
+            "note: the data returns to {}; the present folder is renamed to {}\n",
             local.display(),
             former.display()
         );

@@ -67,7 +67,8 @@ pub(super) fn show_points(
     }
 }
 
-/// The newest point of each other writer, unless this fleet has copied a later one. `all`: oldest first.
+/// The newest point of each other writer, unless this fleet has copied a later one. `all`: oldest
+/// first.
 fn passed_over(all: &[&TargetPointView], chosen: &TargetPointView) -> Vec<String> {
     let mut newest = BTreeMap::from_iter(all.iter().map(|point| (&point.writer, point)));
     newest.remove(&chosen.writer);

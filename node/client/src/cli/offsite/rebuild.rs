@@ -127,7 +127,8 @@ pub(in crate::cli) fn rebuild(
     })
 }
 
-/// The data folder may be from an earlier command. A rehearsal's test data must not pass for a rebuild.
+/// The data folder may be from an earlier command. A rehearsal's test data must not pass for a
+/// rebuild.
 async fn check_mode(client: &Client, wants_rehearsal: bool) -> Result<(), CliError> {
     let is_rehearsal = client.list_targets().await?.iter().any(|target| target.writer == REHEARSAL_WRITER);
     let (message, advice) = match (is_rehearsal, wants_rehearsal) {

@@ -1,4 +1,5 @@
-//! Turns a request into the draft of a job: its point, its containers, and the nodes that can take it.
+//! Turns a request into the draft of a job: its point, its containers, and the nodes that can take
+//! it.
 
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
