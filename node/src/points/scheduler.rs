@@ -222,9 +222,9 @@ impl Scheduler {
         let may_retarget = job.can_retarget() && !runs.is_empty();
         let subject = Subject { session, project: state.projects().get(&session.name), runs: &runs };
         let targets = self.points.targets_of(subject, job.draft.as_ref().or(job.source.as_ref()), job.home);
-        Some(match targets.first().copied().filter(|_| may_retarget) {
-            Some(node) => SessionChange::Retarget { job: job.id, node },
-            None => SessionChange::Cancel {
+        Some(match targets.first() {
+            Some(&node) if may_retarget => SessionChange::Retarget { job: job.id, node },
+            _ => SessionChange::Cancel {
                 job: job.id,
                 why: format!("{} does not respond", self.points.name(node)),
             },

@@ -113,7 +113,8 @@ impl Points {
         let source = self.source(point).await.ok()?;
         let mut trees = Trees::new();
         for (name, tree) in source.data_trees().await.ok()? {
-            let (files, keys) = (host.open(volumes.get(&name)?).await.ok()?, source.keys.clone());
+            let files = host.open(volumes.get(&name)?).await.ok()?;
+            let keys = source.keys.clone();
             // Nothing differs, so it only compares the files with their list.
             let check = move || Filler::new(keys, files, &tree, tree.clone())?.finish().map(|()| tree);
             trees.insert(name, blocking(check).await.ok()?);

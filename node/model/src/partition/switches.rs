@@ -75,7 +75,9 @@ impl PartitionState {
         }
 
         self.projects.follow_session(name, &mut self.operations, &self.sessions);
-        if let Some(job) = job.filter(|_| level >= FormatLevel::V0_16) {
+        if level >= FormatLevel::V0_16
+            && let Some(job) = job
+        {
             self.follow_job(name, job, occasion, level);
         }
     }
@@ -88,7 +90,8 @@ impl PartitionState {
         let Job { task, step, source, .. } = job;
         let keeps_newer_services = (FormatLevel::V0_19..FormatLevel::V0_26).contains(&level);
         if keeps_newer_services && matches!(task, Task::Restore | Task::Undo) {
-            let restored = source.as_ref().filter(|_| task == Task::Restore && step == Step::Switch);
+            let has_restored = task == Task::Restore && step == Step::Switch;
+            let restored = if has_restored { source.as_ref() } else { None };
             project.set_hooks_back(restored.map(|point| point.taken));
         }
 

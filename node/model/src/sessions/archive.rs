@@ -108,8 +108,10 @@ impl Stored {
         if old.generation.runs.is_empty() && home.is_some() {
             old.generation.runs = runs_on(new, &volumes);
             // These runs may need volumes that the project did not have.
-            for (given, on_engine) in new.used_volumes().into_iter().filter(|_| home == new.home) {
-                volumes.entry(given).or_insert(on_engine);
+            if home == new.home {
+                for (given, on_engine) in new.used_volumes() {
+                    volumes.entry(given).or_insert(on_engine);
+                }
             }
         }
 
@@ -148,14 +150,21 @@ impl Stored {
         let used = new.used_volumes();
         let place = |given: &String| {
             let is_own = session.volumes.contains_key(given) || session.covered.contains_key(given);
-            let node = context.places.get(given).copied().or(session.home.filter(|_| is_own))?;
+            let node = match context.places.get(given) {
+                Some(node) => *node,
+                None if is_own => session.home?,
+                None => return None,
+            };
             let is_left_behind =
                 !used.contains_key(given) && new.volumes.get(given) == session.volumes.get(given);
             let is_replaced = !is_left_behind && !new.resolves(Some(node), given, session.engine_name(given));
             is_replaced.then(|| (given.clone(), node))
         };
-        let renamed = session.volumes.keys().filter(|_| new.home == session.home);
-        used.keys().chain(new.volumes.keys()).chain(renamed).filter_map(place).collect()
+        let mut names = Vec::from_iter(used.keys().chain(new.volumes.keys()));
+        if new.home == session.home {
+            names.extend(session.volumes.keys());
+        }
+        names.into_iter().filter_map(place).collect()
     }
 
     fn list(&mut self, listed: RetainedGeneration, archived: Archived) {
@@ -222,7 +231,12 @@ impl Stored {
     ) -> Option<&RetainedGeneration> {
         let generations = &self.session.generations;
         let number = match task {
-            Task::Undo => named.or(generations.undo)?,
+            Task::Undo => {
+                longshore_core::mutant!("undo-to-the-last-generation" => {
+                    return generations.get(generations.undo?);
+                });
+                named.or(generations.undo)?
+            }
             Task::Save => named?,
             _ => return None,
         };

@@ -144,7 +144,8 @@ impl RebuildService for Service {
         self.note_networks().await?;
         self.change_targets(TargetCommand::EndRebuild { is_complete: false }).await?;
         let newest = RebuildQuery { until_ms: Some(u64::MAX), session: None };
-        let (view, all) = (self.inspect_rebuild(query).await?, self.inspect_rebuild(newest).await?);
+        let view = self.inspect_rebuild(query).await?;
+        let all = self.inspect_rebuild(newest).await?;
         let is_left = |it: &RebuildSession| {
             matches!(it.state, RebuildState::Waiting | RebuildState::Imported | RebuildState::Busy)
         };

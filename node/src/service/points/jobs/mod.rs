@@ -156,7 +156,9 @@ impl Service {
         let project = Box::pin(self.project_to_bring_back(&draft)).await?;
         draft.targets = self.possible_homes(&draft, project.as_ref(), &asked)?;
         let target = self.first_able(&draft).await?;
-        if let Some(project) = draft.project.as_ref().filter(|_| draft.task != Task::Test) {
+        if draft.task != Task::Test
+            && let Some(project) = &draft.project
+        {
             Box::pin(self.admit_restored(draft.name(), project, asked.dry_run)).await?;
         }
         let mut plan = self.plan_of(&draft, target)?;
@@ -189,9 +191,10 @@ impl Service {
         let reaches_host = is_copy && draft.containers().values().any(|it| !it.is_confined());
         let need = if reaches_host { Permission::Host } else { need };
         // The name of a test's session is not the client's choice.
-        let name =
-            draft.source.as_ref().filter(|_| draft.task == Task::Test).map(|(_, view)| view.session.clone());
-        let name = name.unwrap_or_else(|| draft.name().to_string());
+        let name = match &draft.source {
+            Some((_, view)) if draft.task == Task::Test => view.session.clone(),
+            _ => draft.name().to_string(),
+        };
         let mut allowed = draft.targets.clone();
         self.core.group.with_state(|state| {
             allowed.retain(|node| {
@@ -223,7 +226,8 @@ impl Service {
         if !is_of_a_project || !matches!(draft.task, Task::Restore | Task::Undo) {
             return Ok(());
         }
-        let (name, project) = (draft.name(), self.router.project(draft.name()).await.map_err(router_error)?);
+        let name = draft.name();
+        let project = self.router.project(name).await.map_err(router_error)?;
         if project.is_some_and(|info| !info.project.services.is_empty()) {
             return Ok(());
         }
