@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use longshore_core::FormatLevel;
 use longshore_model::container::ContainerSpec;
-use longshore_model::copies::Copier;
+use longshore_model::copies::{Copier, Excuse, Excuses, reaches_its_host};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::projects::{SavedProject, Service, content_of};
@@ -31,7 +31,7 @@ pub(super) struct Contents {
     pub(super) project: Option<SavedProject>,
     /// As in [`ProjectCopy`](longshore_model::copies::ProjectCopy).
     pub(super) left_out: BTreeSet<String>,
-    pub(super) excused: BTreeSet<String>,
+    pub(super) excuses: Excuses,
 }
 
 /// What a job would do with a point.
@@ -50,6 +50,11 @@ impl Contents {
     }
 
     fn make_copy(&mut self, copier: Copier<'_>) {
+        for SavedRun { plan, .. } in &self.runs {
+            if copier.is_test && reaches_its_host(&plan.spec.container) {
+                self.excuses.insert(copier.container_name(plan.name()), Excuse::Inconclusive);
+            }
+        }
         let Some(original) = &self.project else {
             let siblings = self.runs.iter().map(|run| run.plan.name().to_owned()).collect();
             for SavedRun { plan, .. } in &mut self.runs {
@@ -66,7 +71,7 @@ impl Contents {
         self.volumes.values_mut().for_each(|name| *name = copier.resource_name(name));
         self.project = Some(copy.project);
         self.left_out = copy.left_out;
-        self.excused = copy.excused;
+        self.excuses.extend(copy.excuses);
     }
 
     fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
@@ -179,26 +184,27 @@ impl Points {
 
 impl Preview {
     /// Adds the differences between the services. [`Payload::discards`] has named the images of
-    /// those with volumes.
+    /// those with volumes. The others need no `--force`, as in release 0.25.0.
     fn compare(&mut self, saved: &SavedProject, present: &SavedProject) {
         let content = |service: &Service| content_of(std::slice::from_ref(service));
         for now in &present.services_with_stores() {
             let name = &now.name;
             let has_volumes = !now.container.named_volumes().is_empty();
-            let then = saved.service(name);
+            let image = tagged(&now.container);
 
-            let discard = match then {
-                None => Some(format!("service {name} was added")),
-                Some(then) if tagged(&then.container) == tagged(&now.container) => None,
-                Some(then) => {
-                    Some(format!("service {name} had the image {}", tagged(&then.container).familiar()))
+            match saved.service(name) {
+                Some(then) if tagged(&then.container) == image => {
+                    if content(then) != content(now) {
+                        self.remarks.push(format!("the newer settings of service {name}"));
+                    }
                 }
-            };
-            match discard {
-                Some(_) if has_volumes => {}
-                Some(discard) => self.discards.push(discard),
-                None if then.map(content) == Some(content(now)) => {}
-                None => self.remarks.push(format!("the newer settings of service {name}")),
+                _ if has_volumes => {}
+                Some(then) => self.remarks.push(format!(
+                    "the image {} of service {name}, which returns to {}",
+                    image.familiar(),
+                    tagged(&then.container).familiar()
+                )),
+                None => self.remarks.push(format!("service {name}, which was added since")),
             }
         }
     }

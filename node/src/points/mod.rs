@@ -36,6 +36,7 @@ mod names;
 mod payload;
 mod peers;
 mod progress;
+mod proof;
 mod reading;
 #[cfg(test)]
 mod recorded_tests;

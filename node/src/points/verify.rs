@@ -2,15 +2,16 @@
 //!
 //! Must never: switch back from volumes that a container has written to.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use longshore_core::{FormatLevel, Instant, Runtime};
+use longshore_model::copies::Excuses;
 use longshore_model::operations::Kept;
 use longshore_model::projects::{Gate, Phase, ProjectInfo, judge_run};
 use longshore_model::sessions::{Report, Task};
 
 use super::failure::Failure;
+use super::proof::Failures;
 use super::runner::Attempt;
 
 /// The pause between two looks is a twentieth of the wait so far, within these limits.
@@ -47,8 +48,9 @@ impl Attempt {
     /// Returns why the application has not come up. The gate has the time limits.
     async fn until_started(&self) -> Result<Option<String>, Failure> {
         let began = Instant::now();
+        let mut excuses = None;
         loop {
-            match Box::pin(self.look()).await {
+            match Box::pin(self.look(&mut excuses)).await {
                 Ok(Gate::Passed) => return Ok(None),
                 Ok(Gate::Failed(why)) => return Ok(Some(why)),
                 Ok(Gate::Pending(why)) => self.progress.begin(format!("waiting: {why}"), 0),
@@ -60,14 +62,21 @@ impl Attempt {
         }
     }
 
-    async fn look(&self) -> Result<Gate, Failure> {
+    /// `excuses`: read from the point at the first look.
+    async fn look(&self, excuses: &mut Option<Excuses>) -> Result<Gate, Failure> {
+        let excuses = match excuses {
+            Some(known) => known,
+            None => excuses.insert(self.excuses().await?),
+        };
+        let mut excused = Failures::new();
         let project = self.project_info().await?;
         let planned = project.as_ref().filter(|info| info.project.startup.is_some());
         if let Some(info) = planned.filter(|info| !info.project.services.is_empty()) {
-            let gate = self.judge_project(info).await?;
+            let gate = judge_project(info, excuses);
             if gate != Gate::Passed {
                 return Ok(gate);
             }
+            excused.extend(info.project.startup.iter().flat_map(|startup| startup.failures.clone()));
         } else if planned.is_some() && self.info.is_project() {
             return Ok(Gate::Failed("the project was taken down meanwhile".to_owned()));
         }
@@ -84,8 +93,14 @@ impl Attempt {
             match judge_run(run, seen.as_ref(), info.now) {
                 Gate::Passed => {}
                 Gate::Pending(why) => result = Gate::Pending(format!("{} {why}", run.name())),
+                Gate::Failed(why) if excuses.contains_key(&run.name()) => {
+                    excused.insert(run.name(), format!("{} {why}", run.name()));
+                }
                 Gate::Failed(why) => return Ok(Gate::Failed(format!("{} {why}", run.name()))),
             }
+        }
+        if result == Gate::Passed && self.job.task == Task::Test {
+            self.note_excused(&excused, excuses).await?;
         }
         Ok(result)
     }
@@ -95,31 +110,6 @@ impl Attempt {
             return Ok(None);
         }
         Ok(self.points.router.project(&self.info.session.name).await?)
-    }
-
-    /// What the planner has found.
-    async fn judge_project(&self, info: &ProjectInfo) -> Result<Gate, Failure> {
-        let project = &info.project;
-        if project.is_starting() {
-            return Ok(Gate::Pending(on_trial(info)));
-        }
-        if project.phase.is_rolling() && info.now.0 < project.changed.0 + DEPLOY_END_MS {
-            return Ok(Gate::Pending("the deploy is ending".to_owned()));
-        }
-
-        let excused = self.excused().await?;
-        let names = project.services.iter().map(|service| &service.name);
-        let mut required = names.filter(|name| !project.is_optional(name) && !excused.contains(*name));
-        let failure = required.find_map(|name| project.startup_failure(name));
-        Ok(failure.map_or(Gate::Passed, |why| Gate::Failed(why.to_owned())))
-    }
-
-    async fn excused(&self) -> Result<BTreeSet<String>, Failure> {
-        if self.job.task != Task::Test {
-            return Ok(BTreeSet::new());
-        }
-        let source = self.points.source(self.source_point()?).await?;
-        Ok(self.contents(&source).await?.excused)
     }
 
     /// The log removes a project when its test ends. Plain containers go with a switch to nothing.
@@ -145,6 +135,22 @@ impl Attempt {
         let _stopped = self.stop_runs(true).await?;
         Ok(self.points.unchanged_trees(self.source_point()?, &self.job.staged).await.is_some())
     }
+}
+
+/// What the planner has found.
+fn judge_project(info: &ProjectInfo, excuses: &Excuses) -> Gate {
+    let project = &info.project;
+    if project.is_starting() {
+        return Gate::Pending(on_trial(info));
+    }
+    if project.phase.is_rolling() && info.now.0 < project.changed.0 + DEPLOY_END_MS {
+        return Gate::Pending("the deploy is ending".to_owned());
+    }
+
+    let names = project.services.iter().map(|service| &service.name);
+    let mut required = names.filter(|name| !project.is_optional(name) && !excuses.contains_key(*name));
+    let failure = required.find_map(|name| project.startup_failure(name));
+    failure.map_or(Gate::Passed, |why| Gate::Failed(why.to_owned()))
 }
 
 /// The services that the health gate watches, as a sentence.

@@ -1,9 +1,9 @@
 //! Lets a container run beside its original, without touching what that uses.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use super::Copier;
+use super::host_access::{has_socket, withhold_the_host};
 use crate::container::{Attachment, ContainerSpec, MountSource, NetworkSpec, SESSION_LABEL, ServiceSetup};
 use crate::operations::RunPlan;
 use crate::operations::placement::lot;
@@ -13,36 +13,14 @@ use crate::sessions::rename_volume;
 const ADDRESS_OPTIONS: [&str; 4] = ["ip", "ip6", "mac-address", "network-alias"];
 /// Options that need a network.
 const NETWORK_OPTIONS: [&str; 4] = ["link", "link-local-ip", "publish-all", "expose"];
-/// Where the servers of a host keep their sockets.
-const SOCKET_FOLDERS: [&str; 2] = ["/run", "/var/run"];
 /// Reverse proxies that watch the engine send clients to containers with such labels.
 const ROUTING_LABELS: [&str; 2] = ["traefik.", "caddy"];
 
-/// Whether it can command its engine, or another program of its host. A read-only mount does not
-/// close a socket.
-fn has_socket(container: &ContainerSpec) -> bool {
-    let fields = container.more.options.get("mount").into_iter().flatten().flat_map(|text| text.split(','));
-    let pairs = fields.filter_map(|field| field.trim().trim_matches('"').split_once('='));
-    let sources = pairs.filter(|(key, _)| ["source", "src"].iter().any(|it| key.eq_ignore_ascii_case(it)));
-
-    let mut paths = container.host_paths().map(|mount| mount.path).chain(sources.map(|(_, path)| path));
-    paths.any(|path| {
-        let overlaps =
-            |folder: &&str| Path::new(path).starts_with(folder) || Path::new(folder).starts_with(path);
-        path.starts_with('/') && (path.contains(".sock") || SOCKET_FOLDERS.iter().any(overlaps))
-    })
-}
-
-/// Whether a copy could act beside its original although it has no network, and only reads paths.
-pub fn reaches_its_host(container: &ContainerSpec) -> bool {
-    let is_privileged = ["privileged", "device"].iter().any(|it| container.more.options.contains_key(*it));
-    is_privileged || container.more.option("pid") == Some("host") || has_socket(container)
-}
-
 impl Copier<'_> {
     /// Whether the copy of a container must not start, because it could act on the original.
+    /// A test starts it without its sockets.
     pub fn leaves_out(&self, container: &ContainerSpec) -> bool {
-        if self.is_test { reaches_its_host(container) } else { has_socket(container) }
+        !self.is_test && has_socket(container)
     }
 
     /// For a run that no project will look after. Its volumes keep their given names.
@@ -58,7 +36,9 @@ impl Copier<'_> {
             // In the project's networks, it would answer to the name of its original.
             Some(setup) => {
                 setup.project = self.container_name(&setup.project);
-                container.network.take_if(|_| !setup.networks.is_empty());
+                if !setup.networks.is_empty() {
+                    container.network = None;
+                }
                 setup.networks.clear();
                 setup.uses_names = false;
             }
@@ -110,6 +90,9 @@ impl Copier<'_> {
         container.ports.retain(|_| !self.is_test);
         container.ports.iter_mut().for_each(|port| port.host_port = None);
 
+        if self.is_test {
+            withhold_the_host(container);
+        }
         self.replace_shared_volumes(container);
         self.replace_disposable_paths(container);
         make_paths_read_only(container);

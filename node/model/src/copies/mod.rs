@@ -3,12 +3,15 @@
 //! Invariant: a copy can write only to its own volumes, and gets none of its original's clients.
 
 mod containers;
+mod excuses;
+mod host_access;
 mod projects;
 mod refresh;
 #[cfg(test)]
 mod tests;
 
-pub use self::containers::reaches_its_host;
+pub use self::excuses::{Excuse, Excuses};
+pub use self::host_access::reaches_its_host;
 pub use self::projects::ProjectCopy;
 pub use self::refresh::Refresh;
 use crate::container::{NAME_BYTES_MAX, folder_volume, volume_folder};

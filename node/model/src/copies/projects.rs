@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Copier;
+use super::excuses::{Excuses, excuses_of};
 use crate::container::{PortMapping, Protocol};
 use crate::operations::RunPlan;
 use crate::projects::{Copies, Patience, SavedProject, Service, Walls, set_versions};
@@ -16,9 +17,8 @@ pub struct ProjectCopy {
     pub runs: Vec<RunPlan>,
     /// The services that stay stopped, because they could act on the original through their host.
     pub left_out: BTreeSet<String>,
-    /// The services whose failure says nothing about the point: they may need what a test
-    /// withholds.
-    pub excused: BTreeSet<String>,
+    /// Empty unless it is a test.
+    pub excuses: Excuses,
 }
 
 impl Copier<'_> {
@@ -44,8 +44,8 @@ impl Copier<'_> {
         project.stores.written.values_mut().for_each(|volume| *volume = self.resource_name(volume));
 
         let runs = runs.iter().map(|run| self.run(run, original, &project, &siblings)).collect();
-        let excused = if self.is_test { excused_in_a_test(original, &left_out) } else { BTreeSet::new() };
-        ProjectCopy { project, runs, left_out, excused }
+        let excuses = if self.is_test { excuses_of(original) } else { Excuses::new() };
+        ProjectCopy { project, runs, left_out, excuses }
     }
 
     fn left_out(&self, original: &SavedProject) -> BTreeSet<String> {
@@ -118,48 +118,14 @@ impl Copier<'_> {
         self.service_container(&mut run.spec.container, siblings);
 
         let is_current = original.service(&setup.service).is_some_and(|it| it.version() == setup.version);
-        match copy.service(&setup.service).filter(|_| is_current) {
-            Some(service) => {
+        match copy.service(&setup.service) {
+            Some(service) if is_current => {
                 run.stopped |= copy.stopped.contains(&service.name);
                 run.spec.container.ports.clone_from(&service.container.ports);
                 run.spec.container.service.iter_mut().for_each(|it| it.version = service.version());
             }
-            None => run.shelve(),
+            _ => run.shelve(),
         }
         run
     }
-}
-
-/// A test must bring up the services with data and those that serve clients, with all that they
-/// need. Others, such as a tunnel or a mailer, may not start without the internet.
-fn excused_in_a_test(original: &SavedProject, left_out: &BTreeSet<String>) -> BTreeSet<String> {
-    let services = original.services_with_stores();
-
-    let mut cut_off = left_out.clone();
-    for service in &services {
-        let lacks_a_need = service.needs.iter().any(|(needed, _)| cut_off.contains(needed));
-        if lacks_a_need
-            || service.cache.is_some()
-            || service.container.named_volumes().is_empty() && has_foreign_network(service)
-        {
-            cut_off.insert(service.name.clone());
-        }
-    }
-
-    let mut required = BTreeSet::new();
-    for service in services.iter().rev().filter(|service| !cut_off.contains(&service.name)) {
-        let has_data = !service.container.named_volumes().is_empty();
-        if has_data || service.has_ports() || required.contains(&service.name) {
-            required.insert(&service.name);
-            required.extend(service.needs.iter().map(|(needed, _)| needed));
-        }
-    }
-    services.iter().map(|service| &service.name).filter(|name| !required.contains(name)).cloned().collect()
-}
-
-/// Whether it may count on neighbours or addresses that a copy does not have.
-fn has_foreign_network(service: &Service) -> bool {
-    let mut networks = service.setup().networks.iter().map(|attachment| &attachment.network);
-    let is_on_the_host = service.container.network.as_deref() == Some("host");
-    is_on_the_host || networks.any(|network| network.is_external || !network.subnets.is_empty())
 }

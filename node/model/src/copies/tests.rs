@@ -102,20 +102,49 @@ fn copy_has_networks_of_its_own_and_none_of_the_clients() {
 }
 
 #[test]
-fn test_leaves_out_what_could_act_on_its_host() {
+fn test_starts_all_services_and_withholds_their_host() {
+    let mut admin = mounting("admin", &["shop_data:/run", "/var/run/docker.sock:/s:ro", "/:/host:ro"]);
+    let options = [
+        ("privileged", &[][..]),
+        ("init", &[]),
+        ("device", &["/dev/sda"]),
+        ("pid", &["host"]),
+        ("cap-add", &["NET_ADMIN", "cap_sys_admin"]),
+        ("volume", &["/run/dbus:/dbus:ro,z"]),
+        ("mount", &["type=bind,src=/tmp/db.sock,dst=/db"]),
+    ];
+    for (option, values) in options {
+        admin.container.more.options.insert(option.into(), values.iter().map(ToString::to_string).collect());
+    }
+
+    let test = copy_of(vec![admin.clone()], true);
+    let container = &test.project.services[0].container;
+    assert_eq!(mounts(container), ["staging_data:/run"]);
+    let left = [("cap-add".to_owned(), vec!["NET_ADMIN".to_owned()]), ("init".to_owned(), Vec::new())];
+    assert_eq!(container.more.options, left.into());
+    assert!(test.project.stopped.is_empty() && test.runs[0].spec.container == *container);
+    assert_eq!(names(&copy_of(vec![admin], false).project.stopped), ["admin"]);
+}
+
+#[test]
+fn failure_of_an_excused_service_with_data_proves_nothing() {
+    use Excuse::{Dispensable, Inconclusive};
+    let excuses = |services| Vec::from_iter(copy_of(services, true).excuses);
     let db = mounting("db", &["shop_data:/run"]);
     let updater = mounting("updater", &["/var/run/docker.sock:/s:ro"]);
     let mut vpn = service("vpn", "app:1", 1);
     vpn.container.more.options.insert("privileged".into(), Vec::new());
     let client =
         Service { needs: vec![("vpn".into(), Condition::Healthy)], ..mounting("client", &["shop_more:/m"]) };
-    let services = vec![db, updater, vpn, client, service("tunnel", "app:1", 1)];
+    let tunnel = service("tunnel", "app:1", 1);
 
-    let test = copy_of(services.clone(), true);
-    assert_eq!(names(&test.project.stopped), ["updater", "vpn"]);
-    assert_eq!(names(&test.excused), ["client", "tunnel", "updater", "vpn"]);
-    assert_eq!(test.project.service("client").unwrap().needs, []);
-    assert_eq!(names(&copy_of(services, false).project.stopped), ["updater"]);
+    let expected =
+        [("client", Inconclusive), ("tunnel", Dispensable), ("updater", Dispensable), ("vpn", Inconclusive)];
+    assert_eq!(
+        excuses(vec![db, updater, vpn, client, tunnel.clone()]),
+        expected.map(|(name, excuse)| (name.to_owned(), excuse))
+    );
+    assert_eq!(excuses(vec![tunnel]), [("tunnel".to_owned(), Inconclusive)]);
 }
 
 #[test]

@@ -93,6 +93,7 @@ fn check_backups(records: &mut Records) {
         ("forget-copy", BackupChange::ForgetCopy),
         ("keep-last", BackupChange::KeepLast { point: id, volume: "data".into(), fate: VolumeFate::Shrunk }),
         ("omit", BackupChange::Omit(Some("what".into()))),
+        ("inconclusive", BackupChange::Inconclusive(Some("why".into()))),
     ]);
     let archived = copy.clone().map(|copy| OffsiteCopy { archived_packs: 1034.into(), ..copy });
     records.check_stored(vec![("archived-copy", archived)]);
@@ -103,6 +104,7 @@ fn check_backups(records: &mut Records) {
     let backup = Backup {
         last_points: Default::default(),
         omitted: Default::default(),
+        inconclusive: Default::default(),
         settings: BackupSettings {
             pause_ms: 1028,
             retention: RETENTION,
@@ -126,6 +128,8 @@ fn check_backups(records: &mut Records) {
     };
     let session = Session { backup: Box::new(backup).into(), ..Session::named("shop".parse().unwrap()) };
     records.check_stored(vec![("session", session)]);
+    let inconclusive = Backup { inconclusive: Some("why".into()).into(), ..Backup::default() };
+    records.check_stored(vec![("inconclusive-drill", inconclusive)]);
     // A session without bytes for its backup has these.
     records.check_stored(vec![("usual", Backup::default())]);
 }

@@ -143,6 +143,9 @@ pub struct Backup {
     pub last_points: Added<BTreeMap<PointId, LastPoint>, 8>,
     /// What the dumps in the newest point have left out, in words.
     pub omitted: Added<Option<String>, 9>,
+    /// Why the last drill has proved no restore although it has not failed. In the session of a
+    /// test: the same of that test. Since release 0.26.0.
+    pub inconclusive: Added<Option<String>, 10>,
     /// What a point has read before it gave up. It is never listed; the next one shares its packs.
     pub draft: Option<Point>,
     /// The newest one.
@@ -150,7 +153,7 @@ pub struct Backup {
     pub chore: Option<Chore>,
     pub last_copy: Option<ChoreAttempt>,
     pub last_drill: Option<ChoreAttempt>,
-    /// The wall clock when a drill has last succeeded.
+    /// The wall clock when a drill has last proved a restore.
     pub proved_ms: Option<u64>,
     pub warm: Option<WarmStandby>,
 }
@@ -200,6 +203,8 @@ pub enum BackupChange {
     },
     /// Sets [`Backup::omitted`].
     Omit(Option<String>),
+    /// Sets [`Backup::inconclusive`]. Since release 0.26.0.
+    Inconclusive(Option<String>),
 }
 
 impl BackupSettings {

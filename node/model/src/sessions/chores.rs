@@ -71,6 +71,7 @@ impl Session {
             BackupChange::DropWarm => self.drop_warm(now),
             BackupChange::KeepLast { point, volume, fate } => self.keep_last(context, point, volume, fate)?,
             BackupChange::Omit(omitted) => *backup.omitted = omitted.map(clipped),
+            BackupChange::Inconclusive(why) => *backup.inconclusive = why.map(clipped),
         }
         Ok(SessionReply::Done)
     }
@@ -146,7 +147,10 @@ impl Backup {
             error.as_ref().map_or(0, |_| last.as_ref().map_or(1, |it| it.failures.saturating_add(1)));
         let attempt = Some(ChoreAttempt { began, error, failures, is_hastened: false });
         match (kind, outcome) {
-            (ChoreKind::Drill, Ok(_)) => (self.last_drill, self.proved_ms) = (attempt, Some(unix_ms)),
+            (ChoreKind::Drill, Ok(_)) => {
+                self.last_drill = attempt;
+                self.proved_ms = self.inconclusive.is_none().then_some(unix_ms);
+            }
             (ChoreKind::Drill, Err(_)) => self.last_drill = attempt,
             (ChoreKind::Copy(_), Err(_) | Ok(None)) => self.last_copy = attempt,
             (ChoreKind::Copy(_), Ok(Some(copy))) => {

@@ -105,9 +105,10 @@ impl SessionChange {
             Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. }) if *copy.archived_packs > 0 => {
                 FormatLevel::V0_26
             }
-            Self::Folder { .. } | Self::Backup(BackupChange::KeepLast { .. } | BackupChange::Omit(_)) => {
-                FormatLevel::V0_26
-            }
+            Self::Folder { .. }
+            | Self::Backup(
+                BackupChange::KeepLast { .. } | BackupChange::Omit(_) | BackupChange::Inconclusive(_),
+            ) => FormatLevel::V0_26,
             Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,
             Self::Update(update) | Self::UpdateWithFailover { update, .. } if clones(update) => {
                 FormatLevel::V0_21

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use longshore_core::{NodeId, Runtime};
-use longshore_model::copies::reaches_its_host;
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::{SESSION_BYTES_MAX, SessionId};
 use longshore_model::sessions::*;
 use longshore_offsite::{PointName, Target};
@@ -16,6 +15,7 @@ use super::copying::{PACKS_AT_ONCE, put_pack};
 use crate::offsite::{OpenTarget, point_keys, read_control};
 use crate::points::Points;
 use crate::points::calls::Duty;
+use crate::points::contents::project_in;
 use crate::points::failure::Failure;
 use crate::points::payload::Payload;
 use crate::points::progress::Progress;
@@ -76,14 +76,17 @@ impl Points {
                 .map_or_else(|it| format!("it cannot be replaced: {it}"), |()| "it is uploaded again".into());
             return Err(Failure::lasting(format!("{why}; {outcome}")));
         }
-        let node = self.host_for_a_drill(&download.source.root, &download.imported.point).await?;
-        let payload = Payload::of(&download.source.root)?;
-        match payload.runs.is_empty()
-            || payload.runs.iter().any(|run| reaches_its_host(&run.plan.spec.container))
-        {
-            true => Ok(()),
-            false => self.test(&session.name, &download.imported.point, node, progress).await,
+        let root = &download.source.root;
+        let point = &download.imported.point;
+        let node = self.host_for_a_drill(root, point).await?;
+
+        // During an upgrade from a release before 0.26.0, a test starts only the runs with volumes.
+        let has_project = self.router.knows(FormatLevel::V0_26) && project_in(root)?.is_some();
+        if !has_project && Payload::of(root)?.runs.is_empty() {
+            return Ok(());
         }
+        let inconclusive = self.test(&session.name, point, node, progress).await?;
+        self.note_inconclusive(session, inconclusive).await
     }
 
     /// Later points share a pack, and a listing does not show its damage.
@@ -102,13 +105,14 @@ impl Points {
         Ok(())
     }
 
+    /// Returns why the test is inconclusive, if it is.
     async fn test(
         self: &Arc<Self>,
         of: &SessionId,
         point: &Point,
         node: NodeId,
         progress: &Progress,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<String>, Failure> {
         progress.begin("starting an isolated copy", 0);
         let name = test_session(of);
         let (source, is_bounded) = (Some(point.clone()), false.into());
@@ -125,11 +129,12 @@ impl Points {
         loop {
             Runtime::sleep(POLL).await;
             let Ok(info) = self.session(&name, false).await else { continue };
-            if let Some(ended) = info.ok_or(SessionError::Unknown)?.session.ended.pop() {
-                return ended
-                    .error
-                    .map_or(Ok(()), |why| Err(Failure::lasting(format!("its copy does not start: {why}"))));
-            }
+            let mut session = info.ok_or(SessionError::Unknown)?.session;
+            let Some(ended) = session.ended.pop() else { continue };
+            return match ended.error {
+                Some(why) => Err(Failure::lasting(format!("its copy does not start: {why}"))),
+                None => Ok(session.backup.inconclusive.take()),
+            };
         }
     }
 }

@@ -53,7 +53,12 @@ impl PointService for Service {
                 is_recent && last.has_new_beginning(),
             )
         };
-        Ok(PointNotes::new(backup.last_points.iter().map(view).collect(), backup.omitted.0.clone()))
+
+        let mut notes = PointNotes::default();
+        notes.last_points = backup.last_points.iter().map(view).collect();
+        notes.omitted.clone_from(&backup.omitted);
+        notes.inconclusive.clone_from(&backup.inconclusive);
+        Ok(notes)
     }
 
     async fn inspect_point(&self, id: String) -> Result<PointView, ApiError> {

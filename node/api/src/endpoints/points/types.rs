@@ -165,7 +165,7 @@ pub struct PointView {
     pub damaged: bool,
 }
 
-/// The data that the newest point of a session lacks.
+/// What the newest point of a session lacks, and what is not proved of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct PointNotes {
@@ -173,12 +173,8 @@ pub struct PointNotes {
     pub last_points: Vec<LastPointView>,
     /// What its `tar` commands have left out, in words.
     pub omitted: Option<String>,
-}
-
-impl PointNotes {
-    pub fn new(last_points: Vec<LastPointView>, omitted: Option<String>) -> Self {
-        Self { last_points, omitted }
-    }
+    /// The failures for which its last drill has proved no restore. For a test's session: that test.
+    pub inconclusive: Option<String>,
 }
 
 /// A point that the fleet has pinned, because it is the last one with a volume's data.

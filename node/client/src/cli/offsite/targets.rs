@@ -12,6 +12,7 @@ use super::{patient, pause, render};
 use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
+use crate::cli::points::warn_if_inconclusive;
 use crate::cli::session::Session;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(3);
@@ -189,6 +190,9 @@ async fn chore(session: &mut Session<'_>, args: ChoreArgs, drill: bool) -> Resul
         match (&offsite.work, error) {
             (_, Some(error)) if !is_due => return Err(failed(error)),
             _ if !is_due => {
+                if drill {
+                    warn_if_inconclusive(session, name, name).await?;
+                }
                 return session.show(args.format.format, &offsite, |it, _| render::details(it) + "\n");
             }
             (Some(work), _) if shown.elapsed() >= LINE_INTERVAL => {

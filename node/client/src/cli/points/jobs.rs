@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use longshore_core::{Instant, Runtime};
 
-use super::render;
+use super::{proof, render};
 use crate::cli::args::Format;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
@@ -138,8 +138,12 @@ pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobA
         let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
         return session.show(args.format, &point, |point, _| render::new_point(point));
     }
+    if job.kind == JobKind::Test {
+        let is_inconclusive = proof::warn_if_inconclusive(session, &plan.session, about).await?;
+        return session.show(args.format, &view, |_, _| render::tested(plan, &job, is_inconclusive));
+    }
     // Only a project has folders, and they are elsewhere now. Its services may be ahead of restored data.
-    let has_folders = view.volumes.values().any(|volume| volume.contains('/')) && job.kind != JobKind::Test;
+    let has_folders = view.volumes.values().any(|volume| volume.contains('/'));
     let project = if has_folders || job.kind == JobKind::Restore {
         session.client.inspect_project(&view.name).await.ok()
     } else {

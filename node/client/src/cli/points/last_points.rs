@@ -11,7 +11,7 @@ use crate::cli::output::{count, one_line, time};
 use crate::cli::session::Session;
 
 /// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
-async fn notes_of(session: &Session<'_>, name: &str) -> Result<PointNotes, ClientError> {
+pub(super) async fn notes_of(session: &Session<'_>, name: &str) -> Result<PointNotes, ClientError> {
     match session.client.point_notes(name).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(PointNotes::default()),
         notes => notes,

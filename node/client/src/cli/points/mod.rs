@@ -6,6 +6,7 @@ mod files;
 mod generations;
 mod jobs;
 mod last_points;
+mod proof;
 mod render;
 mod replacing;
 mod schedule;
@@ -19,6 +20,7 @@ pub(super) use at_url::point_at_url;
 pub(super) use failover::{FenceArgs, fence, take_over};
 pub(super) use jobs::until_done;
 pub(super) use last_points::confirm_expiry;
+pub(super) use proof::warn_if_inconclusive;
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};
@@ -191,7 +193,7 @@ pub(super) struct RestoreArgs {
     /// Check everything and show what would happen, without a change
     #[arg(long, conflicts_with = "target")]
     dry_run: bool,
-    /// Also discard changes of the project's state and services since the recovery point
+    /// Also discard changes of the project's state, and of its services with data
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation
@@ -302,8 +304,21 @@ async fn restore(
     if copy.as_ref() == Some(&point.session) {
         return Err(CliError::new(Exit::Usage, "a copy needs another name than its original"));
     }
+    if let Some(name) = &copy {
+        warn_of_an_unusable_name(session, name);
+    }
     let submission = JobSubmission { point: Some(point.id), to: source.on, ..asked };
     replacing::restore(session, &copy.unwrap_or(point.session), &submission, yes, source.job).await
+}
+
+/// Sessions take more names than compose files do, and released versions took them here.
+fn warn_of_an_unusable_name(session: &mut Session<'_>, name: &str) {
+    if longshore_compose::project_name(name).as_deref() != Some(name) {
+        session.terminal.report(&format!(
+            "warning: `up` cannot update a project named {}; a compose project has only a-z, 0-9, `_` and `-`\n",
+            crate::cli::output::one_line(name)
+        ));
+    }
 }
 
 async fn verify(session: &mut Session<'_>, args: PointArgs) -> Result<(), CliError> {

@@ -113,7 +113,10 @@ pub(super) fn replaces_data(plan: &JobPlan) -> bool {
 /// Which data a project has while its job is at this step, or after the job has ended there.
 /// `None`: the job replaces no data.
 pub(super) fn data_at(name: &str, job: &JobView) -> Option<String> {
-    let switch = job.steps.iter().position(|step| step == "switch").filter(|_| job.kind != JobKind::Test)?;
+    if job.kind == JobKind::Test {
+        return None;
+    }
+    let switch = job.steps.iter().position(|step| step == "switch")?;
     let has_switched = job.step as usize > switch;
     Some(if has_switched && !job.running {
         format!(
@@ -164,18 +167,22 @@ pub(super) fn plan(plan: &JobPlan) -> String {
         .collect::<String>()
 }
 
+fn took(job: &JobView) -> String {
+    format!("{:.1} s", job.took_ms as f64 / 1e3)
+}
+
+pub(super) fn tested(plan: &JobPlan, job: &JobView, is_inconclusive: bool) -> String {
+    let point = plan.point.as_ref().map_or("the point", |point| &point.id);
+    let outcome = if is_inconclusive { ", but did not come up whole" } else { " and came up" };
+    format!("{point} was restored on {}{outcome}, in {}\n", job.node, took(job))
+}
+
 pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String {
-    let took = format!("{:.1} s", job.took_ms as f64 / 1e3);
-    match (plan.kind, &plan.point) {
-        (JobKind::Test, Some(point)) => {
-            format!("{} was restored on {} and came up, in {took}\n", point.id, job.node)
-        }
-        _ if plan.from.is_none() => format!("{} runs on {}, after {took}\n", view.name, job.node),
-        _ => format!(
-            "{name} runs on {}, after {took}; `longshore project undo {name}` returns to the old volumes\n",
-            job.node,
-            name = view.name
-        ),
+    let name = &view.name;
+    let runs = format!("{name} runs on {}, after {}", job.node, took(job));
+    match plan.from {
+        None => format!("{runs}\n"),
+        Some(_) => format!("{runs}; `longshore project undo {name}` returns to the old volumes\n"),
     }
 }
 

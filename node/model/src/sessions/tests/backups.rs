@@ -99,6 +99,18 @@ fn first_copy_and_its_drill_are_due_at_once_and_failures_are_retried_sooner_than
 }
 
 #[test]
+fn inconclusive_drill_proves_nothing_and_is_not_repeated_early() {
+    let mut log = Log::new();
+    let point = log.point_at(0);
+    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
+    for (why, proved_ms) in [(None, Some(0)), (Some("db exited".to_owned()), None), (None, Some(0))] {
+        log.tend(BackupChange::Inconclusive(why)).unwrap();
+        log.do_chore(ChoreKind::Drill, Ok(None));
+        assert_eq!((log.backup().proved_ms, log.due_at(0)), (proved_ms, None));
+    }
+}
+
+#[test]
 fn drill_that_keeps_failing_is_tried_less_and_less_often() {
     let mut log = Log::new();
     let point = log.point_at(0);
