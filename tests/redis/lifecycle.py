@@ -71,7 +71,12 @@ def restore_and_undo(hosts, project):
         [ask(hosts, project, it) for it in ["-n 5 HGET cart a", "GET k", "SMEMBERS tags", "EXISTS later"]], ["1", "old", "x", "0"]
     )
     assert 3000 < int(ask(hosts, project, "TTL k")) <= 3600
+    replaced = hosts.view(f"point create {project} --generation 1")["id"]
     hosts.type(f"project undo {project}")
+    same([ask(hosts, project, it) for it in ["GET k", "DBSIZE"]], ["new", "2"])
+
+    ask(hosts, project, "FLUSHALL")
+    hosts.type(f"point restore {replaced}")
     same([ask(hosts, project, it) for it in ["GET k", "DBSIZE"]], ["new", "2"])
 
 

@@ -45,12 +45,33 @@ impl Attempt {
 
     /// Fixes the moment that the point shows of them.
     pub(super) async fn freeze(&self, namespaces: &[String]) -> Vec<SavedCache> {
-        let freeze = |namespace: String| async move {
+        self.freeze_with(namespaces, WholeRequest::Freeze).await
+    }
+
+    /// The keys that belong to the job's retained generation, of the caches that still have them.
+    pub(super) async fn replaced_caches(&self, namespaces: &[String]) -> Vec<SavedCache> {
+        let Some(chosen) = self.info.session.generations.chosen else { return Vec::new() };
+        let switch = u64::from(chosen.switch) + 1;
+        let mut caches = self.freeze_with(namespaces, |id| WholeRequest::FreezeReplaced { id, switch }).await;
+        caches.retain(|cache| !matches!(cache.dump, Err(WholeError::Refused(_))));
+        self.fetch_caches(caches).await
+    }
+
+    async fn freeze_with(
+        &self,
+        namespaces: &[String],
+        request: impl Fn(u64) -> WholeRequest,
+    ) -> Vec<SavedCache> {
+        let freeze = |namespace: String| {
             let id = Runtime::random_u64();
-            let frozen = self.points.wholes.ask(&namespace, WholeRequest::Freeze(id), FREEZE_TIMEOUT).await;
-            SavedCache { namespace, id, dump: frozen.map(|_| Blob::default()) }
+            let request = request(id);
+            async move {
+                let frozen = self.points.wholes.ask(&namespace, request, FREEZE_TIMEOUT).await;
+                SavedCache { namespace, id, dump: frozen.map(|_| Blob::default()) }
+            }
         };
-        futures_util::future::join_all(namespaces.iter().cloned().map(freeze)).await
+        let frozen = Vec::from_iter(namespaces.iter().cloned().map(freeze));
+        futures_util::future::join_all(frozen).await
     }
 
     /// A leader keeps frozen keys only for a minute.

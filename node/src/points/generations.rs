@@ -61,7 +61,7 @@ impl Attempt {
                 Err(error) => return Err(error.into()),
             }
         }
-        if volumes.is_empty() {
+        if volumes.is_empty() && !generation.volumes.is_empty() {
             return Err(Failure::lasting(format!(
                 "the volumes of generation {} were removed",
                 generation.number

@@ -120,7 +120,10 @@ impl Stored {
             Task::Copy | Task::Test if session.version > 0 || home.is_some() => Err(SessionError::Changed),
             Task::Import | Task::Copy | Task::Test => Ok((given()?, named()?)),
             Task::Restore => Ok((given()?, home.map_or_else(named, Ok)?)),
-            Task::Save => Ok((None, chosen.and_then(|it| it.home).ok_or(SessionError::NothingToUndo)?)),
+            Task::Save => {
+                let node = chosen.and_then(|generation| generation.home.or(stand_in));
+                Ok((None, node.ok_or(SessionError::NothingToUndo)?))
+            }
             Task::Undo => {
                 let previous = session.previous.as_ref().filter(|(_, until)| now < *until);
                 let former_home =

@@ -29,6 +29,18 @@ fn build<'a>(key: Key<'a>, entry: &'a Entry, emit: &mut dyn FnMut(Effect<'_>)) -
 }
 
 impl Keyspace {
+    /// A copy that shows the keys which this switch has replaced. `None`: they are gone.
+    pub fn replaced_by(&self, switch: u64) -> Option<Self> {
+        if self.restored()?.switch != switch {
+            return None;
+        }
+        let mut copy = self.clone();
+        for database in 0..DATABASES {
+            copy.apply(&Effect::Swap { databases: [database, DATABASES + database] });
+        }
+        Some(copy)
+    }
+
     /// The keys that clients see, for a recovery point.
     pub fn dump(&self) -> Vec<u8> {
         let mut out = Vec::new();

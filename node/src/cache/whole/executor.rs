@@ -76,6 +76,10 @@ impl Workbench {
                     answer = draft.answer(Call { ticket: order.ticket, units }, &is_late).ok_or_else(lost);
                 }
                 Request::Freeze(id) => self.frozen = Some((id, keys.clone())),
+                Request::FreezeReplaced { id, switch } => match keys.replaced_by(switch) {
+                    Some(replaced) => self.frozen = Some((id, replaced)),
+                    None => answer = Err("the replaced keys are gone".to_owned()),
+                },
                 Request::Dump(id) => {
                     let dump = self.frozen.take_if(|it| it.0 == id).map(|it| vec![it.1.dump().into()]);
                     answer = dump.ok_or_else(|| "its leader has changed meanwhile".to_owned());

@@ -61,6 +61,11 @@ pub(crate) enum Request {
     },
     /// Removes what has expired.
     Tidy,
+    /// [`Self::Freeze`] for the keys that a switch has replaced. Since release 0.26.0.
+    FreezeReplaced {
+        id: u64,
+        switch: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

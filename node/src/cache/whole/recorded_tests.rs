@@ -38,6 +38,7 @@ fn messages_match_the_recorded_encoding() {
         ("request.restore", Request::Restore { job: 12, switch: 13, dump: blob() }),
         ("request.undo", Request::Undo { job: 14, switch: 15 }),
         ("request.tidy", Request::Tidy),
+        ("request.freeze-replaced", Request::FreezeReplaced { id: 1026, switch: 1027 }),
     ];
     check(&mut records, requests);
     let answers = each![

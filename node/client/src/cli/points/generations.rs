@@ -51,7 +51,9 @@ fn row(view: &GenerationView) -> Vec<Text> {
 
 fn table(all: &[GenerationView], colour: bool) -> String {
     let head = ["GENERATION", "NODE", "CREATED", "REPLACED", "LACKS WRITES SINCE", "EXPIRES IN"];
-    let mut text = output::table(&head, all.iter().map(row).collect(), colour);
+    let mut by_number = Vec::from_iter(all);
+    by_number.sort_by_key(|view| view.number);
+    let mut text = output::table(&head, by_number.into_iter().map(row).collect(), colour);
     for view in all.iter().filter(|view| !view.present) {
         let kept = Vec::from_iter(view.volumes.iter().filter(|it| it.kept).map(|it| it.on_engine.as_str()));
         if !kept.is_empty() {

@@ -29,7 +29,10 @@ fn notes(project: &str, generations: &[GenerationView]) -> Vec<String> {
     for generation in generations.iter().filter(|it| !it.present) {
         let number = generation.number;
         let note = |cache| {
-            format!("after this, no undo brings back the keys that {cache} had in generation {number}")
+            format!(
+                "after this, no undo brings back the keys that {cache} had in generation {number}; \
+                 to keep them, first run `longshore point create {project} --generation {number}`"
+            )
         };
         notes.extend(generation.caches.iter().map(note));
     }

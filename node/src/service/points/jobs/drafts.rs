@@ -50,7 +50,9 @@ impl Service {
     ) -> Result<Vec<NodeId>, ApiError> {
         let point = draft.source.as_ref().map(|(point, _)| point).or(draft.info.session.newest());
         let named = to.map(|node| self.resolve(node)).transpose()?;
-        if let Some(home) = named.filter(|_| named == avoid) {
+        if let Some(home) = avoid
+            && named == avoid
+        {
             return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
         }
         let able = self.work.points.ranked(&draft.info.session, &draft.runs, point, avoid);
@@ -69,7 +71,8 @@ impl Service {
 
     fn check_responds(&self, draft: &Draft, home: NodeId) -> Result<NodeId, ApiError> {
         let silent = || {
-            let (name, host) = (draft.name(), self.node_name(home));
+            let name = draft.name();
+            let host = self.node_name(home);
             let named =
                 draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
             let named =
@@ -134,9 +137,11 @@ impl Service {
 
     pub(super) async fn draft_save(&self, info: SessionInfo, number: u32) -> Result<Draft, ApiError> {
         until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
-        let node = self.reachable_generation(&info, Some(number))?.home;
+        let draft = Draft::new(info, Task::Save);
+        let home = self.reachable_generation(&draft.info, Some(number))?.home;
+        let node = home.or(self.host_of_cache(&draft).await?);
         let node = node.ok_or_else(|| conflict(format!("generation {number} has no volumes")))?;
-        Ok(Draft { targets: vec![node], generation: Some(number), ..Draft::new(info, Task::Save) })
+        Ok(Draft { targets: vec![node], generation: Some(number), ..draft })
     }
 
     /// The named point or else the session's newest, with the session that has it.
@@ -152,23 +157,22 @@ impl Service {
                 let none = || conflict(format!("{name} has no intact recovery point"));
                 let newest =
                     self.work.points.usual_point(&info.session).or(info.session.last_deploy()).cloned();
-                let hint = match info.session.points.is_empty() {
-                    true => "it has none at all: only the disk of its host has its data".to_owned(),
-                    false => format!("see `longshore point ls {name}`"),
+                let hint = if info.session.points.is_empty() {
+                    "it has none at all: only the disk of its host has its data".to_owned()
+                } else {
+                    format!("see `longshore point ls {name}`")
                 };
                 (info, newest.ok_or_else(|| none().hint(hint))?)
             }
         };
         self.permit_in(Permission::Restore, &info.session.name).await?;
-        match point.reason.has_data() || self.work.points.deployed(name).await.map_err(failed)?.is_none() {
-            true => Ok((info, point)),
-            false => {
-                Err(conflict(format!("{} has no data, and {name} is deployed", point.id)).hint(format!(
-                    "`longshore history -p {}` lists the deploys to which you can return",
-                    info.session.name
-                )))
-            }
+        if !point.reason.has_data() && self.work.points.deployed(name).await.map_err(failed)?.is_some() {
+            return Err(conflict(format!("{} has no data, and {name} is deployed", point.id)).hint(format!(
+                "`longshore history -p {}` lists the deploys to which you can return",
+                info.session.name
+            )));
         }
+        Ok((info, point))
     }
 
     async fn with_source(&self, draft: Draft, owner: &SessionInfo, point: Point) -> Result<Draft, ApiError> {
@@ -259,7 +263,8 @@ impl Service {
         asked: &JobSubmission,
     ) -> Result<Draft, ApiError> {
         let mut draft = Draft::new(info, Task::Failover { is_off: asked.confirmed_off });
-        let (name, home) = (draft.name().clone(), draft.needed_home()?);
+        let name = draft.name().clone();
+        let home = draft.needed_home()?;
         if asked.confirmed_off {
             self.until_alive_or_failed(home).await;
         }
