@@ -78,6 +78,34 @@ def check_host_without_a_read_only_path_is_no_target(hosts):
     hosts.type("down site")
 
 
+def check_undo_names_the_path_that_the_old_host_has_lost(hosts):
+    site = hosts.files / "lost"
+    for number in (1, 2):
+        fill_only_on(hosts, number, site)
+    deploy(hosts, "back", ["data:/data", f"{site}:/www:ro"])
+    hosts.type("project move back --to p2")
+    Path(f"/proc/{hosts.nodes[1].pid}/root{site}/index.html").unlink()
+    says(hosts.type("project undo back --dry-run"), f"discards: the content of {site} for app on p1")
+    hosts.type("down back")
+
+
+def check_host_without_an_external_network_is_no_target(hosts):
+    hosts.docker(1, "network", "create", "edge")
+    app = service(image=hosts.app, volumes=["data:/data"], networks=["edge"], network_mode=None)
+    file = hosts.files / "edge.yaml"
+    sections = {"volumes": {"data": {}}, "networks": {"edge": {"external": True}}}
+    file.write_text(json.dumps({"name": "edge", "services": {"app": app}, **sections}))
+
+    lack = "p2 and p3 lack the external network edge"
+    says(hosts.type(f"up -f {file} --on p1"), lack)
+    says(printed(hosts, "status"), lack)
+    says(hosts.type("project move edge", code=1), lack, "nothing was changed", "docker network create edge")
+    hosts.docker(3, "network", "create", "edge")
+    hosts.type("project move edge")
+    same(hosts.home("edge"), 3)
+    hosts.type("down edge")
+
+
 def check_path_that_must_exist_is_not_created(hosts):
     mount = bind(path := hosts.files / "nas", bind={"create_host_path": False})
     says(deploy(hosts, "nas", [mount], code=1), f"p1 lacks {path}")

@@ -71,6 +71,16 @@ def check_restore_and_undo_are_of_the_whole_project(hosts):
     same(shell(hosts, "whole", "cat /d/jobs"), "ran")
 
 
+def check_restore_names_a_newer_image_without_data_and_needs_no_force(hosts):
+    backed_up(hosts, "newer", services := shop(hosts))
+    hosts.publish("shell:2", "2")
+    services["web"]["image"] = f"{hosts.registry}/shell:2"
+    hosts.up("newer", {**services, "worker": busybox(hosts)})
+
+    says(hosts.type("point restore newer"), "shell:2 of service web, which returns to", "service worker, which was added")
+    same(row(hosts, "newer"), "saved")
+
+
 def check_restore_needs_no_deploy(hosts):
     backed_up(hosts, "gone", shop(hosts))
     hosts.type("down gone --forget-data")
@@ -94,6 +104,7 @@ def check_copy_is_a_project_and_a_deployed_one_takes_the_point(hosts):
     says(follow(hosts, hosts.type("point restore live --as staging", code=1)), "all data of staging is replaced")
     same((row(hosts, "staging"), shell(hosts, "staging", "echo $PASSWORD", "web")), ("later", "staging"))
     hosts.type("down staging")
+    says(hosts.type("point restore live --as Live.2 --dry-run"), "`up` cannot update a project named Live.2")
     same(shell(hosts, "live", "cat /d/password"), "old")
 
 
@@ -132,12 +143,13 @@ def check_move_that_fails_keeps_what_was_written(hosts):
 
 
 def check_move_returns_if_nothing_could_start(hosts):
-    hosts.docker(1, "network", "create", "only-here")
-    services = {"db": busybox(hosts, volumes=["data:/d"], networks=["only-here"])}
-    deploy(hosts, "stuck", services, networks={"only-here": {"external": True}})
+    for host in (1, 2):
+        hosts.docker(host, "network", "create", "--subnet", f"192.168.7{host}.0/24", "uneven")
+    services = {"db": busybox(hosts, volumes=["data:/d"], networks={"uneven": {"ipv4_address": "192.168.71.9"}})}
+    deploy(hosts, "stuck", services, networks={"uneven": {"external": True}})
     shell(hosts, "stuck", "echo kept >/d/row")
 
-    says(hosts.type("project move stuck --to p2", code=1), "only-here", "switched back")
+    says(hosts.type("project move stuck --to p2", code=1), "192.168.71.9", "switched back")
     eventually(lambda: hosts.running(1, "stuck", "db"))
     same(shell(hosts, "stuck", "cat /d/row"), "kept")
 

@@ -41,6 +41,7 @@ fn remedy(lack: &Lack) -> &'static str {
         LackKind::MissingPath { .. } => {
             "that path on another host, or `x-longshore: {backup: true}` at its mount"
         }
+        LackKind::MissingNetwork { .. } => "that network on another host",
         LackKind::LocalData(_) => {
             "one container for that data; or `x-longshore: {scratch: true}`, if it is disposable"
         }

@@ -55,6 +55,10 @@ pub trait ProjectHost: Send + Sync + 'static {
     fn data(&self) -> &dyn DataHost;
     /// Creates a network for a project, unless it exists. Fails if an external one is missing.
     fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()>;
+    /// The project, of a fleet or of Compose, for which a network was created.
+    fn project_of_network<'a>(&'a self, _network: &'a str) -> HostResult<'a, Option<String>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Addresses in the subnet of a network that the engine gives out last, the safest first. None
     /// if the host cannot forward between the network's containers.
     fn spare_addresses<'a>(&'a self, _network: &'a str) -> HostResult<'a, Vec<Ipv4Addr>> {

@@ -88,7 +88,7 @@ impl Projects {
 
     /// What the hosts have at a project's paths. `first`: those to ask if not all can be.
     pub(crate) async fn ask_for_paths(&self, project: &Project, first: &[NodeId]) -> PathAnswers {
-        let paths = Vec::from_iter(project.surveyed_paths().into_iter().map(str::to_owned));
+        let paths = Vec::from_iter(project.surveyed_paths());
         if paths.is_empty() || !self.knows_surveys() {
             return PathAnswers::new();
         }

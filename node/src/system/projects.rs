@@ -85,6 +85,10 @@ impl ProjectHost for LocalHost {
         })
     }
 
+    fn project_of_network<'a>(&'a self, network: &'a str) -> HostResult<'a, Option<String>> {
+        Box::pin(async move { self.engine()?.project_of_network(network).await })
+    }
+
     fn spare_addresses<'a>(&'a self, network: &'a str) -> HostResult<'a, Vec<std::net::Ipv4Addr>> {
         Box::pin(async move {
             // The bridges of a rootless engine, and of one in a virtual machine, are not the host's.

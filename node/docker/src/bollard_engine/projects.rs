@@ -289,6 +289,14 @@ impl BollardEngine {
         Ok(self.query(inspect).await?.and_then(spare_addresses))
     }
 
+    /// The project, of a fleet or of Compose, for which a network was created.
+    pub async fn project_of_network(&self, name: &str) -> Result<Option<String>, EngineError> {
+        let connection = self.connect().await?;
+        let inspect = connection.docker.inspect_network(checked(name)?, None::<InspectNetworkOptions>);
+        let mut labels = self.query(inspect).await?.and_then(|network| network.labels).unwrap_or_default();
+        Ok(labels.remove(PROJECT_LABEL).or_else(|| labels.remove("com.docker.compose.project")))
+    }
+
     /// Fails while a container in it runs.
     pub async fn remove_network(&self, name: &str) -> Result<(), EngineError> {
         let connection = self.connect().await?;

@@ -1,4 +1,5 @@
-//! What a project needs of a host: that it meets the constraints, and has the absolute paths.
+//! What a project needs of a host: that it meets the constraints, and has the absolute paths and
+//! the external networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +74,7 @@ impl Comeback {
         let Some(project) = subject.project else { return };
         self.check_writable_paths(project, fleet);
         self.check_needed_paths(project, &homes);
+        self.check_networks(project, &homes);
         self.check_spread_services(project, &Vec::from_iter(ready.into_values()));
     }
 
@@ -110,11 +112,31 @@ impl Comeback {
         }
     }
 
+    /// No container can be created without them, so no waiver helps.
+    fn check_networks(&mut self, project: &Project, homes: &[&Candidate]) {
+        for service in services_at_home(project) {
+            let mut by_network: BTreeMap<String, Vec<String>> = BTreeMap::new();
+            for host in homes {
+                for network in project.survey.missing_networks(service, host.node) {
+                    by_network.entry(network).or_default().push(host.name.clone());
+                    self.homes.retain(|(home, _)| *home != host.node);
+                }
+            }
+            for (network, mut hosts) in by_network {
+                hosts.sort();
+                let kind = LackKind::MissingNetwork { network, hosts };
+                self.obstruct(Lack { owner: service.name.clone(), kind }, None);
+            }
+        }
+    }
+
     /// They wait for a host on their own, and keep no other service from coming back.
     fn check_spread_services(&mut self, project: &Project, ready: &[&Candidate]) {
         for service in spread_services(project) {
             let able = Vec::from_iter(ready.iter().copied().filter(|host| host.meets(&service.places)));
-            if let Some(host) = ready.first().filter(|_| able.is_empty()) {
+            if able.is_empty()
+                && let Some(host) = ready.first()
+            {
                 self.lacks.push(unmet(&service.name, &service.places.requirements, host));
             }
             self.lacks.extend(missing_paths(project, service, &able));

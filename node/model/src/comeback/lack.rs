@@ -39,6 +39,11 @@ pub enum LackKind {
         path: String,
         hosts: Vec<String>,
     },
+    /// These hosts lack an external network that no project creates.
+    MissingNetwork {
+        network: String,
+        hosts: Vec<String>,
+    },
     /// No host meets the constraints. `host` is one of them, and lacks the `labels`.
     UnmetConstraints {
         host: String,
@@ -97,6 +102,10 @@ impl fmt::Display for Lack {
                 [host] => write!(f, "{host} lacks {path}, so it cannot run there"),
                 hosts => write!(f, "{} lack {path}, so it cannot run there", listed(hosts)),
             },
+            LackKind::MissingNetwork { network, hosts } => {
+                let verb = if hosts.len() == 1 { "lacks" } else { "lack" };
+                write!(f, "{} {verb} the external network {network}, so it cannot run there", listed(hosts))
+            }
             LackKind::UnmetConstraints { host, why, .. } => {
                 write!(f, "no host that could take over meets its constraints: {host} {why}")
             }
@@ -114,6 +123,9 @@ impl Lack {
                 let verb = if labels.is_empty() { "inspect" } else { "update" };
                 let options = labels.iter().map(|label| format!(" --label-add {label}"));
                 return Some(format!("longshore node {verb} {host}{}", String::from_iter(options)));
+            }
+            LackKind::MissingNetwork { network, .. } => {
+                return Some(format!("run `docker network create {network}` there, with the same options"));
             }
             LackKind::MissingPath { hosts, .. } if !hosts.is_empty() => {
                 "copy the path there; or give the mount `x-longshore: {backup: true}`, or `false` if any content will do"
@@ -159,6 +171,9 @@ impl Lack {
             }
             LackKind::MissingPath { path, hosts } => {
                 format!("the content of {path} for {owner} on {}", listed(hosts))
+            }
+            LackKind::MissingNetwork { network, hosts } => {
+                format!("the service {owner}, until {} has the external network {network}", listed(hosts))
             }
             LackKind::LocalData(data) => format!("what {owner} has on the old host in {}", data.join(", ")),
             LackKind::IdleData(pins) => {

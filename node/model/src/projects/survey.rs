@@ -1,5 +1,5 @@
-//! What a project uses of its hosts outside recovery points: absolute paths, and the volumes of
-//! containers that it starts itself. Since release 0.26.0.
+//! What a project uses of its hosts outside recovery points: absolute paths, external networks,
+//! and the volumes of containers that it starts itself. Since release 0.26.0.
 //!
 //! A dead host cannot tell what it had, so the answers of the hosts are in the project's record.
 
@@ -27,11 +27,11 @@ const ENGINE_FOLDER: &str = "/var/lib/docker";
 /// What a host has at an absolute path, from the least to the most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum PathContent {
-    /// The node cannot look there.
+    /// The node cannot look there, or it is a network that the fleet creates.
     Unknown,
     Missing,
     EmptyFolder,
-    /// Also a socket or a device.
+    /// Also a socket, a device or a network.
     File,
     FilledFolder,
 }
@@ -51,6 +51,7 @@ pub struct NeededPath {
 /// A part of a project's record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HostSurvey {
+    /// Also the [external networks](super::surveyed_network).
     pub paths: BTreeMap<String, NeededPath>,
     /// The volumes of other containers with the project's label, or on its networks.
     pub foreign_volumes: BTreeSet<String>,
@@ -87,9 +88,10 @@ impl Service {
 
     /// The paths that hosts are asked about. A global service means those of each host.
     pub fn surveyed_paths(&self) -> impl Iterator<Item = HostPath<'_>> {
-        let mounts =
-            self.container.host_paths().filter(|_| self.copies != Copies::Global && self.needs_image());
-        mounts.filter(|mount| self.needs_content(*mount) || self.container.requires_path(mount.path))
+        let is_surveyed = self.copies != Copies::Global && self.needs_image();
+        self.container.host_paths().filter(move |mount| {
+            is_surveyed && (self.needs_content(*mount) || self.container.requires_path(mount.path))
+        })
     }
 
     /// A writable path pins instead.
@@ -131,15 +133,16 @@ impl HostSurvey {
 }
 
 impl Project {
-    /// The paths that hosts are asked about.
-    pub fn surveyed_paths(&self) -> BTreeSet<&str> {
-        self.services.iter().flat_map(Service::surveyed_paths).map(|mount| mount.path).collect()
+    /// The paths and networks that hosts are asked about.
+    pub fn surveyed_paths(&self) -> BTreeSet<String> {
+        let paths = self.services.iter().flat_map(Service::surveyed_paths).map(|mount| mount.path.to_owned());
+        paths.chain(self.services.iter().flat_map(Service::network_keys)).collect()
     }
 
     /// Its survey after these answers. `fleet`: all members.
     pub fn survey_after(&self, runs: &[Kept], fleet: &[Candidate], answers: &PathAnswers) -> HostSurvey {
         let members = BTreeSet::from_iter(fleet.iter().map(|member| member.node));
-        let mut contents: BTreeMap<&str, PathContent> = BTreeMap::new();
+        let mut contents = self.needed_networks(answers);
         for service in &self.services {
             for mount in service.surveyed_paths() {
                 let mut hosts = self.reference_hosts(service, mount.path, runs, fleet);
@@ -154,14 +157,15 @@ impl Project {
                 } else {
                     continue;
                 };
-                contents.entry(mount.path).and_modify(|most| *most = content.max(*most)).or_insert(content);
+                let most = contents.entry(mount.path.to_owned()).or_insert(content);
+                *most = content.max(*most);
             }
         }
 
-        let needed = |(path, content): (&str, PathContent)| {
-            let earlier = self.survey.paths.get(path).filter(|earlier| earlier.content == content);
+        let needed = |(path, content): (String, PathContent)| {
+            let earlier = self.survey.paths.get(&path).filter(|earlier| earlier.content == content);
             let hosts = earlier.map(|earlier| &earlier.hosts & &members).unwrap_or_default();
-            (path.to_owned(), NeededPath { content, hosts })
+            (path, NeededPath { content, hosts })
         };
         let mut survey =
             HostSurvey { paths: contents.into_iter().map(needed).collect(), ..HostSurvey::default() };
@@ -188,14 +192,14 @@ impl Project {
         if !present.is_empty() {
             return present;
         }
-        match self.intended_home().filter(|_| !service.is_spread(&self.services)) {
-            Some(home) => vec![home],
-            None => fleet.iter().filter(|host| host.meets(&service.places)).map(|host| host.node).collect(),
+        match self.intended_home() {
+            Some(home) if !service.is_spread(&self.services) => vec![home],
+            _ => fleet.iter().filter(|host| host.meets(&service.places)).map(|host| host.node).collect(),
         }
     }
 
     /// The most that one of these hosts has at a path. For a silent host, the record counts.
-    fn content_on(&self, hosts: &[NodeId], path: &str, answers: &PathAnswers) -> PathContent {
+    pub(super) fn content_on(&self, hosts: &[NodeId], path: &str, answers: &PathAnswers) -> PathContent {
         let recorded = self.survey.paths.get(path).map_or(PathContent::Unknown, |needed| needed.content);
         let content = |node| answers.get(node).and_then(|all| all.get(path)).copied().unwrap_or(recorded);
         hosts.iter().map(content).max().unwrap_or(recorded)

@@ -4,7 +4,7 @@ use longshore_api::types::{ApiError, ErrorCode, JobKind, JobSubmission};
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::comeback::{Comeback, Destination, Lack, Subject, Waiver, comeback};
 use longshore_model::operations::SessionId;
-use longshore_model::projects::{Project, ProjectChange};
+use longshore_model::projects::{Project, ProjectChange, surveyed_network};
 use longshore_model::sessions::{Retained, Session, Task, explicit_names};
 
 use super::jobs::{Draft, failed};
@@ -19,6 +19,13 @@ impl Draft {
 
     fn leaves_its_host(&self) -> bool {
         self.task == Task::Move || self.task.is_failover()
+    }
+
+    /// Whether it is an undo of a move or a failover. Nothing that the host lacks forbids that,
+    /// since only that host has the data.
+    fn returns_to_another_host(&self) -> bool {
+        let home = self.info.home().ok().flatten();
+        self.task == Task::Undo && home.is_some_and(|home| self.targets != [home])
     }
 }
 
@@ -43,7 +50,7 @@ impl Service {
     /// The project that would run after a job, with what the hosts have at its paths right now.
     pub(super) async fn project_to_bring_back(&self, draft: &Draft) -> Result<Option<Project>, ApiError> {
         let projects = &self.work.projects;
-        if draft.leaves_its_host() {
+        if draft.leaves_its_host() || draft.returns_to_another_host() {
             let info = self.router.project(&draft.info.session.name).await.map_err(router_error)?;
             let Some(info) = info else { return Ok(None) };
             let survey = projects.survey_hosts(&info).await;
@@ -52,9 +59,10 @@ impl Service {
             return Ok(Some(Project { survey: survey.into(), ..info.project.into_inner() }));
         }
 
-        let Some((point, _)) = draft.source.as_ref().filter(|_| draft.fills_volumes()) else {
+        if !draft.fills_volumes() {
             return Ok(None);
-        };
+        }
+        let Some((point, _)) = &draft.source else { return Ok(None) };
         let (entry, _) = self.work.points.application_in(point).await.map_err(failed)?;
         let Some(mut project) = entry.and_then(|entry| entry.project) else { return Ok(None) };
         let answers = projects.ask_for_paths(&project, &draft.targets).await;
@@ -91,8 +99,10 @@ impl Service {
         let name = &draft.info.session.name;
         let mut hints = vec!["nothing was changed".to_owned()];
         hints.extend(comeback.obstacles(waiver).first().map(|lack| lack.advice()));
-        let is_rebuilding = self.core.group.with_state(|state| state.targets.rebuild.is_some());
-        hints.extend(offer_of_a_waiver(name, asked, is_rebuilding).filter(|_| comeback.needs_waiver()));
+        if comeback.needs_waiver() {
+            let is_rebuilding = self.core.group.with_state(|state| state.targets.rebuild.is_some());
+            hints.extend(offer_of_a_waiver(name, asked, is_rebuilding));
+        }
         let message =
             format!("the {} of {name} cannot begin: {}", draft.task.name(), comeback.refusal(waiver));
         Err(ApiError::new(ErrorCode::Conflict, message).hint(hints.join("; ")))
@@ -105,13 +115,18 @@ impl Service {
         project: Option<&Project>,
         target: NodeId,
     ) -> Vec<String> {
+        let lacks = || {
+            Vec::from_iter(self.comeback_on(draft, project, &[target]).lacks.iter().filter_map(Lack::loss))
+        };
+        if draft.returns_to_another_host() {
+            return lacks();
+        }
         if !draft.fills_volumes() || draft.is_copy() {
             return Vec::new();
         }
-        let mut losses = Vec::new();
-        if draft.leaves_its_host() || project.is_some_and(|project| project.home != Some(target)) {
-            losses.extend(self.comeback_on(draft, project, &[target]).lacks.iter().filter_map(Lack::loss));
-        }
+
+        let has_other_host = project.is_some_and(|project| project.home != Some(target));
+        let mut losses = if draft.leaves_its_host() || has_other_host { lacks() } else { Vec::new() };
         let host = self.node_name(target);
         for name in self.renamed_volumes(draft, target).await {
             losses.push(format!("the name of the volume {name}; on {host}, its data gets another name"));
@@ -156,7 +171,7 @@ impl Service {
             return Ok(Vec::new());
         };
         let mut paths = self.work.projects.survey_hosts(&info).await.paths;
-        paths.retain(|_, needed| needed.hosts.is_empty());
+        paths.retain(|key, needed| needed.hosts.is_empty() && surveyed_network(key).is_none());
         let losses = paths.keys().map(|path| format!("the content of {path}, which no host has")).collect();
         if !paths.is_empty() {
             self.give_up_paths(name, ProjectChange::ForgetPaths(paths.into_keys().collect())).await?;
@@ -169,8 +184,10 @@ impl Service {
         &self,
         name: &SessionId,
     ) -> Result<Vec<String>, ApiError> {
-        let info = self.router.project(name).await.map_err(router_error)?;
-        let Some(info) = info.filter(|_| self.router.knows(FormatLevel::V0_26)) else {
+        if !self.router.knows(FormatLevel::V0_26) {
+            return Ok(Vec::new());
+        }
+        let Some(info) = self.router.project(name).await.map_err(router_error)? else {
             return Ok(Vec::new());
         };
         if info.project.pins().values().any(|node| !self.work.points.is_member(*node)) {

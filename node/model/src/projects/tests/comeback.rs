@@ -5,7 +5,7 @@ use longshore_core::machine::{ANSWER_BYTES_MAX, COMMAND_BYTES_MAX};
 use super::*;
 use crate::codec::encoded_len;
 use crate::comeback::{Comeback, Destination, Subject, Waiver, after_a_rebuild, comeback};
-use crate::container::REQUIRED_PATHS_LABEL;
+use crate::container::{Attachment, NetworkSpec, REQUIRED_PATHS_LABEL};
 use crate::operations::RunPlan;
 use crate::sessions::recorded_tests::point;
 use crate::sessions::{
@@ -61,7 +61,11 @@ fn sentences(comeback: &Comeback) -> Vec<String> {
 }
 
 fn survey(fleet: &mut Fleet, contents: &[(NodeId, PathContent)]) {
-    let answers = contents.iter().map(|(node, content)| (*node, [("/srv/site".to_owned(), *content)].into()));
+    survey_of(fleet, "/srv/site", contents);
+}
+
+fn survey_of(fleet: &mut Fleet, key: &str, contents: &[(NodeId, PathContent)]) {
+    let answers = contents.iter().map(|(node, content)| (*node, [(key.to_owned(), *content)].into()));
     let info = fleet.info();
     let survey = info.project.survey_after(&info.runs, &fleet.hosts().candidates, &answers.collect());
     fleet.change(ProjectChange::Survey { edits: info.project.edits, survey }).unwrap();
@@ -241,11 +245,28 @@ fn unmarked_path_needs_a_waiver_while_its_host_is_a_member() {
 }
 
 #[test]
+fn host_without_an_external_network_is_no_target_unless_the_fleet_creates_that() {
+    use PathContent::*;
+    let mut db = database("db:1");
+    let network = NetworkSpec { name: "edge".into(), is_external: true, ..NetworkSpec::default() };
+    setup(&mut db).networks.push(Attachment { network, ..Attachment::default() });
+    let mut fleet = on_h1(vec![db]);
+
+    survey_of(&mut fleet, "network:edge", &[(H1, File), (H2, Missing), (H3, Missing)]);
+    let refusal = "db: h2 and h3 lack the external network edge, so it cannot run there";
+    assert_eq!(elsewhere(&fleet).refusal(Waiver::AllPaths), refusal);
+    survey_of(&mut fleet, "network:edge", &[(H2, Missing), (H3, File)]);
+    assert_eq!(elsewhere(&fleet).homes(Waiver::None), [H3]);
+    survey_of(&mut fleet, "network:edge", &[(H1, Unknown), (H2, Missing), (H3, Missing)]);
+    assert_eq!(elsewhere(&fleet).homes(Waiver::None), [H2, H3]);
+}
+
+#[test]
 fn host_without_a_read_only_path_is_no_standby_and_no_target() {
     use PathContent::*;
     let web = mounting(service("web", "web:1", 1), "/etc/localtime:/etc/localtime:ro");
     let mut fleet = on_h1(vec![mounting(web, "/srv/site:/www:ro")]);
-    assert_eq!(fleet.info().project.surveyed_paths(), ["/srv/site"].into());
+    assert_eq!(fleet.info().project.surveyed_paths(), ["/srv/site".to_owned()].into());
     survey(&mut fleet, &[(H1, FilledFolder), (H2, EmptyFolder), (H3, File)]);
     assert_eq!(sentences(&elsewhere(&fleet)), ["web: h2 and h3 lack /srv/site, so it cannot run there"]);
     assert!(elsewhere(&fleet).needs_waiver() && fleet.info().project.standby.is_none());

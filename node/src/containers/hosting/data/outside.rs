@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use longshore_model::container::ContainerSpec;
-use longshore_model::projects::PathContent;
+use longshore_model::container::{ContainerSpec, NetworkSpec};
+use longshore_model::projects::{PathContent, surveyed_network};
 
 use super::Hosting;
 use super::strangers::{COMPOSE_PROJECT_LABEL, PARKED_SUFFIX};
@@ -17,17 +17,39 @@ fn written_volumes(user: &MountUser) -> impl Iterator<Item = &String> {
 }
 
 impl Hosting {
-    /// What this host has at these absolute paths.
+    /// What this host has at these absolute paths, or of these networks.
     pub(crate) async fn path_contents(
         &self,
         paths: Vec<String>,
     ) -> Result<BTreeMap<String, PathContent>, EngineError> {
         let mut contents = BTreeMap::new();
         for path in paths {
-            let content = self.data_host().path_content(&path).await?;
+            let content = match surveyed_network(&path) {
+                Some(network) => self.network_content(network).await?,
+                None => self.data_host().path_content(&path).await?,
+            };
             contents.insert(path, content);
         }
         Ok(contents)
+    }
+
+    /// A rebuilt fleet creates the external networks that were lost. The project that defines a
+    /// network goes along with the others on it, and creates it too.
+    async fn network_content(&self, name: &str) -> Result<PathContent, EngineError> {
+        if self.parts.core.group.with_state(|state| state.targets.networks.contains_key(name)) {
+            return Ok(PathContent::Unknown);
+        }
+        let external = NetworkSpec { name: name.to_owned(), is_external: true, ..NetworkSpec::default() };
+        match self.parts.host.ensure_network("", &external).await {
+            Err(EngineError::Host { .. }) => return Ok(PathContent::Missing),
+            found => found?,
+        }
+
+        let creator = self.parts.host.project_of_network(name).await?;
+        let neighbours = self.neighbours();
+        let mut users = neighbours.all().iter().filter(|project| project.networks.contains(name));
+        let is_defined = users.any(|project| Some(&project.name) == creator.as_ref());
+        Ok(if is_defined { PathContent::Unknown } else { PathContent::File })
     }
 
     /// Fails if the engine would create a path in spite of `create_host_path: false`.
