@@ -124,6 +124,9 @@ impl Attempt {
                 error => error.into(),
             })?;
         }
+        for plan in &plans {
+            Box::pin(self.points.lifecycle.hosting.note_restored_files(&plan.spec.container)).await?;
+        }
         Ok(Report::Switch(plans))
     }
 

@@ -71,6 +71,8 @@ pub(crate) enum Call {
     Paths(Vec<String>),
     /// `Option<BTreeSet<String>>`; none if the engine does not answer.
     ForeignVolumes { project: String, networks: Vec<String> },
+    /// As for [`Self::AddFiles`], but the receiver writes nothing. Since release 0.26.0.
+    CompareFiles { volume: String, archive: BuildContext, detached_ms: u64 },
 }
 
 impl Call {
@@ -86,6 +88,7 @@ impl Call {
                 | Self::FindVolumes(_)
                 | Self::MissingSubfolders { .. }
                 | Self::AddFiles { .. }
+                | Self::CompareFiles { .. }
                 | Self::Paths(_)
                 | Self::Tend { stops: false, .. }
                 | Self::Logs(_)

@@ -174,6 +174,18 @@ impl Projects {
         self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
     }
 
+    /// Returns the conflicts that [`Self::add_files`] would find.
+    pub(crate) async fn compare_files(
+        &self,
+        node: NodeId,
+        volume: String,
+        archive: BuildContext,
+        detached_ms: u64,
+    ) -> Result<Vec<String>, String> {
+        let call = Call::CompareFiles { volume, archive, detached_ms };
+        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+    }
+
     async fn answer_here(&self, call: Call) -> Bytes {
         let hosting = &self.parts.hosting;
         match call {
@@ -229,6 +241,10 @@ impl Projects {
             }
             Call::AddFiles { volume, archive, detached_ms } => {
                 let conflicts = Box::pin(hosting.add_files(&volume, &archive, detached_ms)).await;
+                wire::encode_reply(&conflicts.map_err(|error| error.to_string()))
+            }
+            Call::CompareFiles { volume, archive, detached_ms } => {
+                let conflicts = Box::pin(hosting.compare_files(&volume, &archive, detached_ms)).await;
                 wire::encode_reply(&conflicts.map_err(|error| error.to_string()))
             }
             Call::HandOver(project) => {

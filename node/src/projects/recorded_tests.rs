@@ -91,6 +91,10 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ("call.front", Call::Front { name: "a".into(), thumbprint: "b".into() }),
         ("call.find_volumes", Call::FindVolumes(vec!["a".into()])),
         ("call.missing_subfolders", Call::MissingSubfolders { volume: "a".into(), paths: vec!["b".into()] }),
+        (
+            "call.compare_files",
+            Call::CompareFiles { volume: "a".into(), archive: archive.clone(), detached_ms: 862 }
+        ),
         ("call.add_files", Call::AddFiles { volume: "a".into(), archive, detached_ms: 862 }),
         ("call.traffic", Call::Traffic),
         ("call.access_log", Call::AccessLog { project: "shop".into(), count: 830 }),

@@ -178,6 +178,9 @@ pub struct FolderSource {
     pub archive: Option<BuildContext>,
     /// Another `archive` replaces the containers.
     pub is_versioned: bool,
+    /// `archive` is from a commit, and the folder began as the user's own, with files that no
+    /// commit has. So hosts remove none. Since release 0.26.0.
+    pub only_adds: Added<bool, 2>,
     /// The host that has the user's own folder, and its path there.
     pub in_place: Option<(NodeId, String)>,
 }

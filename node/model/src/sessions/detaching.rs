@@ -35,6 +35,12 @@ impl Session {
             let was_in_place = replaced.is_none() || replaced == folder.returned.as_ref();
             if was_in_place {
                 folder.detached_ms = detached_ms;
+                *folder.restored_to_ms = None;
+            }
+            if job.source.is_some() && point_ms < folder.detached_ms {
+                // The point may be of a generation that was filled from a still older one.
+                let oldest_ms = folder.restored_to_ms.map_or(point_ms, |earlier_ms| earlier_ms.min(point_ms));
+                *folder.restored_to_ms = Some(oldest_ms);
             }
             // Older data lacks the files that came later, so the next deploy sends them again.
             folder.last_update.take_if(|update| !is_move && update.scanned_ms > point_ms);
@@ -64,7 +70,9 @@ impl Session {
             FolderChange::Updated(update) => {
                 // An earlier release has not noted the time of its switch.
                 let first = DetachedFolder { detached_ms: update.scanned_ms, ..DetachedFolder::default() };
-                self.folders.entry(given).or_insert(first).last_update = Some(update);
+                let folder = self.folders.entry(given).or_insert(first);
+                folder.last_update = Some(update);
+                *folder.restored_to_ms = None;
             }
             FolderChange::Returning => {
                 let node = self.home.ok_or(SessionError::Changed)?;

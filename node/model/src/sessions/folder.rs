@@ -5,11 +5,16 @@
 
 use bincode::{Decode, Encode};
 
+use crate::added::Added;
+
 /// Times are those of wall clocks, since they are compared with the times of files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct DetachedFolder {
     /// When the containers left the user's folder.
     pub detached_ms: u64,
+    /// The time of a point from before `detached_ms` that has filled the present generation. The
+    /// next update names the files that were written between the two, and clears it.
+    pub restored_to_ms: Added<Option<u64>, 2>,
     pub last_update: Option<FolderUpdate>,
     /// The name on the engine of the generation that has returned to the user's folder.
     pub returned: Option<String>,

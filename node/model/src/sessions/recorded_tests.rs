@@ -213,14 +213,20 @@ fn check_last_points_and_folders(records: &mut Records) {
     let volumes = ["a", "b", "c", "d"].map(str::to_owned).into_iter().zip(fates).collect();
     let last = LastPoint { unix_ms: 480, volumes, noted: LogTime(481), stays_pinned: true };
     let update = FolderUpdate { origin: [5; 32], scanned_ms: 482 };
-    let folder =
-        DetachedFolder { detached_ms: 483, last_update: Some(update.clone()), returned: Some("e".into()) };
+    let folder = DetachedFolder {
+        detached_ms: 483,
+        restored_to_ms: None.into(),
+        last_update: Some(update.clone()),
+        returned: Some("e".into()),
+    };
     let mut session = session();
     session.backup.last_points.insert(PointId(JOB), last);
     *session.backup.omitted = Some("what".into());
     session.folders.insert("shop/data/d".into(), folder);
     records.check_stored(vec![("last-points-and-folders", session)]);
     records.check_standard(vec![("folder-updated", FolderChange::Updated(update))]);
+    let restored = DetachedFolder { restored_to_ms: Some(484).into(), ..DetachedFolder::default() };
+    records.check_stored(vec![("folder-restored", restored)]);
 }
 
 /// Since release 0.11.0.

@@ -152,7 +152,14 @@ impl DataPlan<'_> {
         // The client cannot tell what is in a folder that only Compose's host has.
         let is_foreign = path.is_some() && path != local;
         source.is_data |= is_foreign && !source.is_file;
-        let takes_files = !source.is_data || !exists && path.is_none();
+        let mut takes_files = !source.is_data || !exists && path.is_none();
+        if *source.only_adds && source.is_data {
+            // No commit writes to the user's own folder. Once a switch has replaced that, the host
+            // brings all that has changed since the first one.
+            let first = self.previous_source(&source.path).and_then(|previous| previous.archive.clone());
+            takes_files = first.is_none();
+            source.archive = first.or(source.archive.take());
+        }
         let in_place = path.is_some() && (!source.is_file || source.is_data);
         if self.folders.iter().all(|plan| plan.path != source.path) {
             self.folders.push(FolderPlan { path: source.path.clone(), exists, in_place, takes_files });
@@ -271,7 +278,11 @@ impl Service {
             Some(digest) => Some(self.context_named(digest).await?),
             None => None,
         };
-        let is_data = folder.is_data || plan.has_begun_in_place(&folder.path);
+        // The user's own folder has old data of the containers, but a commit has only the user's files.
+        let has_begun_in_place = plan.has_begun_in_place(&folder.path);
+        let is_of_a_commit = self.commit.is_some() && !folder.is_data && !folder.is_empty;
+        let only_adds = has_begun_in_place && is_of_a_commit && self.router.knows(FormatLevel::V0_26);
+        let is_data = folder.is_data || has_begun_in_place && !only_adds;
         let in_place = match is_absolute(folder) {
             true => Some((NodeId(0), folder.local.clone())),
             false => {
@@ -285,6 +296,7 @@ impl Service {
             is_data,
             archive,
             is_versioned,
+            only_adds: only_adds.into(),
             in_place,
         })
     }

@@ -72,8 +72,10 @@ impl Service {
             }
             _ => false,
         };
-        let updated_at_ms = record.map(|record| record.news_after_ms(hashed(&query.origin)));
-        Ok(DetachedFolderView::new(updated_at_ms, missing, can_return))
+        let updated_at_ms = record.as_ref().map(|record| record.news_after_ms(hashed(&query.origin)));
+        let mut view = DetachedFolderView::new(updated_at_ms, missing, can_return);
+        view.restored_to_ms = record.and_then(|record| *record.restored_to_ms);
+        Ok(view)
     }
 
     pub(super) async fn update_detached(
@@ -88,8 +90,12 @@ impl Service {
         if let Some(digest) = &files.archive {
             let archive = self.context_named(digest).await?;
             let detached_ms = record.map_or(0, |record| record.detached_ms);
-            let added = self.work.projects.add_files(node, on_engine.clone(), archive, detached_ms).await;
-            let conflicts = added.map_err(|why| self.unusable_folder(&files.path, node, &why))?;
+            let conflicts = if files.dry_run {
+                self.work.projects.compare_files(node, on_engine.clone(), archive, detached_ms).await
+            } else {
+                self.work.projects.add_files(node, on_engine.clone(), archive, detached_ms).await
+            };
+            let conflicts = conflicts.map_err(|why| self.unusable_folder(&files.path, node, &why))?;
             if !conflicts.is_empty() {
                 let names = list_names(&Vec::from_iter(conflicts.iter().map(String::as_str)));
                 let message =
@@ -97,6 +103,10 @@ impl Service {
                 return Err(conflict(message, super::data::conflict_hint(&self.node_name(node))));
             }
         }
+        if files.dry_run {
+            return Ok(());
+        }
+
         let update = FolderUpdate { origin: hashed(&files.origin), scanned_ms: files.scanned_ms };
         let change = SessionChange::Folder { on_engine, change: FolderChange::Updated(update) };
         self.change_session(&project.name, "update folder", change).await.map(drop)

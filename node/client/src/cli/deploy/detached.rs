@@ -30,6 +30,9 @@ const SUBFOLDERS_AT_ONCE: usize = 200;
 /// The project's host fetches and writes the files before the node replies.
 pub(super) const FOLDER_TIMEOUT: Duration = Duration::from_mins(11);
 
+/// Most files that a warning names.
+const NAMED_MAX: usize = 10;
+
 /// More than the headers of one entry of a tar.
 const ENTRY_BYTES: u64 = 8 << 10;
 
@@ -166,13 +169,44 @@ impl UserFolder<'_> {
         Ok(changed.written.into_iter().chain(whole.written).chain(whole.arrived).collect())
     }
 
-    /// Sends these paths, and notes that the host has all changes up to `scanned_ms`.
+    /// Names the files that were written after the point from which the host's copy was filled, and
+    /// are not among the `news`. Their times cannot tell the user's edits from discarded data.
+    async fn warn_of_newer_files(
+        &self,
+        session: &mut Session<'_>,
+        point_ms: u64,
+        news: &Entries,
+    ) -> Result<(), CliError> {
+        let mut newer = self.news(session, point_ms).await?;
+        newer.retain(|path, size| size.is_some() && !news.contains_key(path));
+        if newer.is_empty() {
+            return Ok(());
+        }
+
+        let named = newer.keys().take(NAMED_MAX).map(|path| format!("{path:?}"));
+        let mut names = Vec::from_iter(named).join(", ");
+        if newer.len() > NAMED_MAX {
+            let find = format!("find {:?} -newerct @{}", self.local, point_ms / 1_000);
+            names += &format!(" and {} more, which `{find}` lists", newer.len() - NAMED_MAX);
+        }
+        session.terminal.report(&format!(
+            "warning: the project's copy of {} is from {}, and lacks the later changes of {names}; \
+             touch the files that you have edited, and deploy again\n",
+            written_path(&self.query.path),
+            time(point_ms)
+        ));
+        Ok(())
+    }
+
+    /// Sends these paths, and notes that the host has all changes up to `scanned_ms`. In a dry run,
+    /// the host only looks for conflicts.
     async fn send(
         &self,
         session: &mut Session<'_>,
         paths: Vec<PathBuf>,
         limit: u64,
         scanned_ms: u64,
+        dry_run: bool,
     ) -> Result<(), CliError> {
         let mut digest = None;
         if !paths.is_empty() {
@@ -185,7 +219,9 @@ impl UserFolder<'_> {
             };
         }
         let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
-        client.update_folder(self.project, &FolderFiles::new(self.query.clone(), digest, scanned_ms)).await?;
+        let mut files = FolderFiles::new(self.query.clone(), digest, scanned_ms);
+        files.dry_run = dry_run;
+        client.update_folder(self.project, &files).await?;
         Ok(())
     }
 
@@ -200,9 +236,7 @@ impl UserFolder<'_> {
         let written = written_path(&self.query.path);
         let scanned_ms = Runtime::unix_time_ms().saturating_sub(TICK_MS);
         let Some(after_ms) = view.updated_at_ms.filter(|ms| !self.is_newer_than(*ms)) else {
-            if !dry_run {
-                self.send(session, Vec::new(), limit, scanned_ms).await?;
-            }
+            self.send(session, Vec::new(), limit, scanned_ms, dry_run).await?;
             return Ok(format!(
                 "nothing of {written} is sent, since your changes cannot be told from old data; \
                  later deploys send the files that you change or touch from now on"
@@ -211,6 +245,9 @@ impl UserFolder<'_> {
 
         let fits = |size: Option<u64>| size.unwrap_or(0) + ENTRY_BYTES <= limit;
         let news = self.news(session, after_ms).await?;
+        if let Some(point_ms) = view.restored_to_ms {
+            self.warn_of_newer_files(session, point_ms, &news).await?;
+        }
         let (news, too_large): (Entries, Entries) = news.into_iter().partition(|(_, size)| fits(*size));
         for path in too_large.keys() {
             session.terminal.report(&format!(
@@ -218,11 +255,11 @@ impl UserFolder<'_> {
             ));
         }
         let sent = count(news.values().flatten().count(), "changed file");
-        if !dry_run && !news.is_empty() {
+        if !news.is_empty() || view.restored_to_ms.is_some() {
             for batch in batches(news, limit) {
-                self.send(session, batch, limit, after_ms).await?;
+                self.send(session, batch, limit, after_ms, dry_run).await?;
             }
-            self.send(session, Vec::new(), limit, scanned_ms).await?;
+            self.send(session, Vec::new(), limit, scanned_ms, dry_run).await?;
         }
         Ok(format!(
             "the containers use a copy of {written}; it gets {sent}, and no deletions; \

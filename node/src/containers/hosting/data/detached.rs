@@ -11,7 +11,7 @@ use longshore_volumes::{Kind, Stat, VolumeFiles};
 
 use super::folders::{reading, volume_of};
 use super::ledger::Sent;
-use super::merge::{self, Present};
+use super::merge::{self, Changes, Manifest, Present};
 use super::{Hosting, failed};
 use crate::docker::EngineError;
 use crate::ports::{FolderState, Located, Sequential};
@@ -23,6 +23,19 @@ const NS_PER_S: i128 = 1_000_000_000;
 fn project_of(volume: &str) -> Result<&str, EngineError> {
     let (project, _) = volume_folder(volume).ok_or_else(|| failed(volume, "it is no folder of a project"))?;
     Ok(project)
+}
+
+/// The ledger of the files that are being added. No folder has this name. A merge would remove
+/// files that the folder's own ledger lists.
+fn ledger_of_additions(volume: &str) -> String {
+    format!("{volume}//added")
+}
+
+/// What the files of an archive would change in a folder.
+struct Additions {
+    files: Arc<dyn VolumeFiles>,
+    new: Manifest,
+    changes: Changes,
 }
 
 /// Whether both have the same names, owners, sizes and times. Some file systems have only seconds.
@@ -57,6 +70,35 @@ impl Hosting {
         Ok(paths)
     }
 
+    async fn plan_additions(
+        &self,
+        volume: &str,
+        archive: &BuildContext,
+        detached_ms: u64,
+    ) -> Result<Additions, EngineError> {
+        let begun = self.sent(&ledger_of_additions(volume)).await.unwrap_or_default().changing;
+        let files = self.own_files(volume).await?;
+        let content = Sequential::new(self.archive(archive).await?);
+        let planned = reading(volume, move || {
+            let new = merge::manifest(content)?;
+            let mut changes = Present::of(&*files)?.additions(&new, detached_ms, begun)?;
+            changes.conflicts.truncate(CONFLICTS_MAX);
+            Ok(Additions { files, new, changes })
+        });
+        planned.await
+    }
+
+    /// The files for which [`Self::add_files`] would refuse this archive.
+    pub(crate) async fn compare_files(
+        &self,
+        volume: &str,
+        archive: &BuildContext,
+        detached_ms: u64,
+    ) -> Result<Vec<String>, EngineError> {
+        let _turn = self.turn(project_of(volume)?).await;
+        Ok(self.plan_additions(volume, archive, detached_ms).await?.changes.conflicts)
+    }
+
     /// Writes the files of an archive into a folder. If containers have changed some of them after
     /// `detached_ms`, it writes nothing and returns their names.
     pub(crate) async fn add_files(
@@ -66,23 +108,12 @@ impl Hosting {
         detached_ms: u64,
     ) -> Result<Vec<String>, EngineError> {
         let _turn = self.turn(project_of(volume)?).await;
-        // No folder has this name. A merge would remove files that the folder's own ledger lists.
-        let ledger = format!("{volume}//added");
-        let begun = self.sent(&ledger).await.unwrap_or_default().changing;
-
-        let files = self.own_files(volume).await?;
-        let content = Sequential::new(self.archive(archive).await?);
-        let planned = reading(volume, move || {
-            let new = merge::manifest(content)?;
-            let changes = Present::of(&*files)?.additions(&new, detached_ms, begun)?;
-            Ok((files, new, changes))
-        });
-        let (files, new, mut changes) = planned.await?;
+        let Additions { files, new, changes } = self.plan_additions(volume, archive, detached_ms).await?;
         if !changes.conflicts.is_empty() {
-            changes.conflicts.truncate(CONFLICTS_MAX);
             return Ok(changes.conflicts);
         }
 
+        let ledger = ledger_of_additions(volume);
         self.save_sent(
             &ledger,
             Sent { changing: changes.paths.iter().cloned().collect(), ..Sent::default() },

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use longshore_core::{NodeId, Runtime};
+use longshore_model::build::BuildContext;
 use longshore_model::container::{
     ContainerSpec, FolderMount, FolderSource, PROJECT_LABEL, ServiceSetup, Spot, are_nested, folder_volume,
     volume_folder, written_path,
@@ -25,6 +26,11 @@ const NAMED_MAX: usize = 5;
 pub(super) fn volume_of(setup: &ServiceSetup, path: &str) -> String {
     let stored = setup.data.volume_at(&Spot::Folder(path.to_owned()));
     stored.map_or_else(|| folder_volume(&setup.project, path), str::to_owned)
+}
+
+/// Whether a restore, a move or a failover has replaced the folder `path` of a service.
+fn is_restored(setup: &ServiceSetup, path: &str) -> bool {
+    volume_of(setup, path) != folder_volume(&setup.project, path)
 }
 
 /// The path of the source or the store that contains a folder, or else its own.
@@ -128,17 +134,18 @@ impl Hosting {
     async fn provide(&self, setup: &ServiceSetup, source: &FolderSource) -> Result<(), EngineError> {
         let (host, volume) = (self.data_host(), volume_of(setup, &source.path));
         let is_stored = setup.data.volume_at(&Spot::Folder(source.path.clone())).is_some();
-        let is_restored = is_stored && volume != folder_volume(&setup.project, &source.path);
+        let is_restored = is_restored(setup, &source.path);
         let is_here = |node: &NodeId| *node == self.parts.core.me || source.is_absolute();
         let own = source.in_place.as_ref().filter(|(node, _)| is_here(node) && !is_restored);
         let (own, found) = (own.map(|(_, path)| path.as_str()), host.locate(&volume).await?);
         match found.state {
-            // A restore or a move has made it, from the files that this service had then.
+            // Nothing tells which files the point had, so those of this service stand for them.
             FolderState::Own if is_restored && self.sent(&volume).await.is_none() => {
                 // No node may have the archive of an old point. The folder has all that is needed.
                 let _ = self.note_sent(&volume, source).await;
                 return Ok(());
             }
+            FolderState::Own if is_restored => return self.bring_to_restored(setup, source).await,
             FolderState::Own => return self.bring(&volume, source, true).await,
             FolderState::InPlace if is_stored => return Ok(()),
             FolderState::InPlace | FolderState::Missing => {}
@@ -164,6 +171,51 @@ impl Hosting {
         self.place(&place_of(&volume)?, source.archive.as_ref()).await.map(drop)
     }
 
+    /// A failover brings the files that were deployed after its point. No conflict may stop it.
+    async fn bring_to_restored(
+        &self,
+        setup: &ServiceSetup,
+        source: &FolderSource,
+    ) -> Result<(), EngineError> {
+        let volume = volume_of(setup, &source.path);
+        let Err(error) = self.bring(&volume, source, true).await else { return Ok(()) };
+        if !self.read_project(&setup.project).await?.is_some_and(|info| info.project.is_starting()) {
+            return Err(error);
+        }
+        tracing::warn!(project = setup.project, %error, "a restored folder keeps the files of its point");
+        self.bring(&volume, source, false).await
+    }
+
+    /// Notes which of the user's files the restored folders of a point's container have. The
+    /// project's present services may have newer ones, which a merge must then bring.
+    pub(crate) async fn note_restored_files(&self, container: &ContainerSpec) -> Result<(), EngineError> {
+        let Some(setup) = container.service.as_deref() else { return Ok(()) };
+        for source in setup.data.sources.iter().filter(|source| is_restored(setup, &source.path)) {
+            let mut source = source.clone();
+            if source.archive.is_none() {
+                source.archive = self.first_commit_of(setup, &source.path).await?;
+            }
+            let _turn = self.turn(&setup.project).await;
+            if let Err(error) = self.note_sent(&volume_of(setup, &source.path), &source).await {
+                tracing::warn!(project = setup.project, %error, "cannot tell which files a restored folder has");
+            }
+        }
+        Ok(())
+    }
+
+    /// The files of the commit with which a project began to follow a repository, if the folder is
+    /// still in place. The containers may be older than that deploy.
+    async fn first_commit_of(
+        &self,
+        setup: &ServiceSetup,
+        path: &str,
+    ) -> Result<Option<BuildContext>, EngineError> {
+        let Some(info) = self.read_project(&setup.project).await? else { return Ok(None) };
+        let mut sources = info.project.services.iter().flat_map(|service| &service.setup().data.sources);
+        let in_place = sources.find(|source| source.path == path && *source.only_adds && source.is_data);
+        Ok(in_place.and_then(|source| source.archive.clone()))
+    }
+
     async fn manifest_of(&self, source: &FolderSource) -> Result<Manifest, EngineError> {
         let Some(archive) = &source.archive else { return Ok(Manifest::new()) };
         let content = Sequential::new(self.archive(archive).await?);
@@ -184,8 +236,18 @@ impl Hosting {
         let is_due = is_own && (sent.archive != archive.digest || !sent.changing.is_empty());
         let Some(files) = self.data_host().files(volume).await?.filter(|_| is_due) else { return Ok(None) };
         let new = self.manifest_of(source).await?;
+        let only_adds = *source.only_adds;
         let planned = reading(volume, move || {
-            let changes = Present::of(&*files)?.changes(&sent.manifest, &new, &sent.changing)?;
+            let present = Present::of(&*files)?;
+            let mut changes = if only_adds {
+                present.changes_without_removals(&sent.manifest, &new, &sent.changing)?
+            } else {
+                present.changes(&sent.manifest, &new, &sent.changing)?
+            };
+            // Without earlier files to compare with, nothing shows that the commit has changed one.
+            if only_adds && !sent.has_archive() {
+                changes.conflicts.clear();
+            }
             Ok(Merge { files, sent, new, changes })
         });
         planned.await.map(Some)

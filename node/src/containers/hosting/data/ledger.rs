@@ -52,6 +52,13 @@ pub(super) struct Sent {
     pub(super) changing: Vec<Vec<u8>>,
 }
 
+impl Sent {
+    /// Whether it tells which files the folder has got.
+    pub(super) fn has_archive(&self) -> bool {
+        self.archive != [0; 32]
+    }
+}
+
 impl Ledger {
     pub(super) fn has_volume(&self, volume: &str) -> bool {
         self.slots.values().flatten().flat_map(Slot::values).any(|it| it == volume)

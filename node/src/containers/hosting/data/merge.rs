@@ -22,9 +22,14 @@ fn marked_as_sent(time_ns: i128) -> i128 {
     time_ns - time_ns.rem_euclid(NS_PER_MS) + SENT_MARK_NS
 }
 
+/// Whether the file is as the user has sent it.
+fn is_as_sent(stat: &Stat) -> bool {
+    stat.mtime_ns == marked_as_sent(stat.mtime_ns)
+}
+
 /// Whether a container has written to a file after this time.
 fn is_written_after(stat: &Stat, unix_ms: u64) -> bool {
-    stat.mtime_ns > i128::from(unix_ms) * NS_PER_MS && stat.mtime_ns != marked_as_sent(stat.mtime_ns)
+    stat.mtime_ns > i128::from(unix_ms) * NS_PER_MS && !is_as_sent(stat)
 }
 
 /// What a path is. Owners and modes do not count: entrypoints change them at every start.
@@ -199,6 +204,34 @@ impl<'a> Present<'a> {
                 changes.conflicts.push(String::from_utf8_lossy(path).into_owned());
             }
         }
+        Ok(changes)
+    }
+
+    /// Like [`Self::changes`], for a folder that also gets files which `old` does not list: those
+    /// that were there before, and [`Self::additions`]. It removes no file.
+    pub(super) fn changes_without_removals(
+        &self,
+        old: &Manifest,
+        new: &Manifest,
+        begun: &[Vec<u8>],
+    ) -> io::Result<Changes> {
+        let begun = BTreeSet::from_iter(begun);
+        let mut old = old.clone();
+        old.retain(|path, _| new.contains_key(path));
+
+        let is_replaceable = |path: &&Vec<u8>| {
+            let is_changed = old.get(*path) != new.get(*path);
+            begun.contains(path) || is_changed && self.listed.get(*path).is_some_and(is_as_sent)
+        };
+        let replaceable = Vec::from_iter(new.keys().filter(is_replaceable).cloned());
+        let mut changes = self.changes(&old, new, &replaceable)?;
+
+        // Git has no modes of folders, and a database may insist on its own.
+        let stays_a_folder = |path: &Vec<u8>| {
+            let is_folder = self.listed.get(path).is_some_and(|stat| stat.kind == Kind::Folder);
+            is_folder && matches!(new.get(path), Some((Content::Folder, _)))
+        };
+        changes.paths.retain(|path| !stays_a_folder(path));
         Ok(changes)
     }
 

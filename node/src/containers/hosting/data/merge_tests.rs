@@ -93,6 +93,20 @@ fn nothing_is_written_through_a_link_of_a_container() {
 }
 
 #[test]
+fn commit_removes_nothing_and_replaces_what_a_deploy_has_sent() {
+    let folder = fill(&[("a", 1), ("b/c", 1), ("b/d", 7), ("e/f", 1)].into());
+    merge(folder.path(), &[("a", 1)].into(), &[("a", 2)].into(), &[]);
+
+    let old = Files::from([("a", 1), ("b/c", 1), ("b/d", 1), ("e/f", 1)]);
+    let new = Files::from([("a", 3), ("b/c", 2), ("b/d", 2)]);
+    let [old, new] = [old, new].map(|files| manifest(&archive(&files)[..]).unwrap());
+    let volume = RealVolume::open(folder.path()).unwrap();
+    let changes = Present::of(&volume).unwrap().changes_without_removals(&old, &new, &[]).unwrap();
+    assert_eq!(changes.paths, [b"a".to_vec(), b"b/c".to_vec()].into());
+    assert_eq!(changes.conflicts, ["b/d"]);
+}
+
+#[test]
 fn interrupted_merge_is_completed_or_undone() {
     let (old, new) = (Files::from([("a", 1)]), Files::from([("a", 2)]));
     for wanted in [&new, &old] {

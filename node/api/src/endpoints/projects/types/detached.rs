@@ -25,6 +25,9 @@ pub struct FolderQuery {
 pub struct DetachedFolderView {
     /// The host lacks the files that have changed since. `null`: the time is not on record.
     pub updated_at_ms: Option<u64>,
+    /// The time of an older point from which the host's copy was filled. The copy also lacks what
+    /// users and containers have written since. `null` after the next update.
+    pub restored_to_ms: Option<u64>,
     /// Those of `subfolders` that the host does not have.
     pub missing: Vec<String>,
     /// The project is on the client's host, so its data can return to the user's folder.
@@ -43,6 +46,8 @@ pub struct FolderFiles {
     pub archive: Option<String>,
     /// When the client began to look for changes, by its own clock.
     pub scanned_ms: u64,
+    /// Only looks for files that a container has changed too.
+    pub dry_run: bool,
 }
 
 /// Lets a stopped project use the user's folder again. The client has copied the data there.
@@ -66,13 +71,13 @@ impl FolderQuery {
 
 impl DetachedFolderView {
     pub fn new(updated_at_ms: Option<u64>, missing: Vec<String>, can_return: bool) -> Self {
-        Self { updated_at_ms, missing, can_return }
+        Self { updated_at_ms, restored_to_ms: None, missing, can_return }
     }
 }
 
 impl FolderFiles {
     pub fn new(query: FolderQuery, archive: Option<String>, scanned_ms: u64) -> Self {
-        Self { path: query.path, origin: query.origin, archive, scanned_ms }
+        Self { path: query.path, origin: query.origin, archive, scanned_ms, dry_run: false }
     }
 }
 
