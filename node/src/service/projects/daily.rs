@@ -10,6 +10,7 @@ use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::PolicyResult;
 use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo};
 
+use super::left_behind::OnDataNotes;
 use super::{check_settled, chosen, conflict, routines};
 use crate::service::Service;
 
@@ -39,7 +40,16 @@ impl DailyService for Service {
 
     async fn roll_back(&self, name: String, request: RollbackRequest) -> Result<DeployView, ApiError> {
         let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
-        Box::pin(this.begin_rollback(&info, request.to)).await
+        Ok(Box::pin(this.begin_rollback(&info, request.to, OnDataNotes::Proceed)).await?.deploy)
+    }
+
+    async fn attempt_rollback(
+        &self,
+        name: String,
+        request: RollbackRequest,
+    ) -> Result<DeployAttempt, ApiError> {
+        let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        Box::pin(this.begin_rollback(&info, request.to, OnDataNotes::Stop)).await
     }
 
     async fn stop_project(&self, name: String, choice: ServiceChoice) -> Result<ProjectView, ApiError> {

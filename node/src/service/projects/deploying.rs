@@ -13,6 +13,7 @@ use longshore_model::projects::{self as model, *};
 use super::builds::{builds_of, is_built_name};
 use super::confining::Deployer;
 use super::data::{DataPlan, share_sources};
+use super::left_behind::OnDataNotes;
 use super::walls;
 use super::{changes, compose, conflict, invalid, neighbours, networks, project_error};
 use crate::core::credentials::keep_sealed;
@@ -22,6 +23,15 @@ use crate::service::{Service, group_error};
 
 /// How often a deploy is prepared again because another one, or a new policy, came first.
 const TRIES: usize = 4;
+
+/// A deploy that has passed the checks.
+struct Prepared {
+    deployment: Deployment,
+    policy: PolicyResult,
+    reply: DeployAttempt,
+    /// False after a dry run, and if the deploy stops at its notes about data.
+    goes_on_record: bool,
+}
 
 /// Refuses a port or the name of a container that two services want.
 pub(super) fn check_unique(
@@ -123,27 +133,32 @@ impl Service {
     ) -> Result<(SessionId, Deployment), ApiError> {
         let mut request = DeployRequest { dry_run: true, ..request };
         let (name, deployer) = self.admit_deploy(name, &mut request).await?;
-        let (deployment, ..) = Box::pin(self.prepare_deploy(&name, &request, &deployer)).await?;
-        Ok((name, deployment))
+        let prepared =
+            Box::pin(self.prepare_deploy(&name, &request, &deployer, OnDataNotes::Proceed)).await?;
+        Ok((name, prepared.deployment))
     }
 
     pub(super) async fn begin_deploy(
         &self,
         name: &str,
         mut request: DeployRequest,
-    ) -> Result<DeployView, ApiError> {
+        on_data_notes: OnDataNotes,
+    ) -> Result<DeployAttempt, ApiError> {
         let (name, deployer) = self.admit_deploy(name, &mut request).await?;
         self.tend_project(&name).await;
         let mut tries = TRIES;
         loop {
-            let (deployment, policy, view) =
-                Box::pin(self.prepare_deploy(&name, &request, &deployer)).await?;
-            if request.dry_run {
-                return Ok(view);
+            let Prepared { deployment, policy, mut reply, goes_on_record } =
+                Box::pin(self.prepare_deploy(&name, &request, &deployer, on_data_notes)).await?;
+            if !goes_on_record {
+                return Ok(reply);
             }
             tries -= 1;
             match self.change_project(&name, ProjectChange::Deploy(Box::new(deployment)), policy).await? {
-                Ok(revision) => return Ok(DeployView { revision, ..view }),
+                Ok(revision) => {
+                    reply.deploy.revision = revision;
+                    return Ok(reply);
+                }
                 Err(ProjectError::Outdated) if tries > 0 => {}
                 Err(ProjectError::Refused(why))
                     if tries > 0 && matches!(*why, SubmitError::PolicyChanged { .. }) => {}
@@ -157,7 +172,8 @@ impl Service {
         name: &SessionId,
         request: &DeployRequest,
         deployer: &Deployer,
-    ) -> Result<(Deployment, PolicyResult, DeployView), ApiError> {
+        on_data_notes: OnDataNotes,
+    ) -> Result<Prepared, ApiError> {
         self.linearize().await?;
         // Read before the values, so that a secret which changes meanwhile counts as new.
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
@@ -244,31 +260,29 @@ impl Service {
         )?;
         let notes = notes.chain(Box::pin(self.check_caches((name, request), &deployment, known)).await?);
         model::keep_replicas(known, &mut deployment.services);
-        let notes =
-            notes.chain(Box::pin(self.claim_names(name, &deployment.services, &all, request.dry_run)).await?);
-        let open = walls::still_open(name, &deployment.services, &all).into_iter();
-        let open = open.filter(|_| self.core.formats.agreed() >= FormatLevel::V0_17);
-        let notes = notes.chain(open.map(|(what, remedy)| format!("{what}; {remedy}")));
-        let notes = notes.chain(Box::pin(self.check_comeback(name, request, &mut deployment, info)).await?);
+        let of_comeback = Box::pin(self.check_comeback(name, request, &mut deployment, info)).await?;
         let beginnings =
             Box::pin(self.beginnings_of_deploy(name, known, &deployment, &request.folders)).await?;
-        data.notes.extend(self.data_notes(known, &deployment, &beginnings));
-        if !request.dry_run {
+        let data_notes = self.data_notes(known, &deployment, &beginnings);
+
+        // Nothing is changed before this line.
+        let goes_on_record = !request.dry_run && !on_data_notes.stops_at(&data_notes);
+        let of_names = Box::pin(self.claim_names(name, &deployment.services, &all, !goes_on_record)).await?;
+        if goes_on_record {
             self.pin_last_points(name, beginnings).await?;
         }
+
+        let mut notes = Vec::from_iter(notes.chain(of_names));
+        if self.core.formats.agreed() >= FormatLevel::V0_17 {
+            let open = walls::still_open(name, &deployment.services, &all);
+            notes.extend(open.into_iter().map(|(what, remedy)| format!("{what}; {remedy}")));
+        }
+        notes.extend(of_comeback.into_iter().chain(data.notes).chain(data_notes.iter().cloned()));
         let new = deployment.services.iter().filter(|it| !it.setup().compose.is_left_alone);
         let changes = changes::changes_of(new, info).into_iter().chain(left).collect();
-        Ok((
-            deployment,
-            policy,
-            DeployView {
-                project: name.to_string(),
-                revision: after,
-                changes,
-                notes: notes.chain(data.notes).collect(),
-                folders: data.folders,
-            },
-        ))
+        let view =
+            DeployView { project: name.to_string(), revision: after, changes, notes, folders: data.folders };
+        Ok(Prepared { deployment, policy, reply: DeployAttempt::new(view, data_notes), goes_on_record })
     }
 
     fn provenance_of(&self, request: &DeployRequest) -> Result<Provenance, ApiError> {

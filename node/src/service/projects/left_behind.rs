@@ -8,6 +8,20 @@ use longshore_model::projects::{self as model, Deployment, Pin, Project, cache_n
 use super::beginnings::Beginning;
 use crate::service::Service;
 
+/// What a deploy does if it has notes about data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnDataNotes {
+    Proceed,
+    /// It changes nothing, so that the client can tell the user first.
+    Stop,
+}
+
+impl OnDataNotes {
+    pub(super) fn stops_at(self, data_notes: &[String]) -> bool {
+        self == Self::Stop && !data_notes.is_empty()
+    }
+}
+
 fn in_words(pin: &Pin) -> String {
     match pin {
         Pin::Folder(path) if !path.starts_with('/') => format!("the folder {}", written_path(path)),

@@ -44,6 +44,7 @@ use longshore_model::projects::{
 };
 
 pub(super) use self::automation::FollowedCommit;
+use self::left_behind::OnDataNotes;
 use super::keys::router_error;
 use super::operations::refused;
 use super::{Service, group_error};
@@ -86,10 +87,15 @@ impl ProjectService for Service {
     }
 
     async fn deploy(&self, name: String, request: DeployRequest) -> Result<DeployView, ApiError> {
-        match self.confirmed().await? {
-            Some(confirmed) => Box::pin(confirmed.begin_deploy(&name, request)).await,
-            None => Box::pin(self.begin_deploy(&name, request)).await,
-        }
+        let confirmed = self.confirmed().await?;
+        let this = confirmed.as_ref().unwrap_or(self);
+        Ok(Box::pin(this.begin_deploy(&name, request, OnDataNotes::Proceed)).await?.deploy)
+    }
+
+    async fn attempt_deploy(&self, name: String, request: DeployRequest) -> Result<DeployAttempt, ApiError> {
+        let confirmed = self.confirmed().await?;
+        let this = confirmed.as_ref().unwrap_or(self);
+        Box::pin(this.begin_deploy(&name, request, OnDataNotes::Stop)).await
     }
 
     async fn remove_project(&self, name: String, removal: ProjectRemoval) -> Result<ProjectView, ApiError> {

@@ -7,6 +7,7 @@ use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{self as model, *};
 
 use super::deploying::{check_pinned, check_unique};
+use super::left_behind::OnDataNotes;
 use super::secrets::secret_mount;
 use super::{changes, check_settled, chosen, conflict, neighbours, networks, project_error, walls};
 use crate::core::credentials::keep_sealed;
@@ -34,7 +35,7 @@ fn keep_present(service: &mut model::Service, project: &Project) {
         let mut present = project.services.iter().flat_map(|it| &it.setup().data.sources);
         if let Some(now) = present
             .find(|it| it.path == source.path)
-            .filter(|it| it.is_data || it.in_place != source.in_place)
+            .filter(|it| it.is_data || *it.only_adds || it.in_place != source.in_place)
         {
             source.clone_from(now);
         }
@@ -169,7 +170,8 @@ impl Service {
         &self,
         info: &ProjectInfo,
         to: Option<u64>,
-    ) -> Result<DeployView, ApiError> {
+        on_data_notes: OnDataNotes,
+    ) -> Result<DeployAttempt, ApiError> {
         let (project, name) = (&info.project, &info.project.name);
         let to = target_of(project, to)?.revision;
         let release = self.router.release(name, to).await.map_err(router_error)?;
@@ -177,7 +179,8 @@ impl Service {
             *release.ok_or_else(|| project_error(name, ProjectError::Outdated))?;
         services.iter_mut().for_each(|service| keep_present(service, project));
         let secrets_revision = self.renew_secrets(&mut services, project)?;
-        self.check_earlier(&mut services, info).await?;
+        let all = self.router.projects().await.map_err(router_error)?;
+        self.check_earlier(&mut services, info, &all).await?;
         let policy = self.authorize_deployed(name, services.clone()).await?;
         let new = Deployment {
             services,
@@ -190,9 +193,24 @@ impl Service {
         let mut with_stores = new.clone();
         with_stores.services.iter_mut().for_each(|service| project.stores.give_to(service));
         let beginnings = Box::pin(self.beginnings_of_deploy(name, Some(project), &with_stores, &[])).await?;
-        notes.extend(self.data_notes(Some(project), &with_stores, &beginnings));
+        let data_notes = self.data_notes(Some(project), &with_stores, &beginnings);
+        notes.extend(data_notes.iter().cloned());
+
+        let stops = on_data_notes.stops_at(&data_notes);
+        Box::pin(self.claim_names(name, &new.services, &all, stops)).await?;
+        if stops {
+            let unchanged = DeployView {
+                project: name.to_string(),
+                revision: project.revision,
+                changes: Vec::new(),
+                notes,
+                folders: Vec::new(),
+            };
+            return Ok(DeployAttempt::new(unchanged, data_notes));
+        }
         self.pin_last_points(name, beginnings).await?;
-        Ok(DeployView { notes, ..self.put_on_record(info, new, Cause::Rollback { to }, policy).await? })
+        let begun = self.put_on_record(info, new, Cause::Rollback { to }, policy).await?;
+        Ok(DeployAttempt::new(DeployView { notes, ..begun }, data_notes))
     }
 
     /// Gives services the present values of the fleet's secrets, and returns the revision of these.
@@ -213,19 +231,19 @@ impl Service {
         &self,
         services: &mut [model::Service],
         info: &ProjectInfo,
+        all: &[ProjectInfo],
     ) -> Result<(), ApiError> {
         let (project, name) = (&info.project, &info.project.name);
-        let (deployer, all) = (self.deployer(name)?, self.router.projects().await.map_err(router_error)?);
+        let deployer = self.deployer(name)?;
         self.mark_services(&deployer, services, Some(project));
         if deployer.limits.is_some() {
-            self.confine_services(name, services, &all).await?;
+            self.confine_services(name, services, all).await?;
         }
-        walls::check_names(name, services, &all)?;
-        check_unique(name, services, &all)?;
+        walls::check_names(name, services, all)?;
+        check_unique(name, services, all)?;
         model::keep_replicas(Some(project), services);
-        Box::pin(self.claim_names(name, services, &all, false)).await?;
-        let (others, pins) =
-            (neighbours::others(name, &all), services.iter().flat_map(model::Service::pins).collect());
+        let others = neighbours::others(name, all);
+        let pins = services.iter().flat_map(model::Service::pins).collect();
         networks::check_settings(services, Some(info), &others)?;
         networks::choose_orders(services, Some(info), &others);
         self.refuse_scattered_data(project, &pins, &DeployRequest::default(), &self.work.projects.hosts())

@@ -21,6 +21,10 @@ endpoints! {
         PUT "/v1/projects/{project}", RUN;
         fn deploy(project: Path, request: Json<DeployRequest>) -> Json<DeployView>;
 
+        /// Begins a deploy, unless it would leave data behind or return to older data.
+        POST "/v1/projects/{project}/attempt", RUN;
+        fn attempt_deploy(project: Path, request: Json<DeployRequest>) -> Json<DeployAttempt>;
+
         /// Begins to remove the containers of a project, and returns it as it was. Its data stays.
         DELETE "/v1/projects/{project}", STOP;
         fn remove_project(project: Path, removal: Query<ProjectRemoval>) -> Json<ProjectView>,
@@ -60,6 +64,10 @@ endpoints! {
         /// Begins a deploy of the services of an earlier one. Data stays.
         POST "/v1/projects/{project}/rollback", RUN;
         fn roll_back(project: Path, request: Json<RollbackRequest>) -> Json<DeployView>;
+
+        /// Begins a rollback, unless it would leave data behind or return to older data.
+        POST "/v1/projects/{project}/rollback/attempt", RUN;
+        fn attempt_rollback(project: Path, request: Json<RollbackRequest>) -> Json<DeployAttempt>;
 
         /// Begins to stop services, each after those that depend on it.
         POST "/v1/projects/{project}/stop", STOP;

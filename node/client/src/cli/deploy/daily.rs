@@ -4,6 +4,7 @@ use clap::Args;
 use longshore_api::types::*;
 
 use super::automation::{self, FollowArgs, UpdateArgs};
+use super::data_notes::DataNotes;
 use super::source::{project_or_own, take_project};
 use super::{conclude, follow, history, show};
 use crate::cli::args::{Format, FormatArgs};
@@ -80,6 +81,9 @@ pub(in crate::cli) struct RollbackArgs {
     project: Option<String>,
     /// Number of the deploy [default: the last good one before the present one]
     deploy: Option<u64>,
+    /// Do not ask before data is left behind, or older data returns
+    #[arg(long, short)]
+    yes: bool,
     /// Return when the deploy is on record, without waiting for its end
     #[arg(long, short)]
     detach: bool,
@@ -131,7 +135,9 @@ impl ProjectVerb {
 async fn roll_back(session: &mut Session<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
     let to = args.deploy.or_else(|| args.project.take_if(|word| word.parse::<u64>().is_ok())?.parse().ok());
     let project = project_or_own(session, args.project).await?;
-    let begun = session.client.roll_back(&project, &RollbackRequest { to }).await?;
+    let mut data_notes = DataNotes::new(args.yes);
+    let mut begun = data_notes.roll_back(session, &project, &RollbackRequest { to }).await?;
+    data_notes.remove_printed(&mut begun, args.format.format, args.detach);
     conclude(session, &begun, args.format.format, (false, args.detach)).await
 }
 

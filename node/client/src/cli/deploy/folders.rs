@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use longshore_compose::{Project, Source};
 use longshore_model::container::written_path;
 
+use super::data_notes::DataNotes;
 use super::detached::UserFolder;
 use crate::cli::build::{Packed, archive};
 use crate::cli::error::{CliError, Exit};
@@ -182,6 +183,7 @@ pub(super) async fn add(
     (project, known): (&Project, Option<&ProjectView>),
     request: &mut DeployRequest,
     detached: Detached,
+    data_notes: &mut DataNotes,
 ) -> Result<Vec<String>, CliError> {
     let all = writable(project, known);
     request.folders = super::absolute::folders(project).collect();
@@ -198,8 +200,7 @@ pub(super) async fn add(
     };
     request.folders.splice(..0, all.iter().map(described));
     request.checkout = Checkout::of(&project.folder);
-    let tried =
-        session.client.deploy(&project.name, &DeployRequest { dry_run: true, ..request.clone() }).await?;
+    let tried = data_notes.rehearse(session, &project.name, request).await?;
     let (limit, mut notes) = (session.client.list_contexts().await?.context_max_bytes, Vec::new());
     for (writable, folder) in all.iter().zip(&mut request.folders) {
         let Some(plan) = tried.folders.iter().find(|plan| plan.path == folder.path) else { continue };

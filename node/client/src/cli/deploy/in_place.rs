@@ -151,13 +151,28 @@ async fn plan(
     Ok(returns)
 }
 
-/// Stops the project and returns its folders. The deploy must then replace all containers.
+/// Whether an earlier run may have returned the folders, and then ended before its deploy.
+fn is_interrupted(project: &ProjectView) -> bool {
+    project.services.iter().all(follow::has_stopped) && project.stores.iter().any(|store| store.in_place)
+}
+
+/// Stops the project and returns its folders. If there are any, `request` replaces all containers.
 pub(super) async fn return_folders(
     session: &mut Session<'_>,
     name: &str,
-    request: &DeployRequest,
+    request: &mut DeployRequest,
 ) -> Result<(), CliError> {
     let project = session.client.inspect_project(name).await?;
+    let returns = plan(session, &project, request).await?;
+    if !returns.is_empty() || is_interrupted(&project) {
+        request.services.iter_mut().for_each(|service| service.recreate = true);
+    }
+    if returns.is_empty() {
+        let warning = "warning: --in-place returns nothing: no data of this project has left a folder here\n";
+        session.terminal.report(warning);
+        return Ok(());
+    }
+
     let is_deployed = |service: &ServiceView| request.services.iter().any(|asked| asked.name == service.name);
     if let Some(other) = project.services.iter().find(|service| !is_deployed(service)) {
         let message =
@@ -166,7 +181,6 @@ pub(super) async fn return_folders(
             CliError::new(Exit::Usage, message).hint("add its --profile, or first deploy with --prune")
         );
     }
-    let returns = plan(session, &project, request).await?;
     for Return { local, former, .. } in &returns {
         let note = format!(
             "note: the data returns to {}; the present folder is renamed to {}\n",
@@ -175,12 +189,7 @@ pub(super) async fn return_folders(
         );
         session.terminal.report(&note);
     }
-    if returns.is_empty() {
-        session
-            .terminal
-            .report("warning: --in-place returns nothing: no data of this project has left a folder here\n");
-    }
-    if returns.is_empty() || request.dry_run {
+    if request.dry_run {
         return Ok(());
     }
 

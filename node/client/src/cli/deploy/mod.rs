@@ -5,6 +5,7 @@ mod automation;
 mod builds;
 mod config;
 mod daily;
+mod data_notes;
 mod detached;
 mod folders;
 mod follow;
@@ -30,6 +31,7 @@ use longshore_compose::{Input, Project};
 pub(super) use self::config::{ConfigArgs, config};
 pub(super) use self::daily::ProjectVerb;
 use self::daily::{Change, ChangeArgs};
+use self::data_notes::DataNotes;
 pub(super) use self::hidden_service::hint_at_hidden_service;
 use self::local_builds::LocalBuilds;
 pub(super) use self::logs::{LogsArgs, logs};
@@ -110,6 +112,9 @@ pub(super) struct UpArgs {
     /// have stays beside them
     #[arg(long, conflicts_with_all = ["services", "move_without_data"])]
     in_place: bool,
+    /// Do not ask before data is left behind, or older data returns
+    #[arg(long, short)]
+    yes: bool,
     /// The checkout that no path may leave, when the fleet deploys a commit
     #[arg(long, hide = true)]
     within: Option<std::path::PathBuf>,
@@ -270,9 +275,13 @@ pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<()
     let project = load(session, &mut args)?;
     let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
     let mut local = LocalBuilds::new(&project, dry_run);
-    let begun = Box::pin(begin(session, project, args, &mut local)).await;
+    let mut data_notes = DataNotes::new(args.yes);
+    let begun = Box::pin(begin(session, project, args, &mut local, &mut data_notes)).await;
     local.release(session).await;
-    conclude(session, &begun?, format, (dry_run, detach)).await
+
+    let mut begun = begun?;
+    data_notes.remove_printed(&mut begun, format, detach);
+    conclude(session, &begun, format, (dry_run, detach)).await
 }
 
 pub(super) async fn what_if(
@@ -282,7 +291,9 @@ pub(super) async fn what_if(
 ) -> Result<WhatIfReport, CliError> {
     let mut project = load(session, &mut args)?;
     let mut local = LocalBuilds::new(&project, true);
-    let request = prepare(session, &mut project, UpArgs { dry_run: true, ..args }, &mut local).await;
+    let mut data_notes = DataNotes::new(args.yes);
+    let args = UpArgs { dry_run: true, ..args };
+    let request = prepare(session, &mut project, args, &mut local, &mut data_notes).await;
     local.release(session).await;
     session
         .client
@@ -297,15 +308,15 @@ async fn begin(
     mut project: Project,
     args: UpArgs,
     local: &mut LocalBuilds,
+    data_notes: &mut DataNotes,
 ) -> Result<DeployView, CliError> {
     let returns_folders = args.in_place;
-    let request = prepare(session, &mut project, args, local).await?;
+    let mut request = prepare(session, &mut project, args, local, data_notes).await?;
     if returns_folders {
-        Box::pin(in_place::return_folders(session, &project.name, &request)).await?;
+        Box::pin(in_place::return_folders(session, &project.name, &mut request)).await?;
     }
-    let mut begun = session
-        .client
-        .deploy(&project.name, &request)
+    let mut begun = data_notes
+        .deploy(session, &project.name, &request)
         .await
         .map_err(|error| request::located(error, &project))?;
     begun.notes.splice(..0, project.notes);
@@ -318,6 +329,7 @@ async fn prepare(
     project: &mut Project,
     args: UpArgs,
     local: &mut LocalBuilds,
+    data_notes: &mut DataNotes,
 ) -> Result<DeployRequest, CliError> {
     let known = find(session, &project.name).await?;
     if matches!(args.build, Some(Some(_))) {
@@ -326,8 +338,8 @@ async fn prepare(
     let (mut services, notes) =
         request::services(session, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
     for service in &mut services {
-        service.recreate = (args.force_recreate || args.in_place)
-            && (args.services.is_empty() || args.services.contains(&service.name));
+        service.recreate =
+            args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
         request::drop_absent_needs(service, project, known.as_ref());
     }
     let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
@@ -355,13 +367,13 @@ async fn prepare(
         ..DeployRequest::default()
     };
     let detached = match args.within {
-        // Each commit is a fresh checkout, in which all files look changed.
+        // All files of a fresh checkout look changed, so the host compares commits by content.
         Some(_) => folders::Detached::Ignore,
         None if move_without_data => folders::Detached::Ignore,
         None if args.in_place => folders::Detached::Return,
         None => folders::Detached::Update,
     };
-    let of_folders = folders::add(session, (project, known.as_ref()), &mut request, detached)
+    let of_folders = folders::add(session, (project, known.as_ref()), &mut request, detached, data_notes)
         .await
         .map_err(|error| request::located(error, project))?;
     project.notes.extend(notes.into_iter().chain(of_folders));

@@ -1,11 +1,13 @@
 //! Requests and replies.
 
+mod attempt;
 mod daily;
 mod detached;
 mod project_data;
 mod projects;
 mod web;
 
+pub use attempt::*;
 pub use daily::*;
 pub use detached::*;
 pub use project_data::*;

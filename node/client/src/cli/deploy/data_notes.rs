@@ -1,0 +1,100 @@
+//! Tells the user that a deploy leaves data behind or returns to older data, before it begins.
+//!
+//! The node stops an attempt that has such notes, so an ordinary deploy needs no further request.
+
+use longshore_api::client::ClientError;
+use longshore_api::types::*;
+
+use super::show::printable;
+use crate::cli::args::Format;
+use crate::cli::error::CliError;
+use crate::cli::session::Session;
+
+/// The notes about data that the user has seen and accepted.
+pub(super) struct DataNotes {
+    /// No question is asked.
+    yes: bool,
+    accepted: Vec<String>,
+}
+
+/// `None`: the node is older than release 0.26.0, or else the plain request gets the same error.
+fn if_supported(attempt: Result<DeployAttempt, ClientError>) -> Result<Option<DeployAttempt>, ClientError> {
+    match attempt {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
+        attempt => attempt.map(Some),
+    }
+}
+
+impl DataNotes {
+    pub(super) fn new(yes: bool) -> Self {
+        Self { yes, accepted: Vec::new() }
+    }
+
+    /// Prints the notes that are new to the user, and asks on a terminal.
+    fn confirm(&mut self, session: &mut Session<'_>, mut notes: Vec<String>) -> Result<(), CliError> {
+        notes.retain(|note| !self.accepted.contains(note));
+        if notes.is_empty() {
+            return Ok(());
+        }
+        for note in &notes {
+            session.terminal.report(&format!("note: {}\n", printable(note)));
+        }
+        session.terminal.confirm("Deploy with this change of data?", self.yes)?;
+        self.accepted.extend(notes);
+        Ok(())
+    }
+
+    /// Makes a dry run, for a deploy that may change folders before it begins.
+    pub(super) async fn rehearse(
+        &mut self,
+        session: &mut Session<'_>,
+        project: &str,
+        request: &DeployRequest,
+    ) -> Result<DeployView, CliError> {
+        let dry = DeployRequest { dry_run: true, ..request.clone() };
+        let Some(attempt) = if_supported(session.client.attempt_deploy(project, &dry).await)? else {
+            return Ok(session.client.deploy(project, &dry).await?);
+        };
+        if !request.dry_run {
+            self.confirm(session, attempt.data_notes)?;
+        }
+        Ok(attempt.deploy)
+    }
+
+    pub(super) async fn deploy(
+        &mut self,
+        session: &mut Session<'_>,
+        project: &str,
+        request: &DeployRequest,
+    ) -> Result<DeployView, CliError> {
+        if let Some(attempt) = if_supported(session.client.attempt_deploy(project, request).await)? {
+            if request.dry_run || attempt.data_notes.is_empty() {
+                return Ok(attempt.deploy);
+            }
+            self.confirm(session, attempt.data_notes)?;
+        }
+        Ok(session.client.deploy(project, request).await?)
+    }
+
+    pub(super) async fn roll_back(
+        &mut self,
+        session: &mut Session<'_>,
+        project: &str,
+        request: &RollbackRequest,
+    ) -> Result<DeployView, CliError> {
+        if let Some(attempt) = if_supported(session.client.attempt_rollback(project, request).await)? {
+            if attempt.data_notes.is_empty() {
+                return Ok(attempt.deploy);
+            }
+            self.confirm(session, attempt.data_notes)?;
+        }
+        Ok(session.client.roll_back(project, request).await?)
+    }
+
+    /// Keeps the notes from being printed twice. The JSON of a detached deploy still has them all.
+    pub(super) fn remove_printed(&self, begun: &mut DeployView, format: Format, detach: bool) {
+        if format == Format::Table || !detach {
+            begun.notes.retain(|note| !self.accepted.contains(note));
+        }
+    }
+}
