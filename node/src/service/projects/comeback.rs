@@ -25,7 +25,7 @@ fn after(deployment: &Deployment, session: &Session, known: Option<&ProjectInfo>
 /// or on all hosts. `is_chosen`: the user has named the project's host.
 fn check_paths(info: &ProjectInfo, fleet: &[Candidate], is_chosen: bool) -> Result<(), ApiError> {
     let project = &info.project;
-    let fixed_home = project.intended_home().filter(|_| is_chosen || !project.pins().is_empty());
+    let is_home_fixed = is_chosen || !project.pins().is_empty();
     for service in &project.services {
         // A project that runs without a path, as after `--without-paths`, can still be updated.
         let runs_without = |path: &str, node| {
@@ -35,7 +35,8 @@ fn check_paths(info: &ProjectInfo, fleet: &[Candidate], is_chosen: bool) -> Resu
                 && there.any(|run| run.spec.container.host_paths().any(|it| it.path == path))
         };
         let missing = |node| project.survey.missing(service, node).find(|path| !runs_without(path, node));
-        let only = fixed_home.filter(|_| !service.is_spread(&project.services));
+        let must_run_at_home = is_home_fixed && !service.is_spread(&project.services);
+        let only = if must_run_at_home { project.intended_home() } else { None };
         let hosts = fleet.iter().filter(|host| only.is_none_or(|node| node == host.node));
         let lacks = hosts.map(|host| Some((&host.name, missing(host.node)?)));
         if let Some((host, path)) = lacks.collect::<Option<Vec<_>>>().unwrap_or_default().first() {
