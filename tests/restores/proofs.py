@@ -12,7 +12,8 @@ def set_up(hosts):
 
 def with_the_engine(hosts, name, script):
     socket = f"{hosts.host_folder(1)}/docker.sock:/var/run/docker.sock"
-    deploy(hosts, name, {"db": busybox(hosts, script, volumes=["data:/d", socket], privileged=True, restart="no")})
+    db = busybox(hosts, script, volumes=["data:/d", socket], privileged=True, restart="no")
+    deploy(hosts, name, {"db": db}, volumes={"data": {}})
     hosts.type(f"project set {name} --drill 0s")
     shell(hosts, name, "touch /d/saved")
     hosts.point_and_copy(name)
