@@ -39,8 +39,12 @@ impl Copier<'_> {
         project.stopped = scheduled.chain(left_out.clone()).collect();
         project.patience = Patience::Usual;
         project.stores.began_in_place.clear();
-        // Its servers may not listen without the networks of their original.
-        project.listened.clear();
+        if self.is_test {
+            // Its servers may not listen without the internet, and it publishes no port.
+            project.listened.clear();
+        } else {
+            project.expect_listeners_of(original, &left_out);
+        }
         project.stores.written.values_mut().for_each(|volume| *volume = self.resource_name(volume));
 
         let runs = runs.iter().map(|run| self.run(run, original, &project, &siblings)).collect();

@@ -21,6 +21,20 @@ pub struct Listened {
 }
 
 impl Service {
+    /// The service whose network its containers use. Most use their own.
+    pub(super) fn network_owner<'a>(&'a self, all: &'a [Self]) -> &'a Self {
+        let mut owner = self;
+        // A service comes after the one that it joins.
+        for earlier in all.iter().rev() {
+            let mode = owner.container.network.as_deref().unwrap_or_default();
+            let Some(joined) = mode.strip_prefix("container:") else { break };
+            if joined == earlier.container_name {
+                owner = earlier;
+            }
+        }
+        owner
+    }
+
     /// The `port` of each route. `None` stands for the only port of the image.
     pub(super) fn route_ports(&self) -> BTreeSet<Option<u16>> {
         self.web.routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.port).collect()

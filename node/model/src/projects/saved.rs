@@ -79,6 +79,31 @@ impl SavedProject {
         services
     }
 
+    /// For the copy of a project, once its services have their own versions: they must listen where
+    /// those of `original` did. A server may never come to listen without a service that is
+    /// `left_out`, or without a network that the copy does not join, so it is excused.
+    pub(crate) fn expect_listeners_of(&mut self, original: &Self, left_out: &BTreeSet<String>) {
+        let mut excused = BTreeSet::new();
+        for service in &original.services {
+            let mut networks = service.setup().networks.iter().map(|attachment| &attachment.network);
+            let lacks_a_network = networks.any(|network| network.is_external || !network.subnets.is_empty());
+            let lacks_a_service = service.needs.iter().any(|(needed, _)| excused.contains(needed));
+            if lacks_a_network || lacks_a_service || left_out.contains(&service.name) {
+                excused.insert(&service.name);
+                excused.insert(&service.network_owner(&original.services).name);
+            }
+        }
+
+        self.listened.retain(|name, _| !excused.contains(name));
+        for (before, service) in original.services.iter().zip(&self.services) {
+            if let Some(listened) = self.listened.get_mut(&service.name)
+                && listened.version == before.version()
+            {
+                listened.version = service.version();
+            }
+        }
+    }
+
     /// The service with this name.
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.name == name)
