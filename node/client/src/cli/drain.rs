@@ -3,6 +3,7 @@
 //! The drain is a setting in the fleet's replicated state. This command sets it and then only
 //! watches: if the command ends early, the drain goes on.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,6 +13,7 @@ use super::error::{CliError, Exit};
 use super::follow::RECONNECT_TIMEOUT;
 use super::output;
 use super::session::Session;
+use longshore_api::client::Client;
 use longshore_api::config::units::{format_duration, parse_duration};
 use longshore_api::types::{
     NodeAvailability, NodeState, NodeUpdate, NodeWorkView, OpenPartView, StayingCopyView, SubOperationState,
@@ -24,6 +26,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polls without open work after which the node counts as drained. One is not enough: an operation
 /// that was assigned to the node before the drain may still be on its way.
 const EMPTY_POLLS: u32 = 2;
+/// Interval between two questions about what the open services wait for. Each asks their hosts.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of sub-operations or copies named in a message.
 const NAMED_MAX: usize = 4;
 
@@ -68,6 +72,8 @@ pub(super) async fn follow(
     let since = Instant::now();
     let (mut empty, mut reported) = (0, None);
     let mut lost: Option<Instant> = None;
+    let mut explained_at = since;
+    let mut explained = BTreeSet::new();
     loop {
         let client = session.client.clone().with_reply_timeout(POLL_TIMEOUT);
         let polled = tokio::select! {
@@ -115,7 +121,22 @@ pub(super) async fn follow(
             }
             Err(error) => return Err(error.into()),
         };
-        if deadline.is_some_and(|deadline| since.elapsed() + POLL_INTERVAL > deadline) {
+        let is_late = deadline.is_some_and(|deadline| since.elapsed() + POLL_INTERVAL > deadline);
+        if let Some(work) = &last
+            && (is_late || explained_at.elapsed() >= EXPLAIN_INTERVAL)
+        {
+            let waits = tokio::select! {
+                biased;
+                () = &mut session.interrupt => return Err(interrupted(session, name)),
+                waits = service_waits(&client, work) => waits,
+            };
+            for wait in waits.difference(&explained) {
+                session.terminal.report(&format!("{wait}\n"));
+            }
+            explained = waits;
+            explained_at = Instant::now();
+        }
+        if is_late {
             return match &last {
                 Some(work) if work.open == 0 => drained(session, name, work),
                 last => Err(too_late(name, deadline.unwrap_or_default(), last.as_ref())),
@@ -127,6 +148,26 @@ pub(super) async fn follow(
             () = Runtime::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+/// What the services among the open work wait for, as far as the user may see their projects.
+async fn service_waits(client: &Client, work: &NodeWorkView) -> BTreeSet<String> {
+    let runs = work.parts.iter().filter(|part| part.kind == "run");
+    let open = BTreeSet::from_iter(runs.map(|part| &part.subject));
+    let mut waits = BTreeSet::new();
+    if open.is_empty() {
+        return waits;
+    }
+
+    for project in client.list_projects().await.unwrap_or_default() {
+        for service in &project.services {
+            let is_open = service.containers.iter().any(|container| open.contains(&container.name));
+            if is_open && let Some(wait) = &service.waiting {
+                waits.insert(format!("{}: {} {}", project.name, service.name, output::one_line(wait)));
+            }
+        }
+    }
+    waits
 }
 
 /// Reports the end of the drain. If copies of runs remain, the exit code is 5, so that no script

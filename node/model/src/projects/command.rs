@@ -152,6 +152,17 @@ pub enum Step {
     },
     /// Removes the container that a relocated copy has left behind.
     Retire(CopyId),
+    /// Notes a [`Departure`](super::Departure). Since release 0.26.0, like the next one.
+    Depart {
+        service: String,
+        from: NodeId,
+        part: SubOperationId,
+    },
+    /// The drain of `from` no longer waits for this service.
+    EndDeparture {
+        service: String,
+        from: NodeId,
+    },
 }
 
 impl ProjectChange {
@@ -205,9 +216,12 @@ impl Step {
             Self::Stop(_) | Self::OneOff(_) => FormatLevel::V0_18,
             Self::Canary(..) => FormatLevel::V0_19,
             Self::Open(_) => FormatLevel::V0_23,
-            Self::Started | Self::Listened(..) | Self::Relocate { .. } | Self::Retire(_) => {
-                FormatLevel::V0_26
-            }
+            Self::Started
+            | Self::Listened(..)
+            | Self::Relocate { .. }
+            | Self::Retire(_)
+            | Self::Depart { .. }
+            | Self::EndDeparture { .. } => FormatLevel::V0_26,
         }
     }
 }

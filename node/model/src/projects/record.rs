@@ -13,7 +13,7 @@ use super::service::{Copies, Pin, Service, set_versions};
 use super::stores::Stores;
 use crate::added::Added;
 use crate::control::Secrets;
-use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId};
+use crate::operations::{CopyId, CopyState, Kept, KeptCopy, Operations, SessionId, SubOperationId};
 pub use crate::sizes::{PINS_MAX, SERVICES_BYTES_MAX, SERVICES_MAX};
 
 /// Most projects of one group.
@@ -77,6 +77,29 @@ pub struct Trial {
     pub is_hidden: bool,
 }
 
+/// A service that leaves a drained host without an overlap of old and new containers. The drain
+/// ends only when its new containers have passed the health gate.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Departure {
+    pub service: String,
+    pub from: NodeId,
+    /// The part that has started its container there.
+    pub part: SubOperationId,
+    pub since: LogTime,
+}
+
+impl Departure {
+    pub(super) fn is_of(&self, service: &str, from: NodeId) -> bool {
+        self.service == service && self.from == from
+    }
+
+    /// Whether a copy of its service may have taken the place of the container that leaves.
+    pub(super) fn is_succeeded_by(&self, copy: &KeptCopy) -> bool {
+        let is_older = matches!(copy.state, CopyState::Up { since, .. } if since < self.since);
+        copy.node != self.from && !is_older
+    }
+}
+
 /// Why a deploy has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Failure {
@@ -138,6 +161,8 @@ pub struct Project {
     pub listened: Added<BTreeMap<String, Listened>, 20>,
     /// Since release 0.26.0.
     pub survey: Added<super::HostSurvey, 14>,
+    /// At most one for each service and drained host. Since release 0.26.0.
+    pub departures: Added<Vec<Departure>, 27>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -180,6 +205,7 @@ impl Project {
             startup: Added::default(),
             listened: Added::default(),
             survey: Added::default(),
+            departures: Added::default(),
             refusal: None,
             home: None,
             standby: None,
@@ -193,6 +219,10 @@ impl Project {
     /// Whether none of its services may run twice, not even for a moment.
     pub fn is_exclusive(&self) -> bool {
         self.continuity.patience == super::Patience::Endless
+    }
+
+    pub(super) fn has_departure(&self, service: &str, from: NodeId) -> bool {
+        self.departures.iter().any(|departure| departure.is_of(service, from))
     }
 
     /// Whether a removed project needs no record.

@@ -52,6 +52,12 @@ impl Project {
                 around.operations.let_previous_serve_alone(copy, true);
             }
             Step::Retire(copy) => around.operations.forget_previous(copy),
+            Step::Depart { service, from, part } => {
+                if self.service(&service).is_some() && !self.has_departure(&service, from) {
+                    self.departures.push(Departure { service, from, part, since: around.occasion.now });
+                }
+            }
+            Step::EndDeparture { service, from } => self.departures.retain(|it| !it.is_of(&service, from)),
             Step::Release(copy) => self.release(around, copy)?,
             Step::Admit(copy) => drop(self.trials.remove(&copy)),
             Step::Open(copy) => {

@@ -200,6 +200,7 @@ impl Fleet {
                 behave(container, image);
                 (self.adjust_seen)(container);
             }
+            gate::share_networks(seen, info);
         }
         all.retain(|node, _| self.states.get(node).is_some_and(|state| *state != HostState::Lost));
         all

@@ -250,12 +250,15 @@ impl Hosting {
         let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
         match changed {
             Some(mut ids) => {
+                let has_changes = !ids.is_empty();
                 for it in known {
                     match it.needs_look(project) {
                         _ if ids.contains(&it.container.id) => {}
                         true if it.awaited_name().is_some() => _ = ids.insert(it.container.id.clone()),
                         // It has its name, so the details suffice.
                         true => found.push(it.container.clone()),
+                        // A changed container may have listened in the network of this one.
+                        false if has_changes => all.push(Hosted { listening: Arc::default(), ..it.clone() }),
                         false => all.push(it.clone()),
                     }
                 }

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use longshore_core::{NodeId, Runtime};
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::table::ACTIVE_MAX;
 use longshore_model::operations::{
     CopyState, Kept, Operation, OperationFilter, OperationKind, SubOperation, SubOperationId, SubState,
     Upkeep,
 };
-use longshore_model::projects::{Pin, ProjectInfo};
+use longshore_model::projects::{Departure, Pin, ProjectInfo};
 
 use super::PartitionRouter;
 use super::partition_router::{PartitionRouterError, first_of_each};
@@ -124,12 +124,15 @@ impl PartitionRouter {
                 if kept.iter().any(has_volumes) { self.movable_at(partition).await? } else { Vec::new() };
             let (moving, kept): (Vec<_>, Vec<_>) =
                 kept.into_iter().partition(|kept| has_volumes(kept) && movable.contains(&kept.session));
-            let has_services = kept.iter().any(|kept| kept.service().is_some());
-            let projects = if has_services { self.projects_at(partition).await? } else { Vec::new() };
+            // Between an old container and its successor, a project may have no run.
+            let may_have_projects =
+                self.knows(FormatLevel::V0_26) || kept.iter().any(|kept| kept.service().is_some());
+            let projects = if may_have_projects { self.projects_at(partition).await? } else { Vec::new() };
             let pins =
                 |kept: &Kept| pins_of(kept, &projects, node).filter(|_| !movable.contains(&kept.session));
             let free = kept.iter().filter(|kept| pins(kept).is_none()).flat_map(|kept| up_on(kept, node));
-            let copies = free.chain(moving.iter().map(with_its_session));
+            let unproven = projects.iter().flat_map(|info| unproven_successors(info, node));
+            let copies = free.chain(moving.iter().map(with_its_session)).chain(unproven);
             let pinned = kept
                 .iter()
                 .filter_map(|kept| Some(StayingCopy { container: kept.name(), volumes: pins(kept)? }));
@@ -226,6 +229,19 @@ fn up_on(kept: &Kept, node: NodeId) -> impl Iterator<Item = OpenPart> + '_ {
             is_running: true,
         })
     })
+}
+
+/// Services that have left a drained node count until they have passed the health gate elsewhere.
+fn unproven_successors(info: &ProjectInfo, node: NodeId) -> Vec<OpenPart> {
+    let open_part = |departure: &Departure| {
+        let mut names = info.runs_of(&departure.service).filter_map(|run| {
+            let (index, _) = run.wanted().next()?;
+            Some(run.spec.container_name(run.run, index as u32))
+        });
+        let subject = names.next_back().unwrap_or_else(|| departure.service.clone());
+        OpenPart { sub: departure.part, kind: "run", subject, is_running: true }
+    };
+    info.unproven_departures(node).map(open_part).collect()
 }
 
 fn open_on(operation: &Operation, node: NodeId) -> impl Iterator<Item = OpenPart> + '_ {

@@ -4,6 +4,7 @@
 //! settings open. Nothing is required on a host that cannot see listeners.
 
 use super::gate::{Gate, PATIENCE_MS, slow_start_ms};
+use super::namespaces::Member;
 use super::{Health, Lineup, Placed, Planner, SeenContainer};
 use crate::operations::CopyState;
 use crate::projects::command::Step;
@@ -13,11 +14,11 @@ use crate::projects::service::Service;
 
 /// At most this many slow starts are allowed to a version that has listened before, or whose health
 /// check asks for more time.
-const SLOW_STARTS_MAX: u64 = 5;
+pub(super) const SLOW_STARTS_MAX: u64 = 5;
 
 impl SeenContainer {
     /// `None`: it does not run, or its host cannot tell.
-    fn open_ports(&self) -> Option<Ports> {
+    pub(super) fn open_ports(&self) -> Option<Ports> {
         self.knows_listening.then(|| self.listening.iter().copied().collect())
     }
 
@@ -37,7 +38,7 @@ fn first_if_all_closed(wanted: &Ports, open: &Ports) -> Option<u16> {
 }
 
 /// A short `monitor` asks for quick updates. It does not say that a server starts at once.
-fn usual_start_ms(service: &Service) -> u64 {
+pub(super) fn usual_start_ms(service: &Service) -> u64 {
     slow_start_ms(service).max(PATIENCE_MS)
 }
 
@@ -46,24 +47,30 @@ impl<'a> Planner<'a> {
     pub(super) fn note_listeners(&mut self, lineup: &Lineup<'a>) {
         let project = self.project;
         let service = lineup.service;
-        let may_be_replaced = project.phase.is_rolling() || self.info.has_job;
-        if !self.hosts.know_0_26 || !may_be_replaced || self.info.is_held || !service.has_ports() {
+        if !self.hosts.know_0_26 || self.info.is_held || !service.has_ports() {
             return;
         }
 
-        let is_proven = |it: &&Placed<'_>| it.is_up() && it.trial.is_none() && it.copy.previous.is_none();
-        let Some(proven) = lineup.new.iter().chain(&lineup.old).find(is_proven) else { return };
-        // One look is enough: a backup may take hours.
-        let was_idle = self.plan.is_idle;
-        let seen = self.container_of(proven);
-        self.plan.is_idle = was_idle;
-        let Some(seen) = seen else { return };
+        let copies = lineup.new.iter().chain(&lineup.old);
+        let proven = copies.filter(|placed| placed.is_up() && self.is_proven(service, placed));
+        let Some(proven) = proven.min_by_key(|placed| !self.is_drained(placed)) else { return };
+        let may_be_replaced = project.phase.is_rolling() || self.info.has_job || self.is_drained(proven);
+        if !may_be_replaced {
+            return;
+        }
+
+        let Some(seen) = self.glance_at(proven) else { return };
         let (Some(mut open), Some(setup)) = (seen.open_ports(), proven.run.service()) else { return };
+        let owner = Member { service, placed: *proven, seen };
+        if !self.are_joiners_steady(owner) {
+            return;
+        }
 
         let known = project.listened.get(&service.name);
+        let is_young = |member: &Member<'_>| member.seen.running_ms < Some(usual_start_ms(member.service));
         if let Some(known) = known
             && known.version == setup.version
-            && seen.running_ms < Some(usual_start_ms(service))
+            && self.members(owner).iter().any(is_young)
         {
             // It may not have opened all its ports again.
             open.extend(&known.ports);
@@ -78,44 +85,87 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// For a container that is healthy, or has run for long enough.
-    pub(super) fn judge_listeners(
+    /// Whether a container has passed the gate, and no other one is about to take its place.
+    pub(super) fn is_proven(&self, service: &Service, placed: &Placed<'_>) -> bool {
+        let has_passed = matches!(self.role_of(placed), None | Some(TrialKind::Unchanged));
+        has_passed && placed.copy.previous.is_none() && !self.is_successor(service, placed)
+    }
+
+    /// For a container on trial that is healthy, or has run for long enough.
+    pub(super) fn judge_listeners(&self, service: &'a Service, placed: &Placed<'a>) -> Gate {
+        let (Some(role), Some(owner)) = (self.role_of(placed), self.owner_of(service, placed)) else {
+            return Gate::Passed;
+        };
+        // A joiner may start only after this gate. The last one to start answers for the ports.
+        if self.awaits_joiner(owner) {
+            return Gate::Passed;
+        }
+        self.judge_ports(service, placed, owner, role)
+    }
+
+    /// The same in a drain, where no joiner waits for the gate of another container.
+    pub(super) fn judge_successor_listeners(&self, service: &'a Service, placed: &Placed<'a>) -> Gate {
+        let Some(owner) = self.owner_of(service, placed) else { return Gate::Passed };
+        self.judge_ports(service, placed, owner, TrialKind::Replacing)
+    }
+
+    fn judge_ports(
         &self,
         service: &Service,
         placed: &Placed<'_>,
-        seen: Option<&SeenContainer>,
+        owner: Member<'a>,
+        role: TrialKind,
     ) -> Gate {
         longshore_core::mutant!("admit-without-a-listener" => return Gate::Passed);
-        let Some(seen) = seen else { return Gate::Passed };
-        let Some(port) = self.missing_port(service, placed, seen) else { return Gate::Passed };
+        let is_joiner = service.name != owner.service.name;
+        // Only the owner's failure undoes a change of its ports.
+        if is_joiner && !role.is_new() {
+            return Gate::Passed;
+        }
+        let Some(port) = self.missing_port(placed, owner, role) else { return Gate::Passed };
 
-        let limit_ms = self.time_to_listen_ms(service, placed, seen);
+        // Any member may be the one that listens.
+        let members = self.members(owner);
+        let limits = members.iter().map(|member| self.time_to_listen_ms(member, owner.service, role));
+        let limit_ms = limits.max().unwrap_or_default();
         let seconds = limit_ms.div_ceil(1_000);
-        // The starts of a container that keeps exiting add up.
-        let tried_ms = if seen.has_exited { self.tried_ms(placed, seen) } else { 0 };
-        if seen.running_ms.unwrap_or_default().max(tried_ms) < limit_ms {
+        if members.iter().any(|member| self.tried_ms(member) < limit_ms) {
             return Gate::Pending(format!("has {seconds} s to listen on port {port}"));
         }
+
+        let fault = if is_joiner {
+            let owner = &owner.service.name;
+            format!("shares the network of {owner}, where nothing listens on port {port} after {seconds} s")
+        } else {
+            format!("does not listen on port {port} after {seconds} s")
+        };
         Gate::Failed(format!(
-            "does not listen on port {port} after {seconds} s; let it listen on 0.0.0.0, correct the port, \
-             or raise `deploy.update_config.monitor` for a slower start"
+            "{fault}; let it listen on 0.0.0.0, correct the port, or raise `deploy.update_config.monitor` \
+             for a slower start"
         ))
     }
 
-    fn tried_ms(&self, placed: &Placed<'_>, seen: &SeenContainer) -> u64 {
-        let CopyState::Up { since, .. } = placed.copy.state else { return 0 };
-        seen.watched_part_of(self.info.now.0.saturating_sub(since.max(self.project.began).0))
+    /// The starts of a container that keeps exiting add up.
+    fn tried_ms(&self, Member { placed, seen, .. }: &Member<'_>) -> u64 {
+        let running_ms = seen.running_ms.unwrap_or_default();
+        match placed.copy.state {
+            CopyState::Up { since, .. } if seen.has_exited => {
+                let up_ms = self.info.now.0.saturating_sub(since.max(self.project.began).0);
+                running_ms.max(seen.watched_part_of(up_ms))
+            }
+            _ => running_ms,
+        }
     }
 
-    fn time_to_listen_ms(&self, service: &Service, placed: &Placed<'_>, seen: &SeenContainer) -> u64 {
-        let usual_ms = usual_start_ms(service);
+    fn time_to_listen_ms(&self, member: &Member<'_>, owner: &Service, role: TrialKind) -> u64 {
+        let usual_ms = usual_start_ms(member.service);
         let longest_ms = usual_ms.saturating_mul(SLOW_STARTS_MAX);
         let has_listened =
-            self.project.listened.get(&service.name).is_some_and(|it| it.version == service.version());
-        if has_listened && self.role_of(placed) == Some(TrialKind::Added) {
+            self.project.listened.get(&owner.name).is_some_and(|it| it.version == owner.version());
+        if has_listened && role == TrialKind::Added {
             longest_ms
         } else {
-            seen.health_limit_ms.clamp(usual_ms, longest_ms)
+            member.seen.health_limit_ms.clamp(usual_ms, longest_ms)
         }
     }
 
@@ -131,22 +181,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A port on which the container must listen, and does not.
-    fn missing_port(&self, service: &Service, placed: &Placed<'_>, seen: &SeenContainer) -> Option<u16> {
+    /// A port of `owner` on which something must listen before `placed` passes, and nothing does.
+    fn missing_port(&self, placed: &Placed<'_>, owner: Member<'a>, role: TrialKind) -> Option<u16> {
+        let Member { service, seen, .. } = owner;
         let open = seen.open_ports()?;
-        // The listener may be a container that joins its network, and starts only after this gate.
-        if self.project.services.iter().any(|other| other.joins(service)) {
-            return None;
-        }
         let wanted = service.client_ports(&seen.exposed);
+        let predecessor = if placed.copy.is_relocating() { self.predecessor_of(&owner.placed) } else { None };
         let remembered = self.project.listened.get(&service.name).map(|it| it.ports.clone());
-        let before = self
-            .predecessor_of(placed)
-            .and_then(SeenContainer::open_ports)
-            .or(remembered)
-            .unwrap_or_default();
+        let before = predecessor.and_then(SeenContainer::open_ports).or(remembered).unwrap_or_default();
 
-        let required = match self.role_of(placed)? {
+        let required = match role {
             TrialKind::Unchanged | TrialKind::Ended => self.changed_ports(service, seen, &(&before | &open)),
             // Restored data may open other ports than the newest data did, such as a setup page's.
             TrialKind::Added if !wanted.is_disjoint(&open) => Ports::new(),

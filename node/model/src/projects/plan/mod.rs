@@ -3,10 +3,12 @@
 //! Must never: take a step for which it lacks a host's answer. It asks for that instead.
 
 mod canary;
+mod departures;
 mod gate;
 mod handover;
 mod home;
 mod listeners;
+mod namespaces;
 mod one_offs;
 mod plain;
 mod relocation;
@@ -111,12 +113,14 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
             continue;
         }
         planner.note_listeners(&lineup);
+        planner.note_departures(&lineup);
         planner.advance_relocations(&lineup);
         if !planner.has_failed() {
             planner.roll(&mut lineup, may_change);
         }
         planner.keep_up(&mut lineup);
     }
+    planner.advance_departures();
     // The first host to ask becomes the source of an image. The home has the build cache.
     let is_standby_ready = is_prepared && planner.prepare_standby();
     if project.is_starting() {
@@ -139,6 +143,10 @@ impl Placed<'_> {
 
     fn is_up(&self) -> bool {
         !self.run.stopped && matches!(self.copy.state, CopyState::Up { .. })
+    }
+
+    fn has_container(&self) -> bool {
+        !matches!(self.copy.state, CopyState::Starting | CopyState::Down { .. })
     }
 
     /// Whether the fleet will not start it again by itself.
@@ -173,11 +181,28 @@ impl<'a> Planner<'a> {
         seen
     }
 
+    /// The container of a copy. If its host has not answered, it is asked.
     fn container_of(&mut self, placed: &Placed<'_>) -> Option<&'a SeenContainer> {
-        if matches!(placed.copy.state, CopyState::Starting | CopyState::Down { .. }) {
+        if placed.has_container() {
+            self.seen_on(placed.copy.node);
+        }
+        self.shown(placed)
+    }
+
+    /// Like [`Self::container_of`], where one look is enough: a backup or a drain may take hours.
+    fn glance_at(&mut self, placed: &Placed<'_>) -> Option<&'a SeenContainer> {
+        let was_idle = self.plan.is_idle;
+        let seen = self.container_of(placed);
+        self.plan.is_idle = was_idle;
+        seen
+    }
+
+    /// The container of a copy, if its host has answered already.
+    fn shown(&self, placed: &Placed<'_>) -> Option<&'a SeenContainer> {
+        if !placed.has_container() {
             return None;
         }
-        let containers = self.seen_on(placed.copy.node)?.containers.iter();
+        let containers = self.seen.get(&placed.copy.node)?.containers.iter();
         containers.filter(|seen| seen.origin.sub == placed.copy.part).max_by_key(|seen| seen.origin.token)
     }
 

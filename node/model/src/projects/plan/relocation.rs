@@ -5,7 +5,7 @@
 use longshore_core::NodeId;
 
 use super::gate::{Entrant, Gate};
-use super::{Health, HostState, Lineup, Placed, Planner, SeenContainer};
+use super::{HostState, Lineup, Placed, Planner, SeenContainer};
 use crate::operations::CopyState;
 use crate::projects::command::Step;
 use crate::projects::record::TrialKind;
@@ -32,7 +32,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn can_serve_meanwhile(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+    pub(super) fn can_serve_meanwhile(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
         longshore_core::mutant!("drain-without-a-gate" => return false);
         let runs = placed.is_up() && self.hosts.state(placed.copy.node).can_start();
         let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
@@ -66,28 +66,17 @@ impl<'a> Planner<'a> {
     fn judge_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
         let service = lineup.service;
         let has_answered = self.seen_on(from).is_some();
-        let seen = self.container_of(placed);
+        let gate = self.gate_of_successor(lineup, placed);
         if self.plan.look.contains(&from) {
             return;
         }
-        let works = |old: &SeenContainer| old.running_ms.is_some() && old.health != Health::Unhealthy;
-        let has_failed = has_answered && !self.predecessor_of(placed).is_some_and(works);
+        let has_failed = has_answered && !self.predecessor_of(placed).is_some_and(SeenContainer::works);
         if has_failed || self.hosts.state(from) == HostState::Lost {
             return self.plan.steps.push(Step::Open(placed.id));
         }
 
-        let entrant = Entrant {
-            project: self.project,
-            service,
-            is_spread: lineup.is_spread,
-            may_restart: false,
-            // It may exit until the services that it uses have arrived too.
-            kind: TrialKind::Added,
-            copy: placed.copy,
-            seen,
-        };
         let on = self.hosts.name(placed.copy.node);
-        match entrant.judge(self.info.now).and_then(|| self.judge_listeners(service, placed, seen)) {
+        match gate {
             Gate::Passed => self.plan.steps.push(Step::Open(placed.id)),
             Gate::Pending(why) => self.wait(service, format!("{why} on {on}")),
             Gate::Failed(why) => {
@@ -95,6 +84,21 @@ impl<'a> Planner<'a> {
                 self.wait(service, format!("stays on {from}, since its new container on {on} {why}"));
             }
         }
+    }
+
+    /// The health gate for a container that replaces one on another host, outside a deploy.
+    pub(super) fn gate_of_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>) -> Gate {
+        let entrant = Entrant {
+            project: self.project,
+            service: lineup.service,
+            is_spread: lineup.is_spread,
+            may_restart: false,
+            // It may exit until the services that it uses have arrived too.
+            kind: TrialKind::Added,
+            copy: placed.copy,
+            seen: self.container_of(placed),
+        };
+        entrant.judge(self.info.now).and_then(|| self.judge_successor_listeners(lineup.service, placed))
     }
 
     /// Whether a container that depends on `service` still serves on `node`, and is about to leave.

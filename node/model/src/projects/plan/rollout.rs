@@ -132,7 +132,7 @@ impl<'a> Planner<'a> {
             let held = self.renew(lineup, at, seen).map(Gate::Pending);
             let Some(gate) = held.or_else(|| self.judge(lineup, &placed, seen)) else { continue };
             let gate = gate
-                .and_then(|| self.judge_listeners(service, &placed, seen))
+                .and_then(|| self.judge_listeners(service, &placed))
                 .and_then(|| self.judge_canary(lineup, &placed, seen));
             let known = project.exposed.get(&service.name).map_or(&[][..], Vec::as_slice);
             if let Some(ports) =

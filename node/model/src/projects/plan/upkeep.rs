@@ -36,6 +36,10 @@ impl<'a> Planner<'a> {
             if self.is_running_job(service, placed) {
                 continue;
             }
+            // The gate of its successor depends on how it runs.
+            if self.is_drained(placed) && self.plan.look.contains(&node) {
+                continue;
+            }
             // The pause before its next start ends without any change.
             self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
             let is_held = self.info.is_held && !placed.run.volumes().is_empty();
@@ -197,17 +201,16 @@ impl<'a> Planner<'a> {
         for (name, condition) in &service.needs {
             let Some(needed) = project.service(name) else { continue };
             let Some(condition) = self.awaited(service, name, *condition) else { continue };
-            let is_met = match replaces && !self.settled.contains(name.as_str()) {
-                true => false,
-                false => self.is_ready_for_dependants(needed, condition),
-            };
-            match is_met {
-                true => continue,
-                false if project.has_given_up(name) => {
-                    let why = format!("{} needs {name}, which is not ready", service.name);
-                    self.fail(service, why, project.phase == Phase::Deploying);
-                }
-                false => self.wait_for(service, name, condition),
+            let is_changing = replaces && !self.settled.contains(name.as_str());
+            if !is_changing && self.is_ready_for_dependants(needed, condition) {
+                continue;
+            }
+
+            if project.has_given_up(name) {
+                let why = format!("{} needs {name}, which is not ready", service.name);
+                self.fail(service, why, project.phase == Phase::Deploying);
+            } else {
+                self.wait_for(service, name, condition);
             }
             return false;
         }

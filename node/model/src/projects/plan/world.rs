@@ -108,6 +108,10 @@ pub struct Seen {
 }
 
 impl SeenContainer {
+    pub(super) fn works(&self) -> bool {
+        self.running_ms.is_some() && self.health != Health::Unhealthy
+    }
+
     /// An outage of its host does not count against a container: its trial begins anew.
     pub(super) fn watched_part_of(&self, tried_ms: u64) -> u64 {
         self.watched_ms.map_or(tried_ms, |watched_ms| tried_ms.min(watched_ms))

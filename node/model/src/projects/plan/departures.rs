@@ -1,0 +1,123 @@
+//! The health gate in a drain, for containers that end before their successors have passed it:
+//! those with `stop-first`, with `failover: manual`, or in a project with data.
+//!
+//! A successor that fails holds up the drain until it recovers, a deploy replaces it, or a user
+//! stops its service or ends the drain.
+
+use longshore_core::NodeId;
+
+use super::gate::Gate;
+use super::{HostState, Lineup, Placed, Planner, SeenContainer};
+use crate::operations::KeptCopy;
+use crate::projects::command::{ProjectInfo, Step};
+use crate::projects::record::Departure;
+use crate::projects::service::{Copies, Service};
+
+impl ProjectInfo {
+    /// Whether the service has no container left on the drained host.
+    fn has_left(&self, departure: &Departure) -> bool {
+        let stays = |copy: &KeptCopy| {
+            let previous_node = copy.previous.map(|previous| previous.node);
+            let is_there = copy.node == departure.from || previous_node == Some(departure.from);
+            is_there && !copy.state.has_exited()
+        };
+        let runs = self.runs_of(&departure.service).filter(|run| !run.stopped);
+        !runs.flat_map(|run| run.wanted()).any(|(_, copy)| stays(copy))
+    }
+
+    /// The services that have left `node`, and have not passed the health gate elsewhere.
+    pub fn unproven_departures(&self, node: NodeId) -> impl Iterator<Item = &Departure> {
+        let all = self.project.departures.iter();
+        all.filter(move |departure| departure.from == node && self.has_left(departure))
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Call it before any step that removes a container. A container that does not work is not
+    /// noted, since the drain has not broken it.
+    pub(super) fn note_departures(&mut self, lineup: &Lineup<'a>) {
+        let project = self.project;
+        let service = lineup.service;
+        if !self.hosts.know_0_26 || service.copies == Copies::Global || project.is_job(&service.name) {
+            return;
+        }
+
+        for placed in lineup.new.iter().chain(&lineup.old) {
+            let from = placed.copy.node;
+            let is_new = placed.trial.is_some_and(|trial| trial.kind.is_new());
+            let overlaps = self.can_serve_meanwhile(lineup, placed) && !project.is_exclusive();
+            if !self.is_drained(placed) || is_new || overlaps || project.has_departure(&service.name, from) {
+                continue;
+            }
+            if self.glance_at(placed).is_some_and(SeenContainer::works) {
+                let part = placed.copy.part;
+                self.plan.steps.push(Step::Depart { service: service.name.clone(), from, part });
+            }
+        }
+    }
+
+    /// Whether it runs on a host that is being drained.
+    pub(super) fn is_drained(&self, placed: &Placed<'_>) -> bool {
+        placed.is_up() && self.hosts.state(placed.copy.node) == HostState::Leaving
+    }
+
+    /// Whether a drain waits for it to pass the gate.
+    pub(super) fn is_successor(&self, service: &Service, placed: &Placed<'_>) -> bool {
+        let mut departures = self.project.departures.iter();
+        departures.any(|it| it.service == service.name && it.is_succeeded_by(placed.copy))
+    }
+
+    /// Call it after all services are planned, so that their own reasons to wait come first.
+    pub(super) fn advance_departures(&mut self) {
+        let project = self.project;
+        for departure in project.departures.iter() {
+            if self.is_departure_over(departure) {
+                let service = departure.service.clone();
+                self.plan.steps.push(Step::EndDeparture { service, from: departure.from });
+            }
+        }
+    }
+
+    fn is_departure_over(&mut self, departure: &Departure) -> bool {
+        let project = self.project;
+        let Some(service) = project.service(&departure.service) else { return true };
+        let may_be_drained =
+            matches!(self.hosts.state(departure.from), HostState::Leaving | HostState::Silent);
+        let should_run = service.has_replicas() && !project.is_stopped(service, &self.info.runs);
+        if !may_be_drained || !should_run {
+            return true;
+        }
+        self.info.has_left(departure) && self.have_successors_passed(service, departure)
+    }
+
+    fn have_successors_passed(&mut self, service: &'a Service, departure: &Departure) -> bool {
+        let lineup = self.lineup(service);
+        let copies = [&lineup.new[..], &lineup.old[..]].concat();
+        let is_successor =
+            |placed: &&Placed<'_>| !placed.run.stopped && departure.is_succeeded_by(placed.copy);
+        let successors = Vec::from_iter(copies.iter().filter(is_successor));
+        if successors.is_empty() {
+            // With `failover: manual`, a successor is added only when the old container is gone.
+            let is_short =
+                matches!(service.copies, Copies::Replicas(wanted) if copies.len() < wanted as usize);
+            return !is_short || self.project.has_completed(service, self.info.runs.iter());
+        }
+
+        for placed in successors {
+            let on = self.hosts.name(placed.copy.node);
+            let why = match self.gate_of_successor(&lineup, placed) {
+                Gate::Passed => continue,
+                Gate::Pending(why) => format!("{why} on {on}"),
+                Gate::Failed(why) => {
+                    format!(
+                        "has left {}, but its new container on {on} {why}",
+                        self.hosts.name(departure.from)
+                    )
+                }
+            };
+            self.wait(service, why);
+            return false;
+        }
+        true
+    }
+}
