@@ -58,6 +58,7 @@ impl OperationCommand {
                 submission.kind.level().max(submission.submitted_by.level())
             }
             Self::CopyNews { news: CopyNews::Exited { .. }, .. } => FormatLevel::V0_14,
+            Self::CopyNews { news: CopyNews::Listens { .. }, .. } => FormatLevel::V0_26,
             Self::Scale { change, .. } => change.level(),
             Self::Cancel { by, .. } => by.level(),
             Self::ChangeRun { .. } | Self::Pin { .. } | Self::GiveUp { .. } => FormatLevel::V0_5,

@@ -30,6 +30,10 @@ pub const REPAIR_PAUSE_MAX_MS: u64 = 60_000;
 /// After this uptime, the pauses of a copy start again from the shortest.
 pub(super) const STABLE_MS: u64 = 60_000;
 
+/// A published port on which a plain container with a volume has listened. As a label, it goes with
+/// the run into points, retained generations and copies.
+const LISTENED_LABEL: &str = "longshore.listened-port";
+
 /// The node of a copy that has never been placed. No member has this id.
 const NO_NODE: NodeId = NodeId(0);
 
@@ -153,6 +157,26 @@ impl Kept {
     /// A host port that every copy publishes. If there is one, a host can run only one copy.
     pub fn host_port(&self) -> Option<u16> {
         self.spec.container.ports.iter().find_map(|port| port.host_port)
+    }
+
+    /// A published port on which one of its containers has listened. Only for a plain run.
+    pub(crate) fn listened_port(&self) -> Option<u16> {
+        self.spec.container.labels.get(LISTENED_LABEL)?.parse().ok()
+    }
+
+    /// Returns whether the record has changed. Only a run with volumes is ever restored.
+    pub(super) fn note_listener(&mut self, port: u16) -> bool {
+        if self.service().is_some() || self.volumes().is_empty() || self.listened_port().is_some() {
+            return false;
+        }
+        let mut container = self.spec.container.clone();
+        container.labels.insert(LISTENED_LABEL.to_owned(), port.to_string());
+        // A run beyond the size limit could not be restored.
+        let fits = container.check().is_ok();
+        if fits {
+            self.spec.container = container;
+        }
+        fits
     }
 
     /// Nodes of the other copies that run or are starting.

@@ -377,6 +377,7 @@ fn check_small_enums(records: &mut Records) {
         ("copy-news.unhealthy", CopyNews::Unhealthy),
         ("copy-news.exited", CopyNews::Exited { code: 441 }),
         ("copy-news.healthy", CopyNews::Healthy),
+        ("copy-news.listens", CopyNews::Listens { port: 442 }),
     ]);
     records.check_stored(each![
         ("verdict.wait", Verdict::Wait),

@@ -49,6 +49,8 @@ pub enum CopyNews {
     Healthy,
     /// The container has failed, and must not be restarted. Since release 0.14.0.
     Exited { code: i64 },
+    /// A container outside a project listens on this published TCP port. Since release 0.26.0.
+    Listens { port: u16 },
 }
 
 /// What a node must do with a container, decided from its labels.
@@ -195,6 +197,7 @@ impl Operations {
             CopyNews::Lost { why } => copy.go_down(clip(why), now),
             CopyNews::Completed => copy.state = CopyState::Completed,
             CopyNews::Exited { code } => copy.state = CopyState::Exited { code },
+            CopyNews::Listens { port } => return kept.note_listener(port),
             CopyNews::Unhealthy => {
                 longshore_core::mutant!("restart-all-at-once" => {
                     copy.health_failures =

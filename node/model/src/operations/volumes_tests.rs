@@ -12,6 +12,7 @@ use super::super::table::{ClaimReply, Submission};
 use super::super::upkeep::{CopyNews, Replaced};
 use super::*;
 use crate::container::ContainerSpec;
+use crate::projects::{Gate, Health, SeenContainer, judge_run};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -177,4 +178,61 @@ fn copy_that_has_run_always_stays() {
     // The next replacement removes the record of the failed one.
     replace(&mut table, 3, part(2), A, there(), 60_000);
     assert!(table.get(id(2)).is_none() && stays(&table));
+}
+
+/// The run with a published port after its host has reported a listener, and whether that counted.
+fn reported_as_listening(mounts: &[&str]) -> (Kept, bool) {
+    let mut submission = run(A, mounts, Upkeep::Keep, PlacementConstraints::default());
+    let OperationKind::Run(spec) = &mut submission.kind else { unreachable!() };
+    spec.container.ports = vec!["5432:5432".parse().unwrap(), "8080:80".parse().unwrap()];
+    let mut table = Operations::default();
+    table.submit(id(1), LogTime(0), submission).unwrap();
+    let token = claim(&mut table, part(1), A, 0);
+    end(&mut table, part(1), token, Ok("id"), 0);
+
+    let origin = Origin { sub: part(1), token, kept: Some(CopyId { run: id(1), copy: 0 }) };
+    let is_noted = table.copy_news(&origin, A, CopyNews::Listens { port: 5432 }, LogTime(0));
+    (table.kept_run(id(1)).unwrap().clone(), is_noted)
+}
+
+/// The health gate for a container that has run for so long, and listens on these ports.
+fn gate_after(run: &Kept, running_ms: u64, listening: &[u16]) -> Gate {
+    let seen = SeenContainer {
+        origin: Origin { sub: part(1), token: 1, kept: None },
+        id: "id".into(),
+        created_unix_s: Default::default(),
+        restarts: Default::default(),
+        requests: Default::default(),
+        listening: listening.to_vec().into(),
+        knows_listening: true.into(),
+        watched_ms: Default::default(),
+        awaits_name: false,
+        running_ms: Some(running_ms),
+        has_exited: false,
+        exit_code: None,
+        health: Health::Unchecked,
+        health_limit_ms: 0,
+        exposed: Vec::new(),
+    };
+    judge_run(run, Some(&seen), LogTime(running_ms))
+}
+
+#[test]
+fn run_that_has_listened_must_listen_again_on_a_published_port() {
+    let (mut run, is_noted) = reported_as_listening(&["data:/d"]);
+    assert!(is_noted);
+    assert_eq!(gate_after(&run, 20_000, &[9]), Gate::Pending("has 300 s to listen on port 5432".into()));
+    assert!(matches!(gate_after(&run, 300_000, &[9]), Gate::Failed(why) if why.contains("port 5432")));
+    assert_eq!(gate_after(&run, 20_000, &[80]), Gate::Passed);
+
+    // The copy of a test has no ports.
+    run.spec.container.ports.clear();
+    assert_eq!(gate_after(&run, 20_000, &[]), Gate::Passed);
+}
+
+#[test]
+fn run_without_a_noted_listener_needs_none() {
+    let (run, is_noted) = reported_as_listening(&[]);
+    assert!(!is_noted);
+    assert_eq!(gate_after(&run, 20_000, &[]), Gate::Passed);
 }

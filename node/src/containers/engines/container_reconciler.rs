@@ -82,6 +82,8 @@ pub(crate) struct ContainerReconciler {
     restarts: Mutex<Restarts>,
     /// Healthy containers whose health is reported, or need not be.
     healthy: Mutex<BTreeSet<String>>,
+    /// Plain containers whose listener is reported.
+    listening: Mutex<BTreeSet<String>>,
     /// By container: [`Leases::releases`] when it has last got its note, or needed none.
     considered: Mutex<BTreeMap<String, u64>>,
     /// The groups that do not answer: when they were first asked in vain, and when that last ended.
@@ -130,6 +132,7 @@ impl ContainerReconciler {
             restarts,
             healthy,
             lifecycle,
+            listening: Mutex::default(),
             considered: Mutex::default(),
             silent: Mutex::default(),
             is_new: AtomicBool::new(true),
@@ -176,6 +179,7 @@ impl ContainerReconciler {
         let ids: BTreeSet<&str> = managed.iter().map(|managed| managed.container.id.as_str()).collect();
         self.restarts.lock().retain(|id| ids.contains(id));
         self.healthy.lock().retain(|id| ids.contains(id.as_str()));
+        self.listening.lock().retain(|id| ids.contains(id.as_str()));
         if self.is_new.swap(false, Ordering::Relaxed) {
             self.hosting.load_exits().await;
             self.lifecycle.keep_marks_of(ids.iter().map(|id| (*id).to_owned()).collect()).await;

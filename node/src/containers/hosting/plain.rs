@@ -6,7 +6,7 @@ use longshore_model::projects::{Health, SeenContainer};
 
 use super::Hosting;
 use super::containers::Hosted;
-use crate::docker::{EngineError, ExecSpec, HealthCheck};
+use crate::docker::{Container, EngineError, ExecSpec, HealthCheck};
 
 impl Hosting {
     /// The only container of a run on this host. `None`: it has none.
@@ -27,8 +27,24 @@ impl Hosting {
         }
 
         let origin = Origin { sub: copy.part, token: *token, kept: Some(CopyId { run: run.run, copy: 0 }) };
+        let listening = self.parts.host.listening_ports(id, &details).await;
         let hosted = Hosted::just_read(container, origin, details);
-        Ok(Some(hosted.seen(self.exit_counts(id), Default::default(), true)))
+        let mut seen = hosted.seen(self.exit_counts(id), Default::default(), true);
+        *seen.knows_listening = listening.is_some();
+        *seen.listening = listening.unwrap_or_default();
+        Ok(Some(seen))
+    }
+
+    /// The lowest published TCP port on which a running container listens, if this host can tell.
+    pub(crate) async fn served_port(&self, container: &Container) -> Result<Option<u16>, EngineError> {
+        let tcp_target = |text: &String| text.rsplit_once("->")?.1.strip_suffix("/tcp")?.parse::<u16>().ok();
+        let published = Vec::from_iter(container.ports.iter().filter_map(tcp_target));
+        if published.is_empty() {
+            return Ok(None);
+        }
+        let Some(details) = self.parts.host.details(&container.id).await? else { return Ok(None) };
+        let listening = self.parts.host.listening_ports(&container.id, &details).await.unwrap_or_default();
+        Ok(published.into_iter().filter(|port| listening.contains(port)).min())
     }
 
     async fn passes(&self, id: &str, check: HealthCheck) -> bool {

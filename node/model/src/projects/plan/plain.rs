@@ -3,6 +3,7 @@
 use longshore_core::machine::LogTime;
 
 use super::gate::{Entrant, Gate};
+use super::listeners::{SLOW_STARTS_MAX, usual_start_ms};
 use super::world::SeenContainer;
 use crate::container::{Restart, ServiceSetup};
 use crate::operations::{CopyState, Kept};
@@ -17,16 +18,37 @@ pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate
         return Gate::Failed("exited with code 0".to_owned());
     }
 
+    let service = as_service(run);
     let entrant = Entrant {
         project: &Project::named(run.session.clone()),
-        service: &as_service(run),
+        service: &service,
         is_spread: false,
         may_restart: false,
         kind: TrialKind::Added,
         copy,
         seen,
     };
-    entrant.judge(now)
+    entrant.judge(now).and_then(|| judge_listeners(run, &service, seen, now))
+}
+
+/// As for a restored service, any published port will do: older data may open other ones.
+fn judge_listeners(run: &Kept, service: &Service, seen: Option<&SeenContainer>, now: LogTime) -> Gate {
+    let CopyState::Up { since, .. } = run.copies[0].state else { return Gate::Passed };
+    let (Some(port), Some(open)) = (run.listened_port(), seen.and_then(SeenContainer::open_ports)) else {
+        return Gate::Passed;
+    };
+    // The copy of a test publishes nothing.
+    let published = service.client_ports(&[]);
+    if !published.contains(&port) || !published.is_disjoint(&open) {
+        return Gate::Passed;
+    }
+
+    let limit_ms = usual_start_ms(service).saturating_mul(SLOW_STARTS_MAX);
+    let seconds = limit_ms.div_ceil(1_000);
+    if now.0.saturating_sub(since.0) < limit_ms {
+        return Gate::Pending(format!("has {seconds} s to listen on port {port}"));
+    }
+    Gate::Failed(format!("does not listen on port {port} after {seconds} s, although it did before"))
 }
 
 fn as_service(run: &Kept) -> Service {

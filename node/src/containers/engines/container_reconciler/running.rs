@@ -8,7 +8,7 @@ use longshore_model::operations::{CopyNews, Origin};
 use super::{ContainerReconciler, RETRY_PAUSE, Step};
 use crate::containers::engines::lifecycle::{is_job, is_of_a_project};
 use crate::containers::hosting::{Namespaces, PROJECT_LABEL};
-use crate::docker::Container;
+use crate::docker::{Container, EngineError};
 
 /// How often an unhealthy container asks whether all others of its service still fail too, and how
 /// long that may take.
@@ -44,6 +44,7 @@ impl ContainerReconciler {
         if !is_left_behind && !is_unhealthy(container) {
             self.hosting.set_spared(&container.id, false);
             self.report_healthy(container, origin).await;
+            self.report_listener(container, origin).await?;
             return Ok(None);
         }
         let info = self.lifecycle.project_of(container).await?;
@@ -91,6 +92,24 @@ impl ContainerReconciler {
             return Ok(Some(RETRY_PAUSE));
         }
         self.start_if_wanted(container, origin).await
+    }
+
+    /// Reports once that a plain container serves a published port. After a restore or a move, the
+    /// health gate requires that again.
+    async fn report_listener(&self, container: &Container, origin: Origin) -> Result<(), EngineError> {
+        // A run with volumes has only one copy.
+        let may_have_volumes = origin.kept.is_some_and(|kept| kept.copy == 0);
+        let is_due = may_have_volumes
+            && !is_of_a_project(container)
+            && self.core.formats.agreed() >= FormatLevel::V0_26
+            && !self.listening.lock().contains(&container.id);
+        if is_due
+            && let Some(port) = self.hosting.served_port(container).await?
+            && self.propose(origin, CopyNews::Listens { port }).await.is_some()
+        {
+            self.listening.lock().insert(container.id.clone());
+        }
+        Ok(())
     }
 
     /// Reports once that a copy is healthy, since the restart of another may wait for that. Not
