@@ -171,6 +171,8 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("step.started", Step::Started),
         ("step.stop", Step::Stop("web".into())),
         ("step.one_off", Step::OneOff(OneOffStep::Hook("web".into()))),
+        ("step.depart", Step::Depart { service: "web".into(), from: NODE, part }),
+        ("step.end_departure", Step::EndDeparture { service: "web".into(), from: NODE }),
     ];
 
     let deployment = Deployment {
@@ -200,7 +202,7 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             "change.daily_steps",
             ProjectChange::Steps {
                 edits: 729,
-                steps: steps[15..].iter().map(|(_, step)| step.clone()).collect()
+                steps: steps[15..17].iter().map(|(_, step)| step.clone()).collect()
             }
         ),
         ("change.canary_steps", ProjectChange::Steps { edits: 729, steps: vec![steps[9].1.clone()] }),
@@ -210,6 +212,13 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
             ProjectChange::Steps {
                 edits: 729,
                 steps: steps[11..15].iter().map(|(_, step)| step.clone()).collect()
+            }
+        ),
+        (
+            "change.departure_steps",
+            ProjectChange::Steps {
+                edits: 729,
+                steps: steps[17..].iter().map(|(_, step)| step.clone()).collect()
             }
         ),
         ("change.stage", ProjectChange::Stage { job: RUN, project: Box::new(saved) }),
@@ -352,6 +361,9 @@ fn projects_are_encoded_as_recorded() {
     let mut listening = project();
     listening.listened.insert("web".into(), Listened { version: 763, ports: [764].into() });
     records.check_stored(vec![("project.listened", listening)]);
+    let part = SubOperationId { operation: RUN, index: 765 };
+    let departures = vec![Departure { service: "web".into(), from: NODE, part, since: LogTime(766) }].into();
+    records.check_stored(vec![("project.departures", Project { departures, ..project() })]);
     let tar_hook = Some(TarHook { command: vec!["tar".into()], user: None, path: "/d".into() }).into();
     records.check_stored(vec![(
         "service.cache",
