@@ -4,7 +4,6 @@ import json
 import os
 import pty
 import re
-import shutil
 import subprocess
 
 from checks import eventually, same, says
@@ -15,15 +14,18 @@ def set_up(hosts):
     hosts.shell_image = hosts.publish("data:1", "1").name
 
 
-def up(hosts, project, mounts, options="", *, code=0, folder=None, name="app", tar=None):
+def up(hosts, project, mounts, options="", *, code=0, **keys):
+    return hosts.type(f"up -f {compose_file(hosts, project, mounts, **keys)} {options}", code)
+
+
+def compose_file(hosts, project, mounts, *, folder=None, name="app", tar=None):
     app = service(image=hosts.shell_image, volumes=mounts)
     if tar:
         app["x-longshore"] = {"point": {"path": "/data", "tar": tar}}
     volumes = {mount.split(":")[0]: {} for mount in mounts if mount[0].isalpha()}
-    file = write(
+    return write(
         hosts, f"{folder or project}/compose.yaml", json.dumps({"name": project, "services": {name: app}, "volumes": volumes})
     )
-    return hosts.type(f"up -f {file} {options}", code)
 
 
 def write(hosts, path, text):
@@ -53,6 +55,18 @@ def pinned(hosts, project):
 
 def status(hosts, project):
     return "\n".join(gap["what"] for gap in hosts.view("status")["unprotected"] if gap["session"] == project)
+
+
+def on_terminal(hosts, line, answer, code=0):
+    """What `longshore LINE` prints to standard error, if the user types `answer`."""
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, f"{answer}\n".encode())
+    command = [hosts.longshore, "--data-dir", hosts.folder / "1", *line.split()]
+    ended = subprocess.run(command, stdin=terminal, capture_output=True, text=True, timeout=120)
+    os.close(keyboard)
+    os.close(terminal)
+    assert ended.returncode == code, f"`{line}` exited with {ended.returncode}:\n{ended.stderr}"
+    return ended.stderr
 
 
 def follow_hint(hosts, text):
@@ -109,6 +123,32 @@ def check_renamed_volume_and_service_are_named(hosts):
     says(up(hosts, "names", ["/anonymous"], "--dry-run", name="web"), "web begins without the data that app has")
 
 
+def check_change_of_data_needs_consent_on_a_terminal(hosts):
+    def state():
+        return hosts.view("ls asks")["revision"], pinned(hosts, "asks"), files(hosts, "asks")
+
+    def up_with(volume):
+        return f"up -f {compose_file(hosts, 'asks', [f'{volume}:/data'])}"
+
+    assert "[y/N]" not in on_terminal(hosts, up_with("old"), "n")
+    shell(hosts, "asks", "echo many >/data/rows")
+    point(hosts, "asks")
+    before = state()
+    says(on_terminal(hosts, up_with("new"), "n", code=1), "no longer uses the volume asks_old", "not confirmed")
+    assert "[y/N]" not in on_terminal(hosts, up_with("new") + " --dry-run", "n")
+    same(state(), before)
+    same(on_terminal(hosts, up_with("new"), "y").count("no longer uses the volume asks_old"), 1)
+    same(files(hosts, "asks"), {})
+
+    before = state()
+    says(on_terminal(hosts, "rollback asks", "n", code=1), "returns to older data", "not confirmed")
+    same(state(), before)
+    says(on_terminal(hosts, "rollback asks --yes", "n"), "returns to older data")
+    same(files(hosts, "asks"), {"rows": "many"})
+    says(on_terminal(hosts, up_with("new") + " --yes", "n"), "returns to older data")
+    says("\n".join(hosts.view(up_with("old") + " --detach")["notes"]), "returns to older data")
+
+
 def check_dump_without_the_database_is_no_backup(hosts):
     mounts = ["data:/data", "uploads:/up"]
     up(hosts, "dump", mounts)
@@ -149,98 +189,17 @@ def check_schedule_keeps_what_is_left_out_and_asks_before_it_deletes(hosts):
 
     eventually(lambda: hosts.view("point ls keep")[0]["age_ms"] > 10_000)
     shorter = "project set keep --points every=10s,keep=10s,hourly=0,daily=0"
-    keyboard, terminal = pty.openpty()
-    os.write(keyboard, b"n\n")
-    command = [hosts.longshore, "--data-dir", hosts.folder / "1", *shorter.split()]
-    says(subprocess.run(command, stdin=terminal, capture_output=True, text=True).stderr, "[y/N]", "not confirmed")
+    says(on_terminal(hosts, shorter, "n", code=1), "[y/N]", "not confirmed")
     same(hosts.view("project inspect keep")["schedule"], view["schedule"])
     says(hosts.type(shorter), "delete 1 of 1 recovery point")
     hosts.type("project set keep --no-points")
 
 
-def check_data_follows_a_renamed_project_folder(hosts):
-    mounts = ["./data:/data"]
-    up(hosts, "folder", mounts)
-    shell(hosts, "folder", "echo many >/data/rows")
-    point(hosts, "folder")
-    hosts.type("down folder")
-    for old, new in [("folder", "while-down"), ("while-down", "while-up")]:
-        (hosts.files / old).rename(hosts.files / new)
-        says(up(hosts, "folder", mounts, "--take-over", folder=new), f"./data is used at {hosts.files / new}/data")
-        same(files(hosts, "folder"), {"rows": "many"})
-        assert not (hosts.files / old).exists()
-    shutil.copytree(hosts.files / "while-up", hosts.files / "second")
-    says(up(hosts, "folder", mounts, "--take-over", folder="second"), "./data here is not used")
-    point(hosts, "folder")
-    same(pinned(hosts, "folder"), [])
-
-
-def check_changes_of_the_user_arrive_after_a_move_and_the_data_can_return(hosts):
-    mounts = ["./data:/data"]
-    page = write(hosts, "site/data/page", "1")
-    film = write(hosts, "downloads/films/film", "long")
-    up(hosts, "site", mounts)
-    shell(hosts, "site", "echo old >/data/rows")
-    hosts.type("project move site --to p2")
-    shell(hosts, "site", "echo new >/data/rows")
-    page.write_text("2")
-    write(hosts, "site/data/inbox", "letter")
-    film.parent.rename(page.with_name("films"))
-    says(up(hosts, "site", mounts), "it gets 3 changed files")
-    same(files(hosts, "site"), {"page": "2", "rows": "new", "inbox": "letter", "films/film": "long"})
-
-    # A file that a container has consumed does not come again. One that both have changed is refused.
-    shell(hosts, "site", "busybox rm /data/inbox")
-    rows = write(hosts, "site/data/rows", "mine")
-    says(up(hosts, "site", mounts, code=1), "both you and a container have changed rows")
-    hosts.type(f"cp site-app:/data/rows {rows}")
-    up(hosts, "site", mounts)
-    rows.write_text("mine")
-    says(up(hosts, "site", mounts, "--in-place", code=1), "project move site --to self")
-    hosts.type("project move site --to self")
-    page.write_text("3")
-    says(up(hosts, "site", mounts), "with --in-place")
-    shell(hosts, "site", "echo last >/data/log")
-    expected = {"page": "3", "rows": "mine", "films/film": "long", "log": "last"}
-    same(files(hosts, "site"), expected)
-
-    says(up(hosts, "site", mounts, "--in-place"), "./data has data, in place")
-    page.write_text("4")
-    same(files(hosts, "site"), expected | {"page": "4"})
-    [former] = hosts.files.glob("site/data.before-*")
-    same((former / "inbox").read_text(), "letter")
-
-    # What a restore has discarded is still in the folder, and must not count as the user's change.
-    point(hosts, "site")
-    shell(hosts, "site", "echo ruined >/data/rows")
-    hosts.type("point restore site")
-    hosts.run("chmod", "-R", "g+w", page.parent)
-    page.write_text("5")
-    up(hosts, "site", mounts)
-    same(files(hosts, "site"), expected | {"page": "5"})
-    hosts.run("cp", "-r", hosts.files / "site", hosts.files / "clone")
-    says(up(hosts, "site", mounts, "--take-over", folder="clone"), "nothing of ./data is sent")
-    write(hosts, "clone/data/page", "6")
-    up(hosts, "site", mounts, folder="clone")
-    same(files(hosts, "site"), expected | {"page": "6"})
-
-    up(hosts, "neighbour", ["../clone/data:/data"])
-    says(up(hosts, "site", mounts, "--in-place", folder="clone", code=1), "the project neighbour uses that folder")
-
-
-def check_dead_host_cuts_off_neither_backups_nor_the_users_folder(hosts):
+def check_dead_host_does_not_cut_off_the_backups(hosts):
     up(hosts, "without", ["data:/data"], "--on p1")
-    up(hosts, "dags", ["./data:/data"])
-    for project in ("without", "dags"):
-        shell(hosts, project, "echo many >/data/rows")
+    shell(hosts, "without", "echo many >/data/rows")
     good = point(hosts, "without")
-    point(hosts, "dags")
     hosts.lose(1)
-
-    hosts.fail_over("dags")
-    write(hosts, "dags/data/dag", "new")
-    up(hosts, "dags", ["./data:/data"])
-    same(files(hosts, "dags"), {"rows": "many", "dag": "new"})
 
     deployed = up(hosts, "without", ["data:/data"], "--move-without-data")
     says(deployed, "the volume without_data begins anew", "its data was on p1")

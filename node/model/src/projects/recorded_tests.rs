@@ -249,6 +249,7 @@ fn data() -> DataSetup {
         is_data: false,
         archive: Some(BuildContext { digest: [9; 32], bytes: 770, holder: NODE }),
         is_versioned: true,
+        only_adds: false.into(),
         in_place: Some((NODE, "/srv/shop/d".into())),
     };
     DataSetup {
@@ -290,6 +291,8 @@ fn projects_are_encoded_as_recorded() {
     records.check_standard(changes());
     records.check_stored(vec![("setup.compose", ServiceSetup { compose: compose().into(), ..setup() })]);
     records.check_stored(vec![("setup.data", ServiceSetup { data: data().into(), ..setup() })]);
+    let of_a_commit = FolderSource { only_adds: true.into(), ..FolderSource::default() };
+    records.check_stored(vec![("source.only_adds", of_a_commit)]);
     records.check_stored(vec![("project.stores", Project { stores: stores().into(), ..project() })]);
     records.check_stored(vec![("project.survey", Project { survey: survey().into(), ..project() })]);
     let surveyed = Deployment { survey: Some(survey()).into(), ..Deployment::default() };
