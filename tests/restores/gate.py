@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import json
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -80,6 +81,68 @@ def check_old_container_serves_until_a_late_one_listens_also_in_a_drain(hosts):
         hosts.type("node drain p2 --deadline 90s")
         eventually(lambda: not hosts.running(2, "lab", "web"))
     hosts.type("node update p2 --availability active")
+
+
+def check_shared_network_must_keep_its_listener(hosts):
+    def tunnel(vpn="81", app="80"):
+        return {"vpn": server(hosts, vpn, ports=["8082:80"]), "app": server(hosts, app, network_mode="service:vpn")}
+
+    hosts.up("tunnel", tunnel())
+    fault = "shares the network of vpn, where nothing listens on port 80"
+    says(hosts.up("tunnel", tunnel(app="82"), code=1), fault)
+    same(status(hosts, 8082), 200)
+
+    # The listener passes from the joiner to the owner, and then the owner loses it.
+    hosts.up("tunnel", tunnel(vpn="80", app="82"))
+    says(hosts.up("tunnel", tunnel(app="82"), code=1), fault)
+    same(status(hosts, 8082), 200)
+    hosts.type("down tunnel")
+
+
+def check_drain_without_an_overlap_waits_for_the_successor(hosts):
+    ports = {"first": 8083, "manual": 8084}
+    # Each new container listens only when it is told to.
+    command = ["sh", "-c", "until [ -e /listen ]; do sleep 1; done; exec busybox httpd -f -p 80 -h /"]
+
+    def let_listen(project):
+        hosts.run_in(project, "web", "sh", "-c", ": > /listen")
+        eventually(lambda: status(hosts, ports[project]) == 200)
+
+    def waiting(project):
+        return (hosts.view(f"ls {project}") or {"services": [{}]})["services"][0].get("waiting") or ""
+
+    stops_first = {"update_config": {"monitor": MONITOR, "order": "stop-first"}}
+    hosts.up("first", {"web": server(hosts, command=command, ports=["8083:80"], deploy=stops_first)}, "--on p3")
+    file = hosts.compose_file("manual", {"web": server(hosts, command=command, ports=["8084:80"])})
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"x-longshore": {"failover": "manual"}}))
+    hosts.type(f"up -f {file} --on p3")
+    for project in ports:
+        let_listen(project)
+
+    hosts.type("node drain p3 --detach")
+    eventually(lambda: all("does not listen on port 80" in waiting(project) for project in ports))
+    faults = [f"{project}: web has left p3, but its new container on" for project in ports]
+    says(hosts.type("node drain p3 --deadline 3s", code=1), *faults, "does not listen on port 80")
+
+    for project in ports:
+        let_listen(project)
+    says(hosts.type("node drain p3 --deadline 90s"), "p3 is drained")
+    hosts.type("node update p3 --availability active")
+    for project in ports:
+        hosts.type(f"down {project}")
+
+
+def check_moved_plain_container_must_listen_again(hosts):
+    # It listens at once the first time, and then only after the 10 s for which it must run.
+    script = "[ -e /d/started ] && sleep 20; : > /d/started; exec busybox httpd -f -p 80 -h /"
+    options = "--name plain --session plain --on p2 -v plain:/d -p 8085:80 --restart-on-failure --init"
+    hosts.run(hosts.longshore, "--data-dir", hosts.folder / "1", "run", *options.split(), hosts.server, "sh", "-c", script)
+    # Its node looks for the listener every 10 s, and no command shows the result.
+    time.sleep(15)
+
+    hosts.type("project move plain --to p1")
+    same(status(hosts, 8085), 200)
+    hosts.type("rm --force plain")
 
 
 def check_service_with_a_volume_must_listen_again(hosts):
