@@ -2,7 +2,8 @@
 //!
 //! - A volume loses acknowledged writes only in a command that says so, and only once. A move
 //!   loses none, whether it succeeds or not.
-//! - A restore, a failover and a copy start on their backup. An undo finds all that its volume had.
+//! - A restore, a failover and a copy start on their backup. Tests and drills start copies too.
+//! - An undo finds exactly the writes of its generation: the last one, or the one that it names.
 //! - A copy writes to no volume of production.
 //! - A project goes to no host that lacks a path which it reads.
 //! - The last backup of a volume that began anew stays.
@@ -30,6 +31,12 @@ struct Ledger {
     /// The name of production's volume, and the last entry of the volume before it.
     volume: String,
     replaced: Option<u64>,
+    /// The last entry of each volume that production has used.
+    ends: BTreeMap<String, u64>,
+    /// The volume of each generation in which the project has been at rest.
+    generations: BTreeMap<u32, String>,
+    /// The last entry of the chosen generation.
+    in_generation: Option<u64>,
     of_copies: BTreeSet<u64>,
     /// The present command has taken the volume back.
     has_gone_back: bool,
@@ -53,6 +60,7 @@ impl Ledger {
         let is_promised = match (command, found) {
             (Some(Command::Restore | Command::Failover), Some(entry)) => self.in_point.contains(&entry),
             (Some(Command::Undo), Some(entry)) => self.replaced == Some(entry),
+            (Some(Command::UndoTo), Some(entry)) => self.in_generation == Some(entry),
             (Some(Command::BeginAnew), None) => true,
             _ => false,
         };
@@ -73,7 +81,9 @@ impl Ledger {
             if !self.may_go_back(command, found) {
                 let kept = BTreeSet::from_iter(self.line(found));
                 let lost = self.line(self.head).take_while(|entry| !kept.contains(entry)).count();
-                return Err(format!("has lost {lost} acknowledged writes"));
+                let is_misled = command == Some(Command::UndoTo) && !self.has_gone_back;
+                let cause = if is_misled { ", and is not in the chosen generation" } else { "" };
+                return Err(format!("has lost {lost} acknowledged writes{cause}"));
             }
             self.has_gone_back = true;
         }
@@ -82,6 +92,7 @@ impl Ledger {
             self.replaced = self.head;
         }
         self.head = Some(entry);
+        self.ends.insert(volume.to_owned(), entry);
         self.since_backup.insert(entry);
         Ok(())
     }
@@ -103,6 +114,13 @@ impl Ledger {
 }
 
 impl Restores {
+    fn check_all_went_back(&self) -> Result<(), String> {
+        match self.ledgers.iter().find(|(_, ledger)| !ledger.has_gone_back) {
+            Some((service, _)) => Err(format!("{service} still has the writes that were to be set aside")),
+            None => Ok(()),
+        }
+    }
+
     fn check_safety(&mut self, event: &RestoreEvent) -> Result<(), String> {
         match event {
             RestoreEvent::Wrote { service, volume, is_copy, entry, parent } => {
@@ -120,9 +138,22 @@ impl Restores {
                 self.command = Some(*command);
                 self.ledgers.values_mut().for_each(|ledger| ledger.begin(*command));
             }
-            RestoreEvent::Ended { .. } => {
-                self.command = None;
+            RestoreEvent::Ended { error, .. } => {
+                let is_undo = matches!(self.command.take(), Some(Command::Undo | Command::UndoTo));
                 self.commands += 1;
+                if is_undo && error.is_none() {
+                    self.check_all_went_back()?;
+                }
+            }
+            RestoreEvent::InGeneration(number) => {
+                for ledger in self.ledgers.values_mut() {
+                    ledger.generations.insert(*number, ledger.volume.clone());
+                }
+            }
+            RestoreEvent::ChoseGeneration(number) => {
+                for ledger in self.ledgers.values_mut() {
+                    ledger.in_generation = ledger.generations.get(number).map(|volume| ledger.ends[volume]);
+                }
             }
             RestoreEvent::ChosePoint => {
                 self.ledgers.values_mut().for_each(|ledger| ledger.in_point.clone_from(&ledger.since_backup));

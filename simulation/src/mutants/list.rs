@@ -553,6 +553,7 @@ pub const MUTANTS: &[Mutant] = &[
     restores::SWITCH_BACK_AFTER_WRITES,
     restores::FORGET_THE_NAMES_OF_VOLUMES,
     restores::EXPIRE_REPLACED_VOLUMES_AT_ONCE,
+    restores::UNDO_TO_THE_LAST_GENERATION,
     restores::EXPIRE_THE_LAST_POINT_OF_A_VOLUME,
     restores::IGNORE_MISSING_PATHS,
     restores::ADMIT_WITHOUT_A_LISTENER,

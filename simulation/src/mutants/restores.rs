@@ -48,6 +48,15 @@ pub(super) const EXPIRE_REPLACED_VOLUMES_AT_ONCE: Mutant = Mutant {
     profiles: &[Profile::Restores],
 };
 
+pub(super) const UNDO_TO_THE_LAST_GENERATION: Mutant = Mutant {
+    name: "undo-to-the-last-generation",
+    description: "an undo returns to the generation that was replaced last, whichever it names",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/archive.rs"]),
+    exposed_by: "Two restores, and `undo --to 1`.",
+    profiles: &[Profile::Restores],
+};
+
 pub(super) const EXPIRE_THE_LAST_POINT_OF_A_VOLUME: Mutant = Mutant {
     name: "expire-the-last-point-of-a-volume",
     description: "the points of a volume that began anew expire the last one with its data",

@@ -20,13 +20,17 @@ pub struct Startup {
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     Backup,
-    /// Restores the last backup. The next three commands use that one too.
+    /// Restores the last backup. The next four commands use that one too.
     Restore,
     Test,
     Copy,
+    /// Copies the backup to a target, and tests it from there.
+    Drill,
     /// The project's host dies first.
     Failover,
     Undo,
+    /// `undo --to` the generation that has been out of use for the longest time.
+    UndoTo,
     Move,
     /// On the new host, the containers take writes and fail their health checks.
     MoveToFailingChecks,
@@ -64,6 +68,10 @@ pub enum RestoreEvent {
     /// The operator has chosen the point for the next restores. It was taken since the last
     /// [`Command::Backup`] began.
     ChosePoint,
+    /// The project is at rest, and the fleet gives its volumes this number.
+    InGeneration(u32),
+    /// The operator names this generation in a [`Command::UndoTo`].
+    ChoseGeneration(u32),
     /// The project does not come to rest, although the faults have ended.
     Stuck(String),
     /// The points after the first one of volumes that began anew.

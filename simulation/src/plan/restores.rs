@@ -59,7 +59,7 @@ fn hosts_needed(command: Command) -> usize {
 }
 
 /// Commands that belong together.
-const SEQUENCES: [&[Command]; 12] = {
+const SEQUENCES: [&[Command]; 16] = {
     use Command::*;
     [
         &[Move],
@@ -68,7 +68,11 @@ const SEQUENCES: [&[Command]; 12] = {
         &[MoveToFailingChecks],
         &[Backup, Restore],
         &[Backup, Restore, Undo],
+        &[Backup, Restore, Restore, UndoTo, UndoTo],
+        &[Move, Backup, Restore, UndoTo, Undo],
         &[Backup, Test],
+        &[Backup, Drill],
+        &[Backup, Drill, Restore],
         &[Backup, Copy],
         &[Backup, LoseVolumes, Restore],
         &[Backup, BeginAnew, Restore],
@@ -112,6 +116,11 @@ pub(super) fn draw(plan: &mut Plan) {
         commands.push(Command::RemoveSession);
     } else if commands.last() == Some(&Command::Drain) {
         commands.push(Command::MoveWithoutPath);
+    }
+
+    if commands.contains(&Command::Drill) {
+        // A target refuses a host whose clock is wrong.
+        plan.fleet.hosts.iter_mut().for_each(|host| host.wall_ahead_ms = 0);
     }
 
     let has_job = dice.percent(30);

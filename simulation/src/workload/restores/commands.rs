@@ -23,13 +23,13 @@ const MEDIA: &str = "/srv/media";
 
 pub(super) fn needs_point(command: Command) -> bool {
     use Command::*;
-    matches!(command, Restore | Test | Copy | Failover | LoseVolumes | BeginAnew)
+    matches!(command, Restore | Test | Copy | Drill | Failover | LoseVolumes | BeginAnew)
 }
 
 /// These commands bring a fault of their own, or promise something only on healthy hosts.
 pub(super) fn needs_calm(command: Command) -> bool {
     use Command::*;
-    !matches!(command, Backup | Restore | Test | Copy | Undo | Move)
+    !matches!(command, Backup | Restore | Test | Copy | Drill | Undo | UndoTo | Move)
 }
 
 fn job(kind: JobKind) -> JobSubmission {
@@ -46,6 +46,7 @@ impl Operator<'_> {
                 watching(test, || self.look_at_copies()).await
             }
             Command::Copy => watching(self.copy(), || self.look_at_copies()).await,
+            Command::Drill => self.drill().await,
             Command::Failover => self.fail_over().await,
             Command::Undo => {
                 // During the faults it comes at once, so that they meet it.
@@ -54,6 +55,7 @@ impl Operator<'_> {
                 }
                 self.run_job(PRODUCTION, job(JobKind::Undo)).await
             }
+            Command::UndoTo => self.undo_to_oldest().await,
             Command::Move => self.run_job(PRODUCTION, job(JobKind::Move)).await,
             Command::MoveToFailingChecks => self.move_to_failing_checks().await,
             Command::MoveWithoutPath => self.move_without_path().await,
@@ -71,6 +73,19 @@ impl Operator<'_> {
 
     async fn run_job(&self, session: &str, submission: JobSubmission) -> Outcome {
         let plan = self.client()?.begin_job(session, &submission).await?;
+        self.follow(&plan).await
+    }
+
+    async fn undo_to_oldest(&self) -> Outcome {
+        let number = self.generations.borrow()[0];
+        self.tell(RestoreEvent::ChoseGeneration(number));
+        let undo = GenerationJob::new(number, JobKind::Undo, false);
+        let plan = self.client()?.begin_generation_job(PRODUCTION, &undo).await?;
+        self.follow(&plan).await
+    }
+
+    /// Waits for the end of a job.
+    async fn follow(&self, plan: &JobPlan) -> Outcome {
         let ended = until(async || {
             let jobs = self.client()?.inspect_session(&plan.session).await?.jobs;
             let job =
@@ -109,7 +124,7 @@ impl Operator<'_> {
         self.down(&name).await
     }
 
-    fn look_at_copies(&self) {
+    pub(super) fn look_at_copies(&self) {
         let shared = MountSource::Volume(SHARED_VOLUME.to_owned());
         for copy in self.servers().iter().filter(|server| server.project() != PRODUCTION) {
             if copy.request.spec.mounts.iter().any(|mount| mount.source == shared && !mount.read_only) {
@@ -191,6 +206,7 @@ impl Operator<'_> {
         self.down(PRODUCTION).await?;
         until(async || self.settled_view(PRODUCTION).await).await?;
         self.world.engines().iter().for_each(HostEngine::prune);
+        self.generations.take();
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 //! plan one after the other. After each, the project must come to rest.
 
 mod commands;
+mod drill;
 mod replacements;
 mod request;
 
@@ -37,6 +38,9 @@ struct Operator<'a> {
     file: RefCell<DeployRequest>,
     /// The id of the last backup.
     point: RefCell<Option<String>>,
+    /// The generations whose volumes the operator has seen in use and has not deleted, in the order
+    /// of their last use.
+    generations: RefCell<Vec<u32>>,
     /// No fault is in effect, and none will come.
     is_calm: Cell<bool>,
 }
@@ -49,6 +53,7 @@ pub(crate) async fn run(world: &Arc<World>, load: &RestoreLoad) {
         load,
         file: RefCell::new(request::production(load)),
         point: RefCell::default(),
+        generations: RefCell::default(),
         is_calm: Cell::new(world.plan.faults.is_empty()),
     };
     if let Err(why) = operator.phases().await {
@@ -74,6 +79,9 @@ fn require(holds: bool, otherwise: impl Into<String>) -> Outcome {
 impl Operator<'_> {
     async fn phases(&self) -> Outcome {
         self.up().await?;
+        if self.load.commands.contains(&Command::Drill) {
+            self.add_target().await?;
+        }
         self.come_to_rest().await?;
         futures_util::future::join(self.suffer_faults(), self.give_commands()).await.1?;
         self.come_to_rest().await
@@ -91,13 +99,17 @@ impl Operator<'_> {
     async fn give_commands(&self) -> Outcome {
         let mut can_undo = false;
         for &command in &self.load.commands {
-            let lacks_point = commands::needs_point(command) && self.point.borrow().is_none();
-            if lacks_point || command == Command::Undo && !can_undo {
+            let is_possible = match command {
+                Command::Undo => can_undo,
+                Command::UndoTo => self.generations.borrow().len() > 1,
+                _ => !commands::needs_point(command) || self.point.borrow().is_some(),
+            };
+            if !is_possible {
                 can_undo = false;
                 continue;
             }
             let is_done = self.carry_out(command).await?;
-            can_undo = is_done && matches!(command, Command::Restore | Command::Move);
+            can_undo = is_done && matches!(command, Command::Restore | Command::Move | Command::UndoTo);
         }
         Ok(())
     }
@@ -140,7 +152,20 @@ impl Operator<'_> {
             sleep_global(POLL).await;
             self.check_all_served()
         })
-        .await
+        .await?;
+        if self.load.commands.contains(&Command::UndoTo) {
+            self.note_generation().await?;
+        }
+        Ok(())
+    }
+
+    async fn note_generation(&self) -> Outcome {
+        let listed = until(async || Ok(self.client()?.list_generations(PRODUCTION).await?)).await?;
+        let present = listed.iter().find(|view| view.present).ok_or("no generation is in use")?.number;
+        self.generations.borrow_mut().retain(|number| *number != present);
+        self.generations.borrow_mut().push(present);
+        self.tell(RestoreEvent::InGeneration(present));
+        Ok(())
     }
 
     fn check_all_served(&self) -> Outcome {
