@@ -117,7 +117,8 @@ def check_path_that_must_exist_is_not_created(hosts):
 
 def check_volumes_of_started_containers_are_named_and_a_name_is_kept(hosts):
     socket = f"{hosts.host_folder(1)}/docker.sock:/var/run/docker.sock"
-    deploy(hosts, "aio", ["data:/data", socket], volumes={"data": {"name": "master"}}, network_mode=None)
+    deployed = deploy(hosts, "aio", ["data:/data", socket], volumes={"data": {"name": "master"}}, network_mode=None)
+    says(deployed, "no recovery point has the volumes of containers that are started through it")
     shell(hosts, "aio", "echo kept >/data/marker")
     image = hosts.docker(1, "inspect", "--format", "{{.Image}}", *hosts.running(1, "aio", "app")).strip()
     ties = {"labelled": "--label=com.docker.compose.project=aio", "connected": "--network=aio_default", "other": "--init"}

@@ -101,7 +101,9 @@ impl<'a> Packer<'a> {
                 }
                 Source::Host(path) => {
                     if path.ends_with("/docker.sock") {
-                        self.note("a mounted docker.sock shows the containers of one host only".to_owned());
+                        let note = "a mounted docker.sock shows the containers of one host only, and no \
+                                    recovery point has the volumes of containers that are started through it";
+                        self.note(note.to_owned());
                     }
                     request.container.volumes.push(volume_text(Some(path), mount));
                 }
