@@ -1,4 +1,4 @@
-"""Ages and schedules count the time in which the log's clock has stood still. One host is enough."""
+"""Ages count the time of a dump, and the time in which the log's clock has stood still. One host is enough."""
 
 import re
 import time
@@ -7,6 +7,21 @@ from checks import eventually
 from image_hosts import service
 
 OUTAGE_S = 70
+DUMP_S = 5
+
+
+def check_point_with_a_dump_dates_from_the_beginning_of_the_dump(hosts):
+    dump = f"busybox touch /began; busybox tar -C /data -c .; busybox sleep {DUMP_S}"
+    db = service(image=hosts.publish("db:1", "1").name, volumes=["data:/data"])
+    hosts.up("dumped", {"db": db | {"x-longshore": {"point": {"path": "/data", "tar": dump}}}})
+    hosts.run_in("dumped", "db", "sh", "-c", "echo rows >/data/rows")
+
+    asked_s = time.time()
+    point = hosts.view("point create dumped")
+    began_s = int(hosts.run_in("dumped", "db", "busybox", "stat", "-c", "%Y", "/began"))
+    # `stat` rounds down.
+    assert asked_s <= point["taken_at_ms"] / 1000 < began_s + 1, (asked_s, began_s, point)
+    assert point["age_ms"] >= DUMP_S * 1000, point
 
 
 def check_outage_counts(hosts):

@@ -3,7 +3,10 @@
 import contextlib
 import hashlib
 import json
+import os
+import pty
 import re
+import subprocess
 import tarfile
 import time
 
@@ -11,6 +14,8 @@ from quirky_store import QuirkyStore
 
 from checks import eventually, same, says
 from image_hosts import service
+
+DENIED = 3
 
 
 def type_on(hosts, number, line, code=0):
@@ -56,10 +61,36 @@ def spare_host(hosts):
         hosts.power_off(number)
 
 
-def rebuild_on(hosts, number, words, code=0):
+def start_fleet(hosts, number):
+    hosts.start_node(number, "init")
+    eventually(lambda: hosts.attempt_on(number, "session", "ls").returncode == 0)
+    hosts.start_guard(number)
+
+
+def allow_only(hosts, number, *images):
+    rule = f'name = "ours"\nmatch = {json.dumps(images)}\nactions = ["pull", "run", "tag"]'
+    (policy := hosts.files / "policy.toml").write_text(f'format = 1\n[images]\ndefault = "deny"\n[[images.rule]]\n{rule}\n')
+    type_on(hosts, number, f"policy set {policy}")
+
+
+def on_a_terminal(hosts, command, answer, code):
+    keyboard, terminal = pty.openpty()
+    try:
+        os.write(keyboard, f"{answer}\n".encode())
+        ended = subprocess.run(command, env=hosts.variables, stdin=terminal, capture_output=True, text=True, timeout=300)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert ended.returncode == code, ended
+    return ended
+
+
+def rebuild_on(hosts, number, words, code=0, answer=None):
+    """With an `answer`, it runs on a terminal."""
     node = f"--name p{number} --listen {hosts.addresses[number - 1]}:7400 --api none --docker {hosts.engines[number - 1]}"
     command = [hosts.longshore, "--data-dir", hosts.folder / str(number), "rebuild", *f"{hosts.vault} {words} {node}".split()]
-    ended = hosts.run(*hosts.within(number), *command, code=code)
+    command = [*hosts.within(number), *command]
+    ended = on_a_terminal(hosts, command, answer, code) if answer else hosts.run(*command, code=code)
     if code == 0:
         hosts.start_guard(number)
     return ended.stdout + ended.stderr
@@ -89,6 +120,10 @@ def export(hosts, code=0):
 def digests(hosts, number):
     lines = shell(hosts, number, "db", "busybox sha256sum /large/* /notes/*").splitlines()
     return {f"shop_{path[1:]}": digest for digest, path in map(str.split, lines)}
+
+
+def writers(hosts):
+    return {key.split("/")[1] for key in hosts.keys("vault")}
 
 
 def packs(hosts):
@@ -185,9 +220,7 @@ def check_one_project_comes_into_another_fleet(hosts):
     with spare_host(hosts) as other:
         hosts.set_registry(is_up=False)
         try:
-            hosts.start_node(other, "init")
-            eventually(lambda: hosts.attempt_on(other, "session", "ls").returncode == 0)
-            hosts.start_guard(other)
+            start_fleet(hosts, other)
             set_secret(hosts, other, "clashing", "other")
             says(type_on(hosts, other, f"target add vault {hosts.place('vault')}", 1), "longshore rebuild", "--endpoint")
             type_on(hosts, other, f"point restore shop --target {hosts.vault}")
@@ -201,6 +234,24 @@ def check_one_project_comes_into_another_fleet(hosts):
             same(len(hosts.running(other, "site", "web")), 1)
         finally:
             hosts.set_registry(is_up=True)
+
+
+def check_policy_of_the_other_fleet_must_allow_each_service(hosts):
+    write_and_copy(hosts, "allowed")
+    restore = f"point restore shop --target {hosts.vault}"
+    db, web = hosts.image_name, "docker.io/library/shop-web"
+    with spare_host(hosts) as other:
+        start_fleet(hosts, other)
+        for allowed, refused in [(db, "shop-web"), (web, db)]:
+            allow_only(hosts, other, allowed)
+            says(type_on(hosts, other, restore, DENIED), refused, "policy revision", "audit event")
+        for listing in ["session ls", "secret ls"]:
+            same(json.loads(type_on(hosts, other, f"{listing} --format json")), [])
+        same(hosts.docker(other, "ps", "--all", "--quiet") + hosts.docker(other, "volume", "ls", "--quiet"), "")
+
+        allow_only(hosts, other, db, web)
+        type_on(hosts, other, restore)
+        same(shell(hosts, other, "db", "cat /notes/note"), "allowed\n")
 
 
 def check_rehearsal_at_a_time_without_a_snapshot_writes_nothing(hosts):
@@ -218,7 +269,7 @@ def check_rehearsal_at_a_time_without_a_snapshot_writes_nothing(hosts):
         says(rebuild_on(hosts, other, "--confirmed-off", code=1), "is a rehearsal")
         for line in ["copy shop", f"prune {hosts.first['writer']} --force", f"add vault {hosts.place('vault')}"]:
             says(type_on(hosts, other, f"target {line}", 1), "rehearsal")
-    same({key.split("/")[1] for key in hosts.keys("vault")}, {hosts.first["writer"]})
+    same(writers(hosts), {hosts.first["writer"]})
 
 
 def check_test_data_is_never_taken_for_production(hosts):
@@ -267,7 +318,29 @@ def check_last_backup_of_a_volume_is_copied_and_named(hosts):
 
 
 def check_old_key_names_the_backups_that_need_the_new_one(hosts):
+    write_and_copy(hosts, "old key")
     hosts.type("target rm vault")
     hosts.type(f"target add vault {hosts.place('vault')}")
     newest = write_and_copy(hosts, "rekeyed")
     says(dry_run(hosts), f"{newest['id']} of", "needs another recovery key")
+
+
+def check_rebuild_with_the_old_key_asks_only_on_a_terminal(hosts):
+    """The target is as the check before has left it."""
+    words = f"--writer {hosts.first['writer']}"
+    warning = "needs another recovery key"
+    before = writers(hosts)
+    with spare_host(hosts) as other:
+        asked, refused = rebuild_on(hosts, other, f"{words} --confirmed-off", code=1, answer="n").split("Go on? [y/N]")
+        says(asked, "is passed over", warning)
+        says(refused, "nothing was done")
+        same([file for file in (hosts.folder / str(other)).rglob("*") if file.is_file()], [])
+        same(hosts.docker(other, "ps", "--all", "--quiet") + hosts.docker(other, "volume", "ls", "--quiet"), "")
+        same(writers(hosts), before)
+        says(rebuild_on(hosts, other, f"{words} --rehearse", answer="y"), "Go on? [y/N]", "shop is back")
+
+    with spare_host(hosts) as other:
+        printed = rebuild_on(hosts, other, f"{words} --confirmed-off")
+        says(printed, warning, "shop is back")
+        assert "[y/N]" not in printed
+        same(shell(hosts, other, "db", "cat /notes/note"), "old key\n")
