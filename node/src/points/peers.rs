@@ -66,18 +66,25 @@ impl Points {
                 Runtime::sleep(ALIVE_POLL).await;
             }
         };
-        let reply = match node == self.core.me {
-            true => Ok(Arc::clone(self).answer_here(call).await),
-            false => tokio::select! {
+        let reply = if node == self.core.me {
+            Ok(Arc::clone(self).answer_here(call).await)
+        } else {
+            let request = async {
+                // A user's command fails without this answer. The step of a job has further attempts.
+                if matches!(call, Call::Validate(_)) {
+                    wire::send_until_answered(&self.transport, node, lane, wire::encode(&call), timeout).await
+                } else {
+                    self.transport.request(node, lane, wire::encode(&call), timeout).await
+                }
+            };
+            tokio::select! {
                 biased;
                 () = has_died => Err("it does not respond".to_owned()),
-                reply = self.transport.request(node, lane, wire::encode(&call), timeout) => reply.map_err(|error| {
-                    match error {
-                        TransportError::Refused { reason, .. } => reason,
-                        _ => "it does not respond".to_owned(),
-                    }
+                reply = request => reply.map_err(|error| match error {
+                    TransportError::Refused { reason, .. } => reason,
+                    _ => "it does not respond".to_owned(),
                 }),
-            },
+            }
         };
         let reply = reply.and_then(|reply| wire::decode_reply::<Result<T, Failure>>(&reply));
         reply.map_err(Failure::passing).flatten().map_err(|failure| failure.at(&self.name(node)))
