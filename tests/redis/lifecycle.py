@@ -92,6 +92,7 @@ def check_points_of_a_project_without_volumes_and_its_removal(hosts):
     restore_and_undo(hosts, "api")
     says(hosts.type("cache ns rm api.redis --delete-keys", 1), "is the service redis")
     hosts.type("down api")
+    says(hosts.type("point restore api --dry-run"), "no undo brings back the keys", "--generation")
     up(hosts, "api", services)
     same(ask(hosts, "api", "GET k"), "new")
     hosts.type("down api")

@@ -7,7 +7,14 @@ from checks import eventually, same, says
 
 def set_up(hosts):
     hosts.publish("shell:1", "1")
+
+
+def check_point_from_before_the_target_is_not_waited_for(hosts):
+    deploy(hosts, "early", {"db": busybox(hosts, volumes=["data:/d"])})
+    hosts.type("point create early")
     hosts.add_target("vault")
+    follow(hosts, hosts.type("target copy early", code=1))
+    says(hosts.type("target drill early"), "a restore was proved")
 
 
 def with_the_engine(hosts, name, script):
@@ -52,3 +59,14 @@ def check_project_without_data_is_started_too(hosts):
     eventually(lambda: all(hosts.copy_of(name).get("drill_due") is False for name in ("online", "static")), 180)
     same([name for name in ("online", "static") if name in unproved(hosts)], ["online"])
     same(hosts.copy_of("online")["drill_error"], None)
+    says(hosts.type("point test static"), "and came up")
+
+
+def check_failed_drill_is_only_a_warning_once_drills_are_off(hosts):
+    deploy(hosts, "broken", {"db": busybox(hosts, "test -e /d/bad && exit 3; exec sleep 99999", volumes=["data:/d"])})
+    shell(hosts, "broken", "touch /d/bad")
+    hosts.point_and_copy("broken")
+    hosts.type("target drill broken", code=1)
+    hosts.type("status", code=1)
+    hosts.type("project set broken --drill 0s")
+    says(hosts.type("status"), "its drill has failed")

@@ -49,9 +49,10 @@ impl Attempt {
     }
 
     /// The keys that belong to the job's retained generation, of the caches that still have them.
-    pub(super) async fn replaced_caches(&self, namespaces: &[String]) -> Vec<SavedCache> {
+    pub(super) async fn replaced_caches(&self) -> Vec<SavedCache> {
         let Some(chosen) = self.info.session.generations.chosen else { return Vec::new() };
         let switch = u64::from(chosen.switch) + 1;
+        let namespaces = &self.points.kept_caches(&self.info.session.name);
         let mut caches = self.freeze_with(namespaces, |id| WholeRequest::FreezeReplaced { id, switch }).await;
         caches.retain(|cache| !matches!(cache.dump, Err(WholeError::Refused(_))));
         self.fetch_caches(caches).await
@@ -146,10 +147,18 @@ impl Attempt {
 }
 
 impl Points {
+    /// The namespaces that belong to a project, also while it is down.
+    pub(crate) fn kept_caches(&self, name: &SessionId) -> Vec<String> {
+        self.core.group.with_state(|state| {
+            let own =
+                state.wholes.iter().filter(|(_, record)| record.project.as_deref() == Some(name.as_str()));
+            own.map(|(namespace, _)| namespace.clone()).collect()
+        })
+    }
+
+    /// Those that its services use.
     pub(crate) async fn caches_of(&self, name: &SessionId) -> Result<Vec<String>, Failure> {
-        let is_own =
-            |it: &longshore_model::control::WholeRecord| it.project.as_deref() == Some(name.as_str());
-        if !self.core.group.with_state(|state| state.wholes.values().any(is_own)) {
+        if self.kept_caches(name).is_empty() {
             return Ok(Vec::new());
         }
         let services =

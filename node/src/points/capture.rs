@@ -136,7 +136,7 @@ impl Attempt {
         unix_ms: Option<u64>,
     ) -> Result<Point, Failure> {
         let mut capture = Capture::new(self, &info, volumes).await?;
-        let namespaces = std::mem::take(&mut capture.caches);
+        capture.caches.clear();
         capture.while_running(1).await?;
         let mut moment = Moment::of(info, Instant::now());
         moment.unix_ms = unix_ms.unwrap_or(moment.unix_ms);
@@ -144,7 +144,7 @@ impl Attempt {
         if !capture.writers().await?.is_empty() {
             moment.paused = capture.while_paused(false).await?.paused;
         }
-        moment.caches = self.replaced_caches(&namespaces).await;
+        moment.caches = self.replaced_caches().await;
         Box::pin(capture.finish(&moment, PointReason::Import, Scope::Files)).await
     }
 

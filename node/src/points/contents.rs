@@ -77,7 +77,9 @@ impl Contents {
     fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
         let original = self.project.take().unwrap_or_default();
         let in_point = Vec::from_iter(self.volumes.keys().cloned());
-        let refresh = copier.refresh(&original, &in_point, present).map_err(Failure::lasting)?;
+        let refresh = copier.refresh(&original, &in_point, present);
+        let refresh =
+            refresh.map_err(|why| Failure::lasting(format!("{why}; choose a new name for the copy")))?;
 
         let unstarted = |plan| SavedRun { plan, image_content: None.into(), image_id: None, digest: None };
         self.runs = refresh.runs.into_iter().map(unstarted).collect();
@@ -144,7 +146,9 @@ impl Points {
         let payload = Payload::of(root)?;
         let contents = self.contents(root, task, name).await?;
 
-        let stays_stopped = |service| format!("service {service} of the copy, which could act on its host");
+        let stays_stopped = |service| {
+            format!("the start of {service}, which could act on its host; it is stopped until you `start` it")
+        };
         let mut preview = Preview {
             runs: contents.plans(),
             project: None,

@@ -110,7 +110,9 @@ impl Points {
             );
         }
         if let Some((before, after)) = session.shrinkage() {
-            let (then, since) = (mib(before.bytes), mib(after.bytes));
+            let size = |bytes| if bytes < 1 << 20 { format!("{bytes} bytes") } else { mib(bytes) };
+            let then = size(before.bytes);
+            let since = size(after.bytes);
             let what = format!(
                 "the recovery point {} has {then}, and the next only {since}, so it is kept; restore it, or else release it",
                 before.id

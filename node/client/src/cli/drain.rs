@@ -130,6 +130,10 @@ pub(super) async fn follow(
                 () = &mut session.interrupt => return Err(interrupted(session, name)),
                 waits = service_waits(&client, work) => waits,
             };
+            if explained.is_empty() && !waits.is_empty() {
+                let way_out = format!("longshore node update {name} --availability active");
+                session.terminal.report(&format!("note: `{way_out}` ends the drain\n"));
+            }
             for wait in waits.difference(&explained) {
                 session.terminal.report(&format!("{wait}\n"));
             }

@@ -30,6 +30,12 @@ fn has_no_data(project: &Project, runs: &[&Kept]) -> bool {
 }
 
 impl Points {
+    /// Whether a copy would wait without end: its points are from before it had a target, and no
+    /// schedule takes another one.
+    pub(crate) fn needs_a_point_to_copy(session: &Session) -> bool {
+        to_copy(session).is_none() && session.policy.is_none() && session.job.is_none()
+    }
+
     /// The target of a session, with its name. Without a schedule, only a project has the default.
     pub(in crate::points) fn target_of(
         &self,

@@ -257,6 +257,9 @@ impl TargetService for Service {
         self.permit_in(Permission::Restore, &session).await?;
         self.until_targets_are_known().await?;
         let view = self.inspect_session(name.clone()).await?;
+        let info = self.session(&session, false).await?;
+        let needs_a_point =
+            info.is_some_and(|info| crate::points::Points::needs_a_point_to_copy(&info.session));
         let refusal = |why: &str, hint: String| {
             Err(ApiError::new(ErrorCode::Conflict, format!("{name} {why}")).hint(hint))
         };
@@ -274,6 +277,10 @@ impl TargetService for Service {
             Some(_) if view.points == 0 && !view.runs.is_empty() => {
                 refusal("has no recovery point", format!("run `longshore point create {name}`"))
             }
+            Some(_) if needs_a_point && !view.runs.is_empty() => refusal(
+                "has only recovery points without images, from before it had a target",
+                format!("run `longshore point create {name}`"),
+            ),
             Some(_) => {
                 let change = SessionChange::Backup(BackupChange::Hasten { is_drill: chore.drill });
                 self.change_session(&session, if chore.drill { "drill" } else { "copy" }, change).await?;

@@ -72,7 +72,7 @@ impl Service {
         let session = &info.session;
         let projects = Runtime::timeout(PROJECTS_TIMEOUT, self.router.projects()).await;
         let projects = projects.ok().and_then(Result::ok).unwrap_or_default();
-        let caches = self.work.points.caches_of(&session.name).await.map_err(failed)?;
+        let caches = self.work.points.kept_caches(&session.name);
 
         let mut views = Vec::new();
         for generation in session.generations.available(info.now) {

@@ -45,8 +45,8 @@ pub(super) fn is_absolute(folder: &DeployFolder) -> bool {
 /// What to do about a file that both the user and a container on `node` have changed.
 pub(super) fn conflict_hint(node: &str) -> String {
     format!(
-        "save your version, replace it by the container's with `longshore cp`, deploy, and change it \
-         again; or give the mount `x-longshore: {{data: true}}`, which keeps what {node} has"
+        "save your version, replace it by the container's with `longshore cp CONTAINER:PATH FILE`, deploy, \
+         and change it again; or give the mount `x-longshore: {{data: true}}`, which keeps what {node} has"
     )
 }
 

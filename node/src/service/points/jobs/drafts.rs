@@ -139,7 +139,8 @@ impl Service {
         until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
         let draft = Draft::new(info, Task::Save);
         let home = self.reachable_generation(&draft.info, Some(number))?.home;
-        let node = home.or(self.host_of_cache(&draft).await?);
+        let has_caches = !self.work.points.kept_caches(draft.name()).is_empty();
+        let node = home.or(has_caches.then_some(self.core.me));
         let node = node.ok_or_else(|| conflict(format!("generation {number} has no volumes")))?;
         Ok(Draft { targets: vec![node], generation: Some(number), ..draft })
     }
@@ -148,9 +149,9 @@ impl Service {
     async fn point_to_restore(
         &self,
         name: &SessionId,
-        id: Option<&str>,
+        asked: &JobSubmission,
     ) -> Result<(SessionInfo, Point), ApiError> {
-        let (info, point) = match id {
+        let (info, point) = match &asked.point {
             Some(id) => self.known_point(id).await?,
             None => {
                 let info = self.known_session(name, false).await?;
@@ -166,7 +167,8 @@ impl Service {
             }
         };
         self.permit_in(Permission::Restore, &info.session.name).await?;
-        if !point.reason.has_data() && self.work.points.deployed(name).await.map_err(failed)?.is_some() {
+        let is_only_a_deploy = !point.reason.has_data() && asked.kind != JobKind::Test;
+        if is_only_a_deploy && self.work.points.deployed(name).await.map_err(failed)?.is_some() {
             return Err(conflict(format!("{} has no data, and {name} is deployed", point.id)).hint(format!(
                 "`longshore history -p {}` lists the deploys to which you can return",
                 info.session.name
@@ -216,7 +218,7 @@ impl Service {
         name: SessionId,
         asked: &JobSubmission,
     ) -> Result<Draft, ApiError> {
-        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        let (owner, point) = self.point_to_restore(&name, asked).await?;
         let draft = match (asked.kind, self.session(&name, true).await?) {
             (JobKind::Test, _) => Draft::new(without_record(test_session(&name), &owner), Task::Test),
             (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
@@ -287,7 +289,7 @@ impl Service {
             }
             _ => {}
         }
-        let (owner, point) = self.point_to_restore(&name, asked.point.as_deref()).await?;
+        let (owner, point) = self.point_to_restore(&name, asked).await?;
         if owner.session.name != name {
             return Err(session_error(&name, SessionError::NoPoint(point.id)));
         }
