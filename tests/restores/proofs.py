@@ -60,13 +60,3 @@ def check_project_without_data_is_started_too(hosts):
     same([name for name in ("online", "static") if name in unproved(hosts)], ["online"])
     same(hosts.copy_of("online")["drill_error"], None)
     says(hosts.type("point test static"), "and came up")
-
-
-def check_failed_drill_is_only_a_warning_once_drills_are_off(hosts):
-    deploy(hosts, "broken", {"db": busybox(hosts, "test -e /d/bad && exit 3; exec sleep 99999", volumes=["data:/d"])})
-    shell(hosts, "broken", "touch /d/bad")
-    hosts.point_and_copy("broken")
-    hosts.type("target drill broken", code=1)
-    hosts.type("status", code=1)
-    hosts.type("project set broken --drill 0s")
-    says(hosts.type("status"), "its drill has failed")

@@ -119,10 +119,7 @@ impl Points {
                 "longshore target ls".to_owned(),
             ),
             (_, Some(why), _) => {
-                // A user who has ended the drills knows of it.
-                let is_failure = view.drill_ms.is_some();
                 gap(format!("its drill has failed: {why}"), format!("longshore target drill {name}"))
-                    .map(|gap| Gap { is_failure, ..gap })
             }
             _ if view
                 .drill_ms
