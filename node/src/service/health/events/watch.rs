@@ -19,6 +19,10 @@ use crate::service::health::problems::Code;
 use crate::service::views::name_of;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The first node of a fleet looks again this soon and this often, until it has caught up. Nodes
+/// that join before its first look are never news.
+const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const FIRST_LOOKS: u32 = 300;
 /// Health is computed once in this many intervals.
 const HEALTH_EVERY: u32 = 3;
 /// A change of health counts when it was seen this often.
@@ -170,10 +174,11 @@ impl Service {
                     self.note_all(problems.see(self.problem_texts()));
                 }
             }
+            let is_founding = seen.is_none() && round < FIRST_LOOKS && self.see().nodes.len() == 1;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = Runtime::sleep(INTERVAL) => {}
+                () = Runtime::sleep(if is_founding { FIRST_LOOK_INTERVAL } else { INTERVAL }) => {}
             }
         }
     }
