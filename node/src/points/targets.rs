@@ -23,6 +23,12 @@ impl Points {
         self.members(|node| self.core.peer_state(node) == PeerState::Alive)
     }
 
+    /// The same for a user's command, which must not fail because a busy host is suspected for a
+    /// moment.
+    pub(crate) fn fleet_with_suspects(&self) -> Vec<Candidate> {
+        self.members(|node| self.core.is_alive(node))
+    }
+
     /// The same as if all responded.
     pub(crate) fn fleet_at_its_best(&self) -> Vec<Candidate> {
         self.members(|_| true)
@@ -39,12 +45,13 @@ impl Points {
         self.core.group.with_state(|state| state.membership.members().map(describe).collect())
     }
 
-    /// The members that take work, in the order of [`rank_targets`].
+    /// Those of `fleet` that take work, in the order of [`rank_targets`]. Suspects come last.
     ///
     /// # Errors
     /// Why there is none.
     pub(crate) fn ranked(
         &self,
+        fleet: Vec<Candidate>,
         session: &Session,
         runs: &[RunPlan],
         point: Option<&Point>,
@@ -55,11 +62,10 @@ impl Points {
         let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
         let warm = session.backup.warm.as_ref().map(|warm| warm.node);
         let neighbours = hosting.neighbours();
-        rank_targets(
-            self.fleet(),
-            runs,
-            Leanings { point, avoid, warm, standby, neighbours: neighbours.all() },
-        )
+        let leanings = Leanings { point, avoid, warm, standby, neighbours: neighbours.all() };
+        let mut nodes = rank_targets(fleet, runs, leanings)?;
+        nodes.sort_by_cached_key(|node| self.core.peer_state(*node) != PeerState::Alive);
+        Ok(nodes)
     }
 
     /// How a session would come back on any member but `avoid`.
@@ -69,7 +75,7 @@ impl Points {
         point: Option<&Point>,
         avoid: Option<NodeId>,
     ) -> Result<Comeback, String> {
-        let homes = self.ranked(subject.session, subject.runs, point, avoid)?;
+        let homes = self.ranked(self.fleet(), subject.session, subject.runs, point, avoid)?;
         Ok(comeback(subject, Destination::OneOf { homes: &homes, fleet: &self.fleet() }))
     }
 

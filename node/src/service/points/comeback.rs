@@ -74,7 +74,10 @@ impl Service {
         let subject = Subject { session: &draft.info.session, project, runs: &draft.runs };
         match draft.info.home() {
             Ok(Some(home)) if homes == [home] => comeback(subject, Destination::InPlace(home)),
-            _ => comeback(subject, Destination::OneOf { homes, fleet: &self.work.points.fleet() }),
+            _ => comeback(
+                subject,
+                Destination::OneOf { homes, fleet: &self.work.points.fleet_with_suspects() },
+            ),
         }
     }
 

@@ -55,7 +55,8 @@ impl Service {
         {
             return Err(conflict(format!("{} is on {} already", draft.name(), self.node_name(home))));
         }
-        let able = self.work.points.ranked(&draft.info.session, &draft.runs, point, avoid);
+        let fleet = self.work.points.fleet_with_suspects();
+        let able = self.work.points.ranked(fleet, &draft.info.session, &draft.runs, point, avoid);
         let able = able.map_err(|why| conflict(format!("no node can take {}: {why}", draft.name())))?;
         match named {
             None => Ok(able),
