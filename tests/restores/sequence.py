@@ -59,18 +59,23 @@ class Sequence(Production):
         """Follows each hint of `status` once, after which the project must be called protected."""
         followed = []
 
-        def is_protected():
+        def open_hints():
+            """None while the hints that were followed have yet to take effect."""
             self.until_idle()
             gaps = self.gaps()
-            for gap in [it for it in gaps if it["hint"] not in followed][:1]:
-                followed.append(gap["hint"])
-                self.follow(gap)
-            return not gaps
+            new = [gap for gap in gaps if gap["hint"] not in followed]
+            return {"new": new} if new or not gaps else None
 
-        try:
-            eventually(is_protected)
-        except AssertionError as error:
-            raise AssertionError(f"its hints have not protected it: {self.gaps()}") from error
+        # Each wait has its own limit, since a hint may deploy a hundred services.
+        while True:
+            try:
+                new = eventually(open_hints)["new"]
+            except AssertionError as error:
+                raise AssertionError(f"its hints have not protected it: {self.gaps()}") from error
+            if not new:
+                return
+            followed.append(new[0]["hint"])
+            self.follow(new[0])
 
     def follow(self, gap):
         self.transcript.append(f"# status says: {gap['what']}: {gap['hint']}")
