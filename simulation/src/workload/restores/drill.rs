@@ -25,10 +25,12 @@ impl Operator<'_> {
         let containers_before = self.is_calm.get().then(|| self.containers_of_production());
         self.copy_to_target().await?;
 
+        let test_prefix = format!("{PRODUCTION}.test-");
         let started = RefCell::new(BTreeSet::new());
         let look = || {
             self.look_at_copies();
-            let copies = self.servers().into_iter().filter(|server| server.project() != PRODUCTION);
+            let copies =
+                self.servers().into_iter().filter(|server| server.project().starts_with(&test_prefix));
             started.borrow_mut().extend(copies.map(|copy| copy.service().to_owned()));
         };
         let proof = watching(self.prove(), look).await;
