@@ -70,7 +70,7 @@ impl Points {
             Ok(Arc::clone(self).answer_here(call).await)
         } else {
             let request = async {
-                // A user's command fails without this answer. The step of a job has further attempts.
+                // A user's command fails without this answer. A job repeats its own steps.
                 if matches!(call, Call::Validate(_)) {
                     wire::send_until_answered(&self.transport, node, lane, wire::encode(&call), timeout).await
                 } else {

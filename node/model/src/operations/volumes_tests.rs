@@ -195,7 +195,7 @@ fn reported_as_listening(mounts: &[&str]) -> (Kept, bool) {
     (table.kept_run(id(1)).unwrap().clone(), is_noted)
 }
 
-/// The health gate for a container that has run for so long, and listens on these ports.
+/// Judges a container that has run for `running_ms` and listens on the given ports.
 fn gate_after(run: &Kept, running_ms: u64, listening: &[u16]) -> Gate {
     let seen = SeenContainer {
         origin: Origin { sub: part(1), token: 1, kept: None },

@@ -278,7 +278,7 @@ impl Service {
             Some(digest) => Some(self.context_named(digest).await?),
             None => None,
         };
-        // The user's own folder has old data of the containers, but a commit has only the user's files.
+        // The user's folder has old data of the containers. A commit has only the user's files.
         let has_begun_in_place = plan.has_begun_in_place(&folder.path);
         let is_of_a_commit = self.commit.is_some() && !folder.is_data && !folder.is_empty;
         let only_adds = has_begun_in_place && is_of_a_commit && self.router.knows(FormatLevel::V0_26);

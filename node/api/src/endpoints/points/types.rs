@@ -173,7 +173,7 @@ pub struct PointNotes {
     pub last_points: Vec<LastPointView>,
     /// What its `tar` commands have left out, in words.
     pub omitted: Option<String>,
-    /// The failures for which its last drill has proved no restore. For a test's session: that test.
+    /// Why its last drill proved no restore. In the session of a test: why that test did not.
     pub inconclusive: Option<String>,
 }
 
