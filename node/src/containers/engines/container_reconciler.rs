@@ -17,7 +17,7 @@
 //! removed as well: usually it is this same host, before its disk was emptied.
 //!
 //! Must never: touch a container without the fleet's labels, one whose labels belong to another
-//! container name, or one that the replicated state does not know.
+//! container name, or one of which the replicated state knows neither the run nor the project.
 
 mod alone;
 mod running;
@@ -344,6 +344,9 @@ impl ContainerReconciler {
             (Verdict::Wait, state) if state.is_up() && origin.kept.is_some() => Ok(Some(NOTING_PAUSE)),
             // It awaits its replacement on another host.
             (Verdict::Leave, state) if state.is_up() && is_of_a_project(container) => Ok(Some(RETRY_PAUSE)),
+            (Verdict::Leave, ContainerState::Exited { .. }) if is_one_off(container) => {
+                self.remove_if_forgotten(container, origin).await
+            }
             (Verdict::Wait | Verdict::Leave, _)
             | (Verdict::Stop, ContainerState::Created | ContainerState::Exited { .. }) => Ok(None),
             (Verdict::Keep | Verdict::Stop, ContainerState::Dead) => {
@@ -368,6 +371,17 @@ impl ContainerReconciler {
                 }
             }
         }
+    }
+
+    /// A recovery may have lost the run of an ended job, and kept its project. Each deploy of that
+    /// would wait for the container to go.
+    async fn remove_if_forgotten(&self, container: &Container, origin: Origin) -> Step {
+        let Some(info) = self.lifecycle.project_of(container).await? else { return Ok(None) };
+        let is_known = origin.kept.is_none_or(|copy| info.all_runs().any(|run| run.run == copy.run));
+        if !is_known {
+            self.remove(container).await?;
+        }
+        Ok(None)
     }
 
     /// Reports that a container has exited for good, and returns whether the group has replied.

@@ -140,7 +140,14 @@ impl Operator<'_> {
             }
             sleep_global(patience).await;
         }
-        format!("the next deploy of {} does not end", shape.name)
+        format!("the next deploy of {} does not end:\n{}", shape.name, self.listing(shape).await)
+    }
+
+    /// What `ls` prints about a project.
+    async fn listing(&self, shape: &ProjectShape) -> String {
+        let Some((_, client)) = self.any_node() else { return String::new() };
+        let shown = shell::run(client, &format!("longshore ls {}", shape.name)).await;
+        shown.map_or_else(|why| why, |output| output.text)
     }
 
     /// The services that are still down after a while.
