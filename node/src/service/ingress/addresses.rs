@@ -57,6 +57,27 @@ impl Service {
         !all.is_empty() && all.iter().all(|address| address.error.is_none())
     }
 
+    /// Whether a change of DNS, or of what listens at its addresses, could help a name. At an
+    /// address of the fleet, silence is only an outage.
+    pub(super) async fn leads_elsewhere(&self, name: &str) -> bool {
+        let edge = &self.work.outside.edge;
+        let is_foreign = |ip: IpAddr| async move {
+            match Runtime::timeout(NAME_TIMEOUT, edge.ask_up((ip, 80).into(), name)).await {
+                Ok(answer) => answer != Ok(self.work.projects.hosting().fleet_mark()),
+                Err(_) => !self.is_own_address(ip),
+            }
+        };
+        let Some(addresses) = edge.resolve(name).await else { return true };
+        join_all(addresses.into_iter().take(ADDRESSES_MAX).map(is_foreign)).await.contains(&true)
+    }
+
+    fn is_own_address(&self, ip: IpAddr) -> bool {
+        self.core.group.with_state(|state| {
+            let is_floating = state.ingress.settings.float.is_some_and(|float| IpAddr::from(float) == ip);
+            is_floating || state.membership.members().any(|node| node.profile.address.ip() == ip)
+        })
+    }
+
     async fn front_of(&self, node: NodeId, limit: Duration) -> Option<FrontState> {
         (self.core.peer_state(node) == PeerState::Alive).then_some(())?;
         Runtime::timeout(limit, self.work.projects.front(node, "", "")).await.ok()?

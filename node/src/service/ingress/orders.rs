@@ -357,7 +357,7 @@ impl<'a> Attempt<'a> {
             let _ = Runtime::timeout(PROXIES_TIMEOUT, self.until_proxies_prove(&account.thumbprint)).await;
             // The order is tried anyway: behind NAT, a host may not reach its own public address.
             self.led_elsewhere |= self.service.core.formats.agreed() >= FormatLevel::V0_28
-                && !self.service.leads_here(&self.name).await;
+                && self.service.leads_elsewhere(&self.name).await;
             longshore_core::mutant!("end-every-pause-early" => self.led_elsewhere = true);
         }
         self.confirm_due().await?;
