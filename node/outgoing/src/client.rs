@@ -56,9 +56,10 @@ where
     pub fn send(&self, mut request: Request<B>) -> BoxFuture<'static, Result<Response<Incoming>, Error>> {
         request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
         // With HTTPS, the server would get it.
-        let proxy =
-            self.connector.proxy_for(request.uri()).filter(|_| request.uri().scheme_str() == Some("http"));
-        if let Some(login) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
+        if request.uri().scheme_str() == Some("http")
+            && let Some(proxy) = self.connector.proxy_for(request.uri())
+            && let Some(login) = proxy.basic_auth()
+        {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
         let sent = self.pool.request(request);

@@ -43,7 +43,7 @@ impl Connector {
     }
 
     pub(crate) fn proxy_for(&self, url: &Uri) -> Option<Intercept> {
-        self.proxies.intercept(url).filter(|_| !url.host().is_some_and(is_loopback))
+        if url.host().is_some_and(is_loopback) { None } else { self.proxies.intercept(url) }
     }
 
     async fn connect(mut self, url: Uri) -> Result<Socket, Error> {

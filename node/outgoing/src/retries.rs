@@ -6,6 +6,7 @@ use hyper::{HeaderMap, header};
 use longshore_core::{Instant, Runtime};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Whether the same request may succeed later, without an operator.
 pub fn may_pass(status: u16) -> bool {
@@ -22,28 +23,46 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     httpdate::parse_http_date(text).ok()?.duration_since(now).ok()
 }
 
-/// The attempts at one request. Each pause is twice the last, and up to a quarter more by chance.
+/// The pauses between attempts. Each is twice the last, and up to a quarter more by chance.
+#[derive(Debug)]
+pub struct Backoff {
+    next: Duration,
+}
+
+impl Backoff {
+    pub fn new(first: Duration) -> Self {
+        Self { next: first }
+    }
+
+    /// `asked`: the reply's `Retry-After`, which counts if it is longer.
+    pub fn next_pause(&mut self, asked: Duration) -> Duration {
+        let own = self.next + self.next * (Runtime::random_u64() % 64) as u32 / 256;
+        self.next = (self.next * 2).min(PAUSE_MAX);
+        own.min(PAUSE_MAX).max(asked)
+    }
+}
+
+/// The attempts at a request for which somebody waits.
 #[derive(Debug)]
 pub struct Retries {
     patience: Duration,
-    pause: Duration,
+    backoff: Backoff,
     first_failure: Option<Instant>,
 }
 
 impl Retries {
     /// No attempt begins later than `patience` after the first failure.
     pub fn within(patience: Duration) -> Self {
-        Self { patience, pause: FIRST_PAUSE, first_failure: None }
+        Self { patience, backoff: Backoff::new(FIRST_PAUSE), first_failure: None }
     }
 
     /// Call it after a failure that may pass. Waits, and returns whether to try again.
     pub async fn pause(&mut self) -> bool {
-        let wait = self.pause + self.pause * (Runtime::random_u64() % 64) as u32 / 256;
+        let wait = self.backoff.next_pause(Duration::ZERO);
         if self.first_failure.get_or_insert_with(Runtime::now).elapsed() + wait > self.patience {
             return false;
         }
         Runtime::sleep(wait).await;
-        self.pause *= 2;
         true
     }
 }

@@ -114,3 +114,13 @@ proptest::proptest! {
         assert_eq!(retries::retry_after(&headers).map(|pause| pause.as_secs()), text.trim().parse().ok());
     }
 }
+
+#[tokio::test]
+async fn pauses_double_up_to_a_minute_and_obey_the_server() {
+    let mut backoff = retries::Backoff::new(std::time::Duration::from_secs(12));
+    let mut next = |asked_s| backoff.next_pause(std::time::Duration::from_secs(asked_s)).as_secs();
+
+    assert!((12..15).contains(&next(1)));
+    assert!((24..30).contains(&next(0)));
+    assert_eq!([next(600), next(0), next(0)], [600, 60, 60]);
+}

@@ -9,6 +9,7 @@ use longshore_core::{Instant, Runtime};
 use longshore_model::control::{
     MESSAGE_GAP_MS, Notice, Notification, NotifyCommand, Receiver, ReceiverKind, Topic,
 };
+use longshore_outgoing::retries::Backoff;
 use zeroize::Zeroizing;
 
 use super::formats::{self, Outgoing};
@@ -22,16 +23,22 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// SMTP needs many round trips, and some servers pause before their greeting.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
 const MINUTE: Duration = Duration::from_millis(MESSAGE_GAP_MS);
-const RETRY_PAUSE: Duration = Duration::from_secs(15);
+const FIRST_PAUSE: Duration = Duration::from_secs(12);
 const RETRIED_FOR: Duration = Duration::from_secs(3_600);
 
 /// What this node knows of one receiver.
 #[derive(Default)]
 struct Line {
     not_before: Option<Instant>,
-    failing_since: Option<Instant>,
+    failing: Option<Failing>,
     /// About the loss of the majority.
     own: VecDeque<Notification>,
+}
+
+/// The attempts at a message that a receiver has not taken.
+struct Failing {
+    since: Instant,
+    backoff: Backoff,
 }
 
 /// Since when the fleet has had no majority, and what this node has said about it.
@@ -130,23 +137,23 @@ impl Service {
     async fn serve_line(&self, name: &str, receiver: &Receiver, line: &mut Line) {
         let own = line.own.front().map(|message| (message.clone(), Duration::ZERO));
         let Some((message, age)) = own.or_else(|| self.owed(receiver)) else {
-            line.failing_since = None;
+            line.failing = None;
             return;
         };
         let (began, failure) = (Instant::now(), self.call_receiver(receiver, &message).await.err());
         line.not_before = Some(began + MINUTE);
         if let Some(Undelivered { why, is_refusal: false, retry_after }) = &failure {
-            if line.failing_since.is_none() {
+            let failing = line.failing.get_or_insert_with(|| {
                 tracing::warn!(receiver = name, why, "cannot send a notification; retrying");
-            }
-            let failing_for = line.failing_since.get_or_insert(began).elapsed();
-            let pause = failing_for.clamp(RETRY_PAUSE, MINUTE).max(RETRIED_FOR.min(*retry_after));
+                Failing { since: began, backoff: Backoff::new(FIRST_PAUSE) }
+            });
+            let pause = failing.backoff.next_pause(RETRIED_FOR.min(*retry_after));
             line.not_before = Some(Instant::now() + pause);
-            if failing_for.max(age) < RETRIED_FOR {
+            if failing.since.elapsed().max(age) < RETRIED_FOR {
                 return;
             }
         }
-        line.failing_since = None;
+        line.failing = None;
         let failure = failure.map(|undelivered| undelivered.why);
         let is_news = line.own.pop_front().is_none() && (message.number > 0 || failure != receiver.failure);
         let settle = NotifyCommand::Settle { name: name.to_owned(), number: message.number, failure };

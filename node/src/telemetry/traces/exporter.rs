@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::Runtime;
+use longshore_outgoing::retries::Backoff;
 use tokio_util::sync::CancellationToken;
 
 use super::otlp::{self, Resource};
@@ -20,9 +21,9 @@ const BATCH_MAX: usize = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the last spans when the node stops.
 const LAST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a batch is sent again: from the first to the longest.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Spans pile up while a collector's `Retry-After` is obeyed.
+const ASKED_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often a batch is sent.
 const TRIES_MAX: u32 = 5;
 
@@ -104,7 +105,8 @@ impl Exporter {
     /// # Errors
     /// Why the collector did not take the batch.
     async fn send_until_done(&self, spans: &[Span]) -> Result<(), String> {
-        let (mut pause, mut reason) = (RETRY_PAUSE, String::new());
+        let mut backoff = Backoff::new(FIRST_PAUSE);
+        let mut reason = String::new();
         for _ in 0..TRIES_MAX {
             match self.send(spans).await {
                 Sent::Done { rejected } if rejected >= spans.len() as u64 => {
@@ -114,8 +116,8 @@ impl Exporter {
                 Sent::Refused(reason) => return Err(reason),
                 Sent::Again(why, after) => {
                     reason = why;
-                    Runtime::sleep(after.unwrap_or(pause).min(RETRY_PAUSE_MAX)).await;
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                    let asked = after.unwrap_or_default().min(ASKED_PAUSE_MAX);
+                    Runtime::sleep(backoff.next_pause(asked)).await;
                 }
             }
         }
