@@ -1,6 +1,8 @@
 //! The list of mutants.
 
-use super::{BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, projects, restores, rotation};
+use super::{
+    BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, restores, rotation,
+};
 use super::{applications, images, ingress, offsite, points, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
@@ -537,6 +539,8 @@ pub const MUTANTS: &[Mutant] = &[
     applications::FAIL_OVER_TO_AN_OLD_DEPLOY,
     applications::FORGET_THE_CATALOG,
     applications::KEEP_CONTAINERS_FROM_BEFORE_A_RECOVERY,
+    owners::FORGET_THE_OWNER_OF_A_NAME,
+    owners::LEAVE_IMAGES_UNCLAIMED,
     rotation::TRUST_THE_AUTHORITY_ALONE,
     rotation::KEEP_THE_FIRST_DATA_KEY,
     rotation::LEAVE_THE_DOOR_OPEN,

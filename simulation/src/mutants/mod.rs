@@ -15,6 +15,7 @@ mod leads;
 mod list;
 mod noisy;
 mod offsite;
+mod owners;
 mod points;
 mod projects;
 mod restores;

@@ -9,6 +9,7 @@ pub mod applications;
 pub mod cache;
 pub mod exemptions;
 pub mod images;
+pub mod owners;
 pub mod points;
 pub mod projects;
 pub mod restores;
@@ -390,6 +391,7 @@ pub enum Seen {
     Scaling(scaling::ScaleEvent),
     Validation(validation::ValidationEvent),
     Rotation(rotation::RotationEvent),
+    Owner(owners::OwnerEvent),
     Project(projects::ProjectEvent),
     Image(images::ImageEvent),
     Restore(restores::RestoreEvent),

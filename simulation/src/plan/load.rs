@@ -56,6 +56,9 @@ pub struct Load {
     /// Whether an operator rotates the keys, again and again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotates: bool,
+    /// Whether one developer removes projects, and another asks for what they leave.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_owners: bool,
     /// Projects whose operator follows the plan. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applications: Option<ApplicationLoad>,
@@ -79,7 +82,8 @@ impl Load {
 
     /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
-        self.points.is_some() || !self.demands.is_empty() || self.validates || self.deploys || self.rotates
+        let has_projects = self.deploys || self.rotates || self.has_owners;
+        self.points.is_some() || !self.demands.is_empty() || self.validates || has_projects
     }
 }
 

@@ -65,10 +65,12 @@ pub enum Profile {
     Restores,
     /// Hosts reboot, pause and lose their network, and no project may fare worse than a plain container
     Noisy,
+    /// A developer asks for the names and images of another's projects, while hosts fail
+    Owners,
 }
 
 impl Profile {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -96,6 +98,7 @@ impl Profile {
         Self::WhatIf,
         Self::Restores,
         Self::Noisy,
+        Self::Owners,
     ];
 
     pub fn name(self) -> &'static str {

@@ -403,6 +403,23 @@ impl Profile {
                 finish: |plan, _| rotation::draw(plan),
                 ..FEATURE
             },
+            Self::Owners => Recipe {
+                name: "owners",
+                fault_ms: 30_000,
+                kinds: &[
+                    (Kind::Kill, 6_000),
+                    (Kind::PowerLoss, 3_000),
+                    (Kind::Isolate, 8_000),
+                    (Kind::Split, 2_000),
+                    (Kind::OneWay, 2_000),
+                    (Kind::Pause, 3_000),
+                ],
+                finish: |plan, _| {
+                    validation::draw(plan);
+                    plan.load.has_owners = true;
+                },
+                ..FEATURE
+            },
             Self::Offsite => Recipe {
                 name: "offsite",
                 fault_ms: 2 * points::FAULT_MS,

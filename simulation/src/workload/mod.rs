@@ -11,6 +11,7 @@ mod calls;
 mod client;
 pub(crate) mod images;
 mod mutes;
+mod owners;
 mod points;
 mod projects;
 mod resp;
@@ -118,6 +119,9 @@ impl Workload {
         }
         if world.plan.load.rotates {
             workload.add(world, 0, "k1".to_owned(), |_, stop| rotation::run(Arc::clone(world), stop));
+        }
+        if world.plan.load.has_owners {
+            workload.add(world, 0, "w1".to_owned(), |_, stop| owners::run(Arc::clone(world), stop));
         }
         if world.plan.load.deploys {
             workload.add(world, 0, "d1".to_owned(), |_, stop| projects::run(Arc::clone(world), stop));

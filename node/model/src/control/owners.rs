@@ -84,6 +84,7 @@ impl Owners {
     pub(super) fn apply(&mut self, command: OwnerCommand, stored: &StoredImages, now: LogTime) {
         match command {
             OwnerCommand::KeepName { project, user, has_unlisted_data } => {
+                longshore_core::mutant!("forget-the-owner-of-a-name" => return);
                 let has_unlisted_data = has_unlisted_data || self.has_unlisted_data(&project);
                 self.projects.insert(project, RemovedProject { user, has_unlisted_data, since: now });
                 self.limit_projects();
@@ -94,6 +95,7 @@ impl Owners {
                 }
             }
             OwnerCommand::ClaimImages { project, user, images } => {
+                longshore_core::mutant!("leave-images-unclaimed" => return);
                 for key in images {
                     if self.can_claim(&key, &project, &user) {
                         let owned = OwnedImage { project: project.clone(), user: user.clone(), since: now };

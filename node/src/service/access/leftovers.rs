@@ -53,7 +53,7 @@ impl Service {
     ) -> Result<(), ApiError> {
         match self.record_owner(project, forgets_data).await {
             // `down` must work on a full disk. Data keeps its record then, but keys get no owner.
-            Err(error) if !forgets_data => {
+            Err(error) if !forgets_data && self.full_disks().is_some() => {
                 tracing::warn!(project = %project.name, %error, "cannot record the owner of a project");
                 Ok(())
             }

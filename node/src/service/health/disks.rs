@@ -101,13 +101,17 @@ impl Service {
         if !matches!(error.code, ErrorCode::NoQuorum | ErrorCode::OutcomeUnknown | ErrorCode::Busy) {
             return error;
         }
-        let full = self.core.group.with_state(|state| {
-            LowDisks::of(state.membership.members(), &self.core.loads, self.work.disk_floor).full()
-        });
-        match full {
+        match self.full_disks() {
             Some(full) => ApiError { message: format!("{}; {full}", error.message), ..error },
             None => error,
         }
+    }
+
+    /// A part of a sentence; `None` if no disk is full.
+    pub(in crate::service) fn full_disks(&self) -> Option<String> {
+        self.core.group.with_state(|state| {
+            LowDisks::of(state.membership.members(), &self.core.loads, self.work.disk_floor).full()
+        })
     }
 }
 
