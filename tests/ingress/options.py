@@ -29,6 +29,7 @@ ROUTES = [
     {"domain": "wiki.keys.test", "forward_auth": {"url": GATE, "headers": ["Remote-User"], "cookies": ["session"]}},
     # Traefik has no labels for the rest.
     {"domain": "keys.test", "path": "/old", "redirect": "bare.keys.test/new"},
+    {"domain": "keys.test", "path": "/away", "redirect": "elsewhere.test/new"},
     {"domain": "bare.keys.test"},
     {"domain": "plain.keys.test", "tls": "off", "hsts": True},
     {"domain": "api.keys.test", "basic_auth": "staff", "preflights": True, "hsts": True},
@@ -255,8 +256,8 @@ def check_events_are_never_compressed_and_no_stream_is_held_back(stage):
 
 
 def check_redirect_leads_to_a_path(stage):
-    def location(url, via=1):
-        status, head, _ = stage.curl(url, via=via)
+    def location(url, via=1, *options):
+        status, head, _ = stage.curl(url, *options, via=via)
         same(status, 308)
         return values(head, "location")
 
@@ -265,6 +266,8 @@ def check_redirect_leads_to_a_path(stage):
             same(location(f"{scheme}://{project}.test/.well-known/caldav", via), [f"https://{project}.test/remote.php/dav/"])
         same(stage.seen(f"https://{project}.test/.well-known/caldavx", via=via)["path"], "/.well-known/caldavx")
     same(location("https://keys.test/old/a%20b?c=d"), ["https://bare.keys.test/new/a%20b?c=d"])
+    same(location("https://keys.test/old", 1, "-H", "Host: keys.test:8443"), ["https://bare.keys.test:8443/new"])
+    same(location("https://keys.test/away", 1, "-H", "Host: keys.test:8443"), ["https://elsewhere.test/new"])
     for target, said in (("/app", "leads back to it"), ("/a\r\nSet-Cookie: a=1", "not a plain path")):
         says(stage.up("wrong", shop(stage, routes=[{"domain": "wrong.test", "redirect": target}]), code=2), said)
 
@@ -362,7 +365,7 @@ def check_rollback_names_the_guard_that_it_drops(stage):
     until_all_hosts(stage, lambda via: stage.status("https://lab.test", via=via) == 200)
 
 
-def check_restore_and_undo_name_the_guard_that_they_drop(stage):
+def check_restore_keeps_a_guard_and_undo_names_the_one_that_it_drops(stage):
     def deploy(version, **options):
         web = shop(stage, version, routes=[{"domain": "rows.test", **options}])["web"]
         stage.up("rows", {"web": web | {"volumes": [*web["volumes"], "data:/data"]}}, "--on p1", volumes={"data": {}})
@@ -370,7 +373,8 @@ def check_restore_and_undo_name_the_guard_that_they_drop(stage):
     deploy("1")
     stage.type("point create rows")
     deploy("2", allow=[NOBODY])
-    says(stage.type("point restore rows"), "rows.test loses its `allow`")
+    stage.type("point restore rows")
+    same({stage.status("https://rows.test", via=via) for via in stage.numbers}, {403})
     deploy("3", forward_auth=GATE)
     says(stage.type("project undo rows"), "rows.test loses its `forward_auth`")
 

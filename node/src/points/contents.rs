@@ -116,6 +116,9 @@ impl Points {
             let is_stopped =
                 |service: &String| present.as_ref().is_some_and(|it| it.stopped.contains(service));
             contents.project.iter_mut().for_each(|project| project.stopped.retain(is_stopped));
+            if let Some((project, present)) = contents.project.as_mut().zip(present.as_ref()) {
+                project.keep_routes_of(present, name);
+            }
             return Ok(contents);
         }
 

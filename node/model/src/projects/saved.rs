@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 
+use super::command::Deployment;
 use super::daily::HookProgress;
 use super::listening::Listened;
 use super::record::{Phase, Project};
@@ -12,7 +13,8 @@ use super::restoring::Patience;
 use super::service::Service;
 use super::stores::Stores;
 use super::survey::NeededPath;
-use crate::operations::Kept;
+use crate::ingress::Route;
+use crate::operations::{Kept, SessionId};
 
 /// The services of a project, and the work that its data has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -108,6 +110,47 @@ impl SavedProject {
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.name == name)
     }
+
+    /// Takes today's host names and guards, which are no part of the data. Nothing changes if they
+    /// need a service or a port that was added since, or do not fit these services.
+    pub fn keep_routes_of(&mut self, present: &Self, name: &SessionId) {
+        let routes = Vec::from_iter(present.services.iter().flat_map(|service| &service.web.routes));
+        let gates = routes.iter().filter_map(|route| route.forward_auth.as_ref());
+        let own_gates = gates.filter(|gate| gate.project == name.as_str()).map(|gate| &gate.service);
+        let routed = present.services.iter().filter(|it| !it.web.routes.is_empty()).map(|it| &it.name);
+        if routed.chain(own_gates).any(|needed| self.service(needed).is_none()) {
+            return;
+        }
+
+        let mut deployment = Deployment { services: self.services.clone(), ..Deployment::default() };
+        for service in &mut deployment.services {
+            let Some(today) = present.service(&service.name) else {
+                service.web.routes.retain(|old| !routes.iter().any(|route| is_same_place(route, old)));
+                continue;
+            };
+            if may_listen_elsewhere(service, today) {
+                return;
+            }
+            service.web.clone_from(&today.web);
+        }
+        if deployment.check(name).is_ok() {
+            self.services = deployment.services;
+        }
+    }
+}
+
+fn is_same_place(a: &Route, b: &Route) -> bool {
+    a.domain == b.domain && a.path == b.path
+}
+
+/// Whether a route of today leads to a port that the older version of its service may not have.
+fn may_listen_elsewhere(then: &Service, today: &Service) -> bool {
+    let ports = |service: &Service| {
+        let served = service.web.routes.iter().filter(|route| route.redirect.is_none());
+        BTreeSet::from_iter(served.map(|route| route.port))
+    };
+    let old_ports = ports(then);
+    then.container != today.container && !old_ports.is_empty() && !ports(today).is_subset(&old_ports)
 }
 
 impl Project {

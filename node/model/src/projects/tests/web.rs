@@ -76,3 +76,27 @@ fn rollback_and_restart_need_no_canary() {
         fleet.rounds(40);
     }
 }
+
+#[test]
+fn restored_services_keep_the_routes_of_today_if_those_fit() {
+    let saved = |services| SavedProject { services, ..SavedProject::default() };
+    let name = "shop".parse().unwrap();
+    let then = saved(vec![routed("web", "web:1", &[""]), routed("old", "old:1", &["/admin", "/old"])]);
+    let mut today = routed("web", "web:2", &["", "/admin"]);
+    today.web.routes[1].allow = vec!["192.0.2.0/24".into()];
+    let expected = today.web.routes.clone();
+
+    let mut restored = then.clone();
+    restored.keep_routes_of(&saved(vec![today.clone()]), &name);
+    assert_eq!(restored.services[0].web.routes, expected);
+    assert_eq!(restored.services[0].container, then.services[0].container);
+    assert_eq!(restored.services[1].web.routes, then.services[1].web.routes[1..]);
+
+    let mut with_another_port = today.clone();
+    with_another_port.web.routes[0].port = Some(3000);
+    for services in [vec![with_another_port], vec![today, routed("api", "api:1", &["/api"])]] {
+        let mut unchanged = then.clone();
+        unchanged.keep_routes_of(&saved(services), &name);
+        assert_eq!(unchanged, then);
+    }
+}
