@@ -87,6 +87,15 @@ def check_no_point_and_the_key_in_the_file_skip_the_point(hosts: ImageHosts) -> 
     same(points_before_updates(hosts, "scratch"), [])
 
 
+def check_point_that_fails_is_a_warning(hosts: ImageHosts) -> None:
+    failing = {"x-longshore": {"point": {"path": "/data", "tar": "exit 3"}}}
+    hosts.publish("broken:1", "1")
+    deploy(hosts, "broken", **failing)
+    hosts.publish("broken:1", "2")
+    says(deploy(hosts, "broken", **failing), "warning: there is no recovery point")
+    runs(hosts, "broken", "2")
+
+
 def check_service_without_data_gets_no_point(hosts: ImageHosts) -> None:
     db = service(image=hosts.publish("store:1", "1").name, volumes=["data:/data"])
     for version in ("1", "2"):
@@ -133,3 +142,9 @@ def check_tag_that_moved_for_this_platform_is_deployed(hosts: ImageHosts) -> Non
     deploy(hosts, "both")
     same(hosts.run_in("both", "db", "sh", "-c", "echo $VERSION"), "3\n")
     same(len(points_before_updates(hosts, "both")), 2)
+
+    relabelled = variant(hosts, "both", "3", like=own)
+    relabelled = dataclasses.replace(relabelled, settings={**relabelled.settings, "Labels": {"edition": "2"}})
+    publish_index(hosts, "both", relabelled, other)
+    deploy(hosts, "both")
+    same(len(points_before_updates(hosts, "both")), 3)

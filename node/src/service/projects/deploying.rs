@@ -300,7 +300,10 @@ impl Service {
             DeployView { project: name.to_string(), revision: after, changes, notes, folders: data.folders };
         let mut reply = DeployAttempt::new(view, data_notes);
         if let Some(info) = info.filter(|_| may_change && needs_point) {
-            reply.point_job = self.begin_point_before_update(info).await?;
+            match self.begin_point_before_update(info).await {
+                Ok(job) => reply.point_job = job,
+                Err(error) => reply.point_error = Some(error.message),
+            }
         }
         Ok(Prepared { deployment, policy, reply, goes_on_record })
     }

@@ -118,10 +118,7 @@ impl Service {
     ) -> Result<Option<String>, ApiError> {
         let label = Some(format!("before-update-{}", info.project.revision + 1));
         let submission = JobSubmission { label, ..JobSubmission::default() };
-        match Box::pin(self.submit_job(info.project.name.clone(), submission)).await {
-            Ok(plan) => Ok(plan.job),
-            Err(error) => Err(ApiError { code: error.code, ..point_has_failed(&error.message) }),
-        }
+        Ok(Box::pin(self.submit_job(info.project.name.clone(), submission)).await?.job)
     }
 
     /// A note if the schedules of the fleet would use up its pulls from Docker Hub.

@@ -8,10 +8,8 @@ use longshore_api::types::*;
 use super::show::printable;
 use crate::cli::args::Format;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::points::until_done;
+use crate::cli::points::error_of_job;
 use crate::cli::session::Session;
-
-const WITHOUT_POINT: &str = "nothing was deployed; to deploy without a recovery point, pass --no-point";
 
 /// The notes about data that the user has seen and accepted.
 pub(super) struct DataNotes {
@@ -47,6 +45,13 @@ impl DataNotes {
         Ok(())
     }
 
+    /// A script's `up` must not fail for a point that it has not asked for. The newer image may be
+    /// what mends the project.
+    fn go_on_without_a_point(&self, session: &mut Session<'_>, why: &str) -> Result<(), CliError> {
+        session.terminal.report(&format!("warning: there is no recovery point: {}\n", printable(why)));
+        session.terminal.confirm("Deploy without it?", self.yes)
+    }
+
     /// Makes a dry run, for a deploy that may change folders before it begins.
     pub(super) async fn rehearse(
         &mut self,
@@ -80,9 +85,12 @@ impl DataNotes {
                 session
                     .terminal
                     .report("a service with data gets a newer image, so a recovery point comes first\n");
-                until_done(session, project, job, project)
-                    .await
-                    .map_err(|error| error.hint(WITHOUT_POINT))?;
+                if let Some(why) = error_of_job(session, project, job).await? {
+                    self.go_on_without_a_point(session, &why)?;
+                }
+                order.point_first = false;
+            } else if let Some(why) = &attempt.point_error {
+                self.go_on_without_a_point(session, why)?;
                 order.point_first = false;
             } else if order.stops_at_data_notes && !order.request.dry_run && !attempt.data_notes.is_empty() {
                 self.confirm(session, attempt.data_notes)?;

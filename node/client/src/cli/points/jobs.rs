@@ -120,6 +120,18 @@ pub(in crate::cli) async fn until_done(
     Err(CliError::new(Exit::Failed, message).hint(format!("{data}see `longshore project inspect {about}`")))
 }
 
+/// Follows a job to its end. `None`: it has succeeded.
+pub(in crate::cli) async fn error_of_job(
+    session: &mut Session<'_>,
+    name: &str,
+    id: &str,
+) -> Result<Option<String>, CliError> {
+    let mut progress = Progress::default();
+    let ended = follow(session, name, id, &mut progress).await;
+    progress.end_line(session);
+    Ok(ended?.1.error.as_deref().map(output::one_line))
+}
+
 /// Follows the job of a plan, and prints the result.
 pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobArgs) -> Result<(), CliError> {
     let Some(id) = &plan.job else {

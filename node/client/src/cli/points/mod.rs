@@ -19,7 +19,7 @@ use clap::{Args, Subcommand};
 
 pub(super) use at_url::point_at_url;
 pub(super) use failover::{FenceArgs, fence, take_over};
-pub(super) use jobs::until_done;
+pub(super) use jobs::{error_of_job, until_done};
 pub(super) use last_points::confirm_expiry;
 pub(super) use proof::warn_if_inconclusive;
 pub(super) use render::unprotected;

@@ -165,3 +165,21 @@ impl Service {
         replied.map(drop).map_err(|error| project_error(name, error))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_that_keeps_failing_is_tried_less_often() {
+        let mut pauses = Vec::new();
+        for failed_commits in [0, 4, 5, 7, 8, u32::MAX] {
+            let look = Look { at: Instant::now(), failed_commits };
+            while !look.is_over() {
+                Runtime::sleep(INTERVAL).await;
+            }
+            pauses.push(look.at.elapsed().as_secs());
+        }
+        assert_eq!(pauses, [30, 30, 60, 240, 300, 300]);
+    }
+}

@@ -200,7 +200,8 @@ impl Service {
         if info.runs.iter().all(|run| run.volumes().is_empty()) {
             return Ok(None);
         }
-        let job = self.begin_point_before_update(info).await?;
+        let begun = self.begin_point_before_update(info).await;
+        let job = begun.map_err(|error| ApiError { code: error.code, ..point_has_failed(&error.message) })?;
         loop {
             Runtime::sleep(POINT_POLL).await;
             let view = self.inspect_session(name.clone()).await?;

@@ -40,10 +40,13 @@ pub struct DeployAttempt {
     /// again without that.
     #[serde(default)]
     pub point_job: Option<String>,
+    /// Why that job could not begin. Nothing was deployed then either.
+    #[serde(default)]
+    pub point_error: Option<String>,
 }
 
 impl DeployAttempt {
     pub fn new(deploy: DeployView, data_notes: Vec<String>) -> Self {
-        Self { deploy, data_notes, point_job: None }
+        Self { deploy, data_notes, point_job: None, point_error: None }
     }
 }
