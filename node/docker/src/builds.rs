@@ -12,7 +12,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::{BuildArg, Builder};
 use zeroize::Zeroizing;
 
-use super::{Credentials, PullProgress};
+use super::{Credentials, PullProgress, ReadCheck};
 
 /// How much of the end of a failed step's output goes into the error.
 const TAIL_BYTES_MAX: usize = 1_600;
@@ -62,6 +62,15 @@ pub struct BuildOrder {
     pub hosts: Vec<String>,
     /// Labels of the image.
     pub labels: BTreeMap<String, String>,
+    /// `None`: it may read any image.
+    pub read_check: Option<ReadCheck>,
+}
+
+impl BuildOrder {
+    /// The name that the engine gives by itself. A checked build gets its names after the checks.
+    pub(super) fn early_name(&self) -> Option<&ImageReference> {
+        if self.read_check.is_some() { None } else { self.tags.first() }
+    }
 }
 
 /// A Dockerfile step that the engine has started.
@@ -82,15 +91,20 @@ impl Step {
     /// Parses `Step 2/5 : RUN make`. Podman writes `STEP 2/5: RUN make`, and prefixes the stage if
     /// there are several: `[1/2] STEP 2/5: RUN make`.
     pub(super) fn parse(line: &str) -> Option<Self> {
+        let (place, instruction) = Self::split(line)?;
+        let (number, total) = place.split_once('/')?;
+        Self::new(number.parse().ok()?, total.parse().ok()?, instruction)
+    }
+
+    /// The place of such a line, and its whole instruction.
+    pub(super) fn split(line: &str) -> Option<(&str, &str)> {
         let line = line.trim();
         let podman =
             || line.strip_prefix('[').and_then(|line| line.split_once("] ")).map_or(line, |(_, l)| l);
-        let (place, instruction) = match line.strip_prefix("Step ") {
-            Some(step) => step.split_once(" : ")?,
-            None => podman().strip_prefix("STEP ")?.split_once(": ")?,
-        };
-        let (number, total) = place.split_once('/')?;
-        Self::new(number.parse().ok()?, total.parse().ok()?, instruction)
+        match line.strip_prefix("Step ") {
+            Some(step) => step.split_once(" : "),
+            None => podman().strip_prefix("STEP ")?.split_once(": "),
+        }
     }
 
     /// The base image, if the step is a `FROM`.

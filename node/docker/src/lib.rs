@@ -7,8 +7,10 @@
 //! Must never: decide policy, retry on its own, or log credentials.
 
 mod bollard_engine;
+mod build_reads;
 mod builds;
 mod capabilities;
+mod classic_reads;
 mod classify;
 mod confinement;
 #[cfg(any(test, feature = "testing"))]
@@ -36,6 +38,7 @@ use longshore_model::layers::{Platform, Sha256};
 use zeroize::Zeroizing;
 
 pub use bollard_engine::BollardEngine;
+pub use build_reads::ReadCheck;
 pub use builds::{BuildOrder, ContextBytes, ContextSource, Secret};
 pub use confinement::Confinement;
 pub use connection::Timeouts;
@@ -115,6 +118,8 @@ pub struct LocalImage {
     /// A hash of its layers and of how it starts. Unlike the id, it is the same in the classic
     /// image store and in containerd's. `None`: the engine reports no layers.
     pub content: Option<[u8; 32]>,
+    /// A hash of all its settings, such as labels and the health check. Engines differ in it.
+    pub settings: [u8; 32],
     /// Of its layers, the lowest first.
     pub diff_ids: Vec<Sha256>,
 }

@@ -130,6 +130,7 @@ mod tests {
             digest: None,
             size_bytes: 1,
             content,
+            settings: [0; 32],
             diff_ids: vec![],
         };
         let mut run = payload().runs.remove(0);

@@ -145,7 +145,10 @@ impl Projects {
             None => Some(false),
             // In the classic store, the id stands for all settings of the platform's image.
             Some(pulled) if Some(before.id.as_str()) != old.digest() => Some(pulled.ok()?.id == before.id),
-            Some(pulled) => Some(pulled.ok()?.content? == before.content?),
+            Some(pulled) => {
+                let pulled = pulled.ok()?;
+                Some(pulled.content? == before.content? && pulled.settings == before.settings)
+            }
         }
     }
 }

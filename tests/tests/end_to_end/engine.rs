@@ -181,6 +181,7 @@ async fn docker_conforms_with_builds(kind: Engine) {
         let (base, missing) = (hosts.small_image().clone(), hosts.missing_image());
         let fixture = conformance::BuildFixture { base, missing, builder: Some(builder) };
         conformance::builds_conform(engine.as_ref(), &fixture).await;
+        conformance::checked_builds_conform(engine.as_ref(), &fixture).await;
     }
     conformance::buildkit_conforms(engine.as_ref(), hosts.small_image()).await;
     // At most one container of a failed or cancelled build step may be left.

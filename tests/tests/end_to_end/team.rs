@@ -109,6 +109,21 @@ fn image_is_kept_from(user: &User<'_>, project: &str, built: &str) {
     user.run(&run).fails(DENIED, &["belongs to the project ci-shop"], &[]);
 }
 
+/// The command cannot tell what this `FROM` comes to, so only the host can refuse it.
+fn build_cannot_start_from(user: &User<'_>, built: &str, host: usize) {
+    let dockerfile = format!("ARG SET=yes\nFROM ${{SET:+{built}}}\nRUN cat /version; false\n");
+    user.hosts.write("ci-copier/Dockerfile", &dockerfile);
+    let file = user.hosts.write("ci-copier/compose.yaml", "services:\n  web:\n    build: .\n");
+    let deploy = format!("up -f {} --on p{host}", file.display());
+    user.run(&deploy).fails(1, &["belongs to the project ci-shop"], &[]);
+
+    let builder = User::add(user.hosts, "builder", "--role operator --session ci-other");
+    let folder = file.with_file_name("");
+    let build = format!("build --session ci-other --on p{host} -t ci-other-web {}", folder.display());
+    let refused = builder.run(&build);
+    assert!(refused.to_string().contains("belongs to the project ci-shop"), "{refused}");
+}
+
 /// Returns when the project's record is gone, which would name the owner too.
 fn take_down(user: &User<'_>, project: &str, options: &str) {
     user.run(&format!("down {project}{options}")).ok();
@@ -208,10 +223,12 @@ fn deployer_runs_its_own_projects_and_gets_nothing_of_others() {
     let built = hosts.project(0, "ci-shop").services[0].image.clone();
     let home = hosts.home(0, "ci-shop") + 1;
     restores_keep_to_roles_and_the_policy(&ci, &hosts);
-    let open = hosts
-        .write("open.toml", "format = 1\nreferences.literal_hosts = 'allow'\n[images]\ndefault = 'allow'\n");
+    let open = "format = 1\nreferences.literal_hosts = 'allow'\n[images]\ndefault = 'allow'\n\
+                [[confine.session]]\nmatch = ['ci-other']\ntags = ['ci-other-web']\nbuild = true\n";
+    let open = hosts.write("open.toml", open);
     hosts.run(0, &format!("policy set {}", open.display())).ok();
     image_is_kept_from(&ci, "ci-thief", &built);
+    build_cannot_start_from(&ci, &built, hosts.home(0, "ci-shop") + 1);
     ci.run("down ci-shop").ok();
     image_is_kept_from(&newcomer, "thief", &built);
     let by_other_name = newcomer.run(&format!("run --on p{home} --pull never ci-shop-web cat /version"));

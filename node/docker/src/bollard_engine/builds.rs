@@ -10,7 +10,9 @@ use futures_util::StreamExt;
 use longshore_model::image::ImageReference;
 use longshore_model::operations::Builder;
 
+use super::super::build_reads::{Reads, checked};
 use super::super::builds::{BuildOrder, BuildTracker, ContextSource};
+use super::super::classic_reads::ClassicReads;
 use super::super::classify;
 use super::super::connection::Connection;
 use super::super::{ContextBytes, Credentials, EngineError, LocalImage, OnProgress};
@@ -41,12 +43,18 @@ impl BollardEngine {
             Builder::BuildKit if !connection.builders.has_buildkit => {
                 return refused("the build needs BuildKit, which this engine does not have");
             }
-            Builder::BuildKit => self.build_with_buildkit(order, &context, &on_progress).await?,
+            Builder::BuildKit => {
+                let build = |reads| self.build_with_buildkit(order, &context, &on_progress, reads);
+                checked(order.read_check.as_ref(), build).await?
+            }
             Builder::Classic if order.hosts.len() > 1 => {
                 return refused("the classic builder accepts only one --add-host; build with BuildKit");
             }
             Builder::Classic => {
-                self.build_with_classic_builder(&connection, order, context(), &on_progress).await?
+                let build = |reads| {
+                    self.build_with_classic_builder(&connection, order, context(), &on_progress, reads)
+                };
+                checked(order.read_check.as_ref(), build).await?
             }
         };
         // The end of the stream does not prove success, so check that the image exists. Look it up
@@ -72,6 +80,7 @@ impl BollardEngine {
         order: &BuildOrder,
         context: ContextBytes,
         on_progress: &OnProgress,
+        reads: Reads,
     ) -> Result<String, EngineError> {
         let endpoint = self.endpoint();
         let credentials = order.credentials.iter().map(builder_credentials).collect();
@@ -80,6 +89,7 @@ impl BollardEngine {
         let mut messages =
             docker.build_image(options(order), Some(credentials), Some(body_try_stream(context)));
         let mut tracker = BuildTracker::default();
+        let mut reads = ClassicReads::new(reads);
         while let Some(message) = messages.next().await {
             let message = match message {
                 Ok(message) => message,
@@ -95,7 +105,9 @@ impl BollardEngine {
             if let Some(id) = message.aux.and_then(|aux| aux.id) {
                 tracker.observe_image(id);
             }
-            if let Some(progress) = message.stream.as_deref().and_then(|text| tracker.observe(text)) {
+            let Some(text) = message.stream else { continue };
+            reads.observe(&text);
+            if let Some(progress) = tracker.observe(&text) {
                 on_progress(progress);
             }
         }
@@ -113,7 +125,7 @@ fn options(order: &BuildOrder) -> BuildImageOptions {
     let args = order.args.iter().map(|arg| (arg.name.clone(), arg.value.clone()));
     BuildImageOptions {
         dockerfile: order.dockerfile.clone(),
-        t: order.tags.first().map(full_name),
+        t: order.early_name().map(full_name),
         platform: order.platform.clone().unwrap_or_default(),
         networkmode: order.network.clone(),
         extrahosts: order.hosts.first().cloned(),

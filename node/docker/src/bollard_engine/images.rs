@@ -249,6 +249,7 @@ pub(super) fn pinned_name(image: &ImageReference) -> String {
 
 pub(super) fn pulled_image(image: &ImageReference, found: ImageInspect) -> LocalImage {
     let (content, diff_ids) = (content_of(&found), layers_of(&found));
+    let settings = settings_of(&found);
     let id = found.id.unwrap_or_default();
     let names = shown_names(&id, found.repo_tags.unwrap_or_default(), found.repo_digests.unwrap_or_default());
     // An image has one digest for each repository it was pulled from, with names in short form.
@@ -261,8 +262,21 @@ pub(super) fn pulled_image(image: &ImageReference, found: ImageInspect) -> Local
         digest: image.digest().map(str::to_owned).or(digest),
         size_bytes: u64::try_from(found.size.unwrap_or(0)).unwrap_or(0),
         content,
+        settings,
         diff_ids,
     }
+}
+
+fn settings_of(image: &ImageInspect) -> [u8; 32] {
+    let mut settings = serde_json::json!(image.config);
+    settings.sort_all_objects();
+    // bollard lists the keys of these objects in any order.
+    for name in ["ExposedPorts", "Volumes"] {
+        if let Some(list) = settings.get_mut(name).and_then(serde_json::Value::as_array_mut) {
+            list.sort_by_key(ToString::to_string);
+        }
+    }
+    blake3::hash(settings.to_string().as_bytes()).into()
 }
 
 /// Engines differ in whether an empty field is `null`, empty or missing.

@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 use super::super::{BuildOrder, ContainerEngine, ContextSource, EngineError, LocalImage, Secret};
 use super::images::ProgressRecorder;
 use super::{ignore, parse};
+use crate::ReadCheck;
 
 /// The images that the tests use.
 #[derive(Debug)]
@@ -32,6 +33,35 @@ pub async fn builds_conform(engine: &dyn ContainerEngine, fixture: &BuildFixture
     invalid_contexts_are_reported(engine, fixture).await;
     truncated_context_fails_the_build(engine, fixture).await;
     dropped_build_is_cancelled(engine, fixture).await;
+}
+
+/// Checks that a real engine reports each image that a build reads, however the Dockerfile spells it.
+pub async fn checked_builds_conform(engine: &dyn ContainerEngine, fixture: &BuildFixture) {
+    let base = &fixture.base;
+    let private = format!("FROM {base}\nRUN echo classified > /secret\n");
+    let context = |text: &str| streamed(context_of(&[("Dockerfile", text)]));
+    let built = engine.build(&order(fixture, &["private:1"]), context(&private), ignore()).await;
+    let id = built.expect("the build succeeds").id;
+    let check = ReadCheck::new(move |image: String| {
+        let is_private = image.contains("private:1") || id.contains(&image);
+        async move { if is_private { Err(EngineError::Confined { reason: image }) } else { Ok(()) } }
+    });
+    let checked = |tag| BuildOrder { read_check: Some(check.clone()), ..order(fixture, &[tag]) };
+
+    for text in [
+        "FROM private:1\nLABEL a=b\n".to_owned(),
+        "ARG A=priv\nFROM ${A}ate:1\nRUN cat /secret; false\n".to_owned(),
+        format!("FROM {base}\nCOPY --from=private:1 /secret /secret\n"),
+    ] {
+        let refused = engine.build(&checked("taken:1"), context(&text), ignore()).await;
+        assert!(matches!(refused, Err(EngineError::Confined { .. })), "{text}: {refused:?}");
+        assert_eq!(engine.inspect_image(&parse("taken:1")).await.expect("the engine is up"), None);
+    }
+
+    let own = format!("FROM {base} AS private\nRUN touch /a\nFROM {base}\nCOPY --from=0 /a /a\n");
+    let built = engine.build(&checked("own:1"), context(&own), ignore()).await.expect("the build is allowed");
+    let named = engine.inspect_image(&parse("own:1")).await.expect("the engine is up");
+    assert_eq!(named.map(|image| image.id), Some(built.id));
 }
 
 /// A context with these files, as a tar.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use longshore_model::image::ImageReference;
 
 pub use archives::archives_conform;
-pub use builds::{BuildFixture, buildkit_conforms, builds_conform, context_of};
+pub use builds::{BuildFixture, buildkit_conforms, builds_conform, checked_builds_conform, context_of};
 pub use containers::Suite;
 pub use containers::{ContainerFixture, containers_conform};
 pub use images::{Fixture, conforms};

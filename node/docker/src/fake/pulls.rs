@@ -384,6 +384,7 @@ pub(super) fn local_image(image: &FakeImage) -> LocalImage {
         digest: Some(image.digest.clone()).filter(|digest| !digest.is_empty()),
         size_bytes: image.layers.iter().fold(0, |sum: u64, layer| sum.saturating_add(*layer)),
         content: Some(blake3::hash(&image.content.config).into()),
+        settings: blake3::hash(&image.content.config).into(),
         diff_ids: image.content.diff_ids(),
     }
 }

@@ -15,7 +15,7 @@ use super::fetching::{ContextFetcher, Sources, local_error, unavailable};
 use crate::core::Core;
 use crate::core::credentials::{all_credentials, open_secrets};
 use crate::docker::{
-    BuildOrder, ContainerEngine, ContextBytes, ContextSource, EngineError, LocalImage, OnProgress,
+    BuildOrder, ContainerEngine, ContextBytes, ContextSource, EngineError, LocalImage, OnProgress, ReadCheck,
 };
 
 /// Size of the chunks sent to the engine.
@@ -39,6 +39,7 @@ impl BuildRunner {
         &self,
         engine: &Arc<dyn ContainerEngine>,
         spec: BuildSpec,
+        read_check: Option<ReadCheck>,
         on_progress: OnProgress,
     ) -> Result<LocalImage, EngineError> {
         let reader = self.context(&spec.context, &on_progress).await?.ok_or(EngineError::ContextGone)?;
@@ -66,6 +67,7 @@ impl BuildRunner {
             network: more.network,
             hosts: more.hosts,
             labels: more.labels,
+            read_check,
         };
         let built = engine.build(&order, context, on_progress).await;
         drop(kept);

@@ -13,8 +13,9 @@ use longshore_model::projects::{Cause, Phase};
 use super::archive::sha256;
 use super::providing::{Make, Provided, Sharing, Wanted};
 use super::{Layers, RECORD_TIMEOUT};
+use crate::containers::image_owners;
 use crate::core::credentials::allowed;
-use crate::docker::{EngineError, LocalImage, OnProgress};
+use crate::docker::{EngineError, LocalImage, OnProgress, ReadCheck};
 use crate::fleet::membership::formats::until_raised;
 
 /// An image that is not stored anyway is worth an export if it goes to more hosts than these.
@@ -219,21 +220,27 @@ impl Layers {
         spec: BuildSpec,
         on_progress: &OnProgress,
     ) -> Result<LocalImage, EngineError> {
+        let check =
+            Box::pin(image_owners::of_operation(&self.parts.core, &self.parts.router, operation)).await?;
+        let make = self.builder(&spec, check);
         let digest = sha256(format!("longshore-build {operation}").as_bytes()).to_string();
         let key = spec.tags.first().and_then(|tag| tag.with_digest(&digest).ok());
         match (self.sharing_in(operation, false).await, key.zip(wanted_build(&spec))) {
             (sharing @ Sharing::Once, Some((key, built))) => {
                 let wanted =
                     Wanted { key: ImageKey::of(&key), sharing, replaces: true, is_managed: false, ..built };
-                self.provide(wanted, Some(self.builder(&spec)), on_progress).await
+                self.provide(wanted, Some(make), on_progress).await
             }
-            _ => self.builder(&spec)(Arc::clone(on_progress)).await,
+            _ => make(Arc::clone(on_progress)).await,
         }
     }
 
-    fn builder<'a>(&'a self, spec: &'a BuildSpec) -> Make<'a> {
+    fn builder<'a>(&'a self, spec: &'a BuildSpec, check: Option<ReadCheck>) -> Make<'a> {
         Box::new(move |on_progress| {
-            Box::pin(async move { self.parts.builds.build(self.engine()?, spec.clone(), on_progress).await })
+            let check = check.clone();
+            Box::pin(async move {
+                self.parts.builds.build(self.engine()?, spec.clone(), check, on_progress).await
+            })
         })
     }
 
@@ -256,7 +263,7 @@ impl Layers {
             let make: Make<'_> = Box::new(move |on_progress| {
                 Box::pin(async move {
                     self.provide_inputs(spec, Sharing::Alone, &on_progress).await?;
-                    self.builder(build)(on_progress).await
+                    self.builder(build, image_owners::of_service(&self.parts.core, spec))(on_progress).await
                 })
             });
             let wanted =
@@ -306,7 +313,7 @@ impl Layers {
             let Some(wanted) = wanted_build(build) else { continue };
             self.provide(
                 Wanted { sharing, moves_tags: true, ..wanted },
-                Some(self.builder(build)),
+                Some(self.builder(build, image_owners::of_service(&self.parts.core, spec))),
                 on_progress,
             )
             .await?;

@@ -27,7 +27,6 @@ use crate::containers::image_owners;
 use crate::containers::layers::{Pull, Sharing};
 use crate::containers::leases::Leases;
 use crate::core::Core;
-use crate::docker::gateway::Refusal;
 use crate::docker::{Container, ContainerEngine, EngineError, NewContainer};
 use crate::fleet::ring::PartitionRouter;
 
@@ -289,18 +288,13 @@ impl RunAttempt<'_> {
     /// volumes and images of this host. The receiving node has checked its options.
     async fn check_confined(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
         let Some(host) = &self.core.engine_host else { return Ok(()) };
-        let confined = |reason: String| EngineError::Confined { reason };
-        let policy = self.core.policy().map_err(|error| confined(error.to_string()))?;
+        let policy =
+            self.core.policy().map_err(|error| EngineError::Confined { reason: error.to_string() })?;
         let checks = async {
             Box::pin(confinement::check_new(spec, &policy, host)).await?;
             Box::pin(image_owners::check_container(self.core, spec, host)).await
         };
-        checks.await.map_err(|refusal| match refusal {
-            Refusal::Unavailable { message, .. } => {
-                EngineError::Interrupted { endpoint: "the gateway".to_owned(), detail: message }
-            }
-            refusal => confined(refusal.to_string()),
-        })
+        checks.await.map_err(image_owners::engine_error)
     }
 
     /// After a failure the engine creates them, or says why it cannot.

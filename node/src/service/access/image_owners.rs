@@ -1,7 +1,7 @@
 //! Records whose the images of projects are, and checks the images that a limited client names.
 
 use longshore_api::types::ApiError;
-use longshore_model::access::{Permission, Target};
+use longshore_model::access::Permission;
 use longshore_model::container::{ContainerSpec, Owner, OwnerLimits};
 use longshore_model::control::{EngineImage, OwnerCommand};
 use longshore_model::image::ImageReference;
@@ -72,13 +72,9 @@ impl Service {
             OperationKind::Build(build) => (Permission::Build, Vec::new(), build.tags.clone()),
             _ => return Ok(()),
         };
-        let may_use = |owner: &Owner| {
-            let label = owner.user.as_deref().unwrap_or_default();
-            let user = self.core.group.with_state(|state| state.access.owner(label).to_owned());
-            let target = Target { session: Some(&owner.session), node: None, owner: Some(&user) };
-            self.caller.rights.check(permission, target).is_ok()
-        };
-        if self.caller.rights.has(Permission::Host) || may_use(&Owner::default()) {
+        let rights = &self.caller.rights;
+        let may_use = |owner: &Owner| image_owners::has_permission(&self.core, rights, permission, owner);
+        if !image_owners::is_limited(&self.core, rights, permission) {
             return Ok(());
         }
 

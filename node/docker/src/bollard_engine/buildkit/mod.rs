@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use solve::Solve;
 use trace::BuildKitTracker;
 
+use super::super::build_reads::Reads;
 use super::super::builds::{BuildOrder, ContextSource};
 use super::super::connection::{Connection, UpgradedConnection};
 use super::super::{ContainerEngine, EngineError, OnProgress, classify};
@@ -42,10 +43,11 @@ impl BollardEngine {
         order: &BuildOrder,
         context: &ContextSource,
         on_progress: &OnProgress,
+        reads: Reads,
     ) -> Result<String, EngineError> {
         let (mut order, mut pulled) = (order.clone(), BTreeSet::new());
         loop {
-            let mut trace = BuildKitTracker::default();
+            let mut trace = BuildKitTracker::new(reads.clone());
             let message = match self.build_once(&order, context, on_progress, &mut trace).await? {
                 Ok(id) => {
                     trace.finish().into_iter().for_each(|progress| on_progress(progress));
@@ -187,7 +189,7 @@ fn build_parameters(order: &BuildOrder, session: &str) -> String {
         ("buildargs", Value::from(args).to_string()),
         ("labels", json!(order.labels).to_string()),
     ];
-    pairs.extend(order.tags.first().map(|tag| ("t", super::builds::full_name(tag))));
+    pairs.extend(order.early_name().map(|tag| ("t", super::builds::full_name(tag))));
     pairs.extend(order.target.clone().map(|target| ("target", target)));
     pairs.extend(order.platform.clone().map(|platform| ("platform", platform)));
     pairs.extend(order.network.clone().map(|network| ("networkmode", network)));

@@ -135,7 +135,7 @@ fn request(order: &BuildOrder, session: &str, hosts: String) -> SolveRequest {
     let has_inline_cache = order.args.iter().any(|arg| arg.name == INLINE_CACHE && is_true(&arg.value));
     let inline =
         has_inline_cache.then(|| CacheOptionsEntry { r#type: "inline".to_owned(), ..Default::default() });
-    let name = order.tags.first().map(|tag| ("name".to_owned(), full_name(tag)));
+    let name = order.early_name().map(|tag| ("name".to_owned(), full_name(tag)));
     SolveRequest {
         r#ref: session.to_owned(),
         session: session.to_owned(),

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::super::PullProgress;
+use super::super::super::build_reads::Reads;
 use super::super::super::builds::{Step, Tail};
 
 /// Prefix of the step that resolves a base image: `[internal] load metadata for IMAGE`.
@@ -31,6 +32,7 @@ pub(super) struct BuildKitTracker {
     vertices: BTreeMap<String, BuildVertex>,
     stages: BTreeMap<String, Stage>,
     reported: Option<PullProgress>,
+    reads: Reads,
 }
 
 /// A stage of the build, or of another one that runs at the same time: BuildKit merges equal steps
@@ -66,7 +68,20 @@ fn parse_name(name: &str) -> Option<(Option<&str>, Step)> {
     Some((Some(stage), Step::new(number.parse().ok()?, total.parse().ok()?, instruction)?))
 }
 
+/// The image that a step resolves or loads. With several platforms, `internal` has a prefix.
+fn image_of(name: &str) -> Option<&str> {
+    let (place, rest) = name.split_once("] ").unwrap_or(("", name));
+    let resolved = rest.strip_prefix("load metadata for ").filter(|_| place.ends_with("internal"));
+    // Engine 20.10 does not resolve the source of `COPY --from`. Its step has no stage, or that of
+    // another build which reads the same image.
+    resolved.or_else(|| rest.strip_prefix("FROM ")).or_else(|| name.strip_prefix("docker-image://"))
+}
+
 impl BuildKitTracker {
+    pub(super) fn new(reads: Reads) -> Self {
+        Self { reads, ..Self::default() }
+    }
+
     /// Processes a line. Returns the progress if it changed.
     ///
     /// # Errors The engine's error message.
@@ -115,6 +130,9 @@ impl BuildKitTracker {
     }
 
     fn observe_vertex(&mut self, vertex: Vertex) {
+        if let Some(image) = image_of(&vertex.name) {
+            self.reads.report(image);
+        }
         let entry = self.vertices.entry(vertex.digest).or_default();
         entry.is_done |= vertex.completed.is_some();
         // When a step fails, the others are cancelled. That is not their failure.
