@@ -102,6 +102,7 @@ fn usual_redirects_become_routes_or_nothing() {
             "middlewares.secure.redirectscheme.scheme=https",
             "middlewares.lan.ipallowlist.sourcerange=::1",
             &format!("middlewares.dav.redirectregex.regex={pattern}"),
+            "middlewares.dav.redirectregex.permanent=true",
             "middlewares.dav.redirectregex.replacement=https://$${1}/dav",
         ])
     };

@@ -170,5 +170,10 @@ pub(super) fn redirects(options: &Options, route: &Route) -> Result<Vec<Route>, 
         ..Route::default()
     };
     let paths = paths_of(pattern).ok_or(PLAIN_REDIRECTS)?;
+    if !options.get("redirectregex.permanent").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(
+            "is temporary, and browsers remember the redirect of a route; if that is right, add `permanent=true`",
+        );
+    }
     Ok(paths.into_iter().filter(|path| path.starts_with(&route.path)).map(redirect).collect())
 }
