@@ -133,7 +133,8 @@ pub(super) fn outgoing(
         ReceiverKind::Json => plain_json(fleet, message, &id, &text),
         // Slack reads `<...>` as a link or a mention.
         ReceiverKind::Slack => {
-            json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
+            let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            json!({"text": text, "mrkdwn": false})
         }
         ReceiverKind::Discord => {
             let content = signed(without_markdown(&lines(message)), DISCORD_BYTES_MAX, &id);
@@ -175,10 +176,9 @@ mod tests {
         let what = "<!channel> \"a\"\nOver: b";
         let plain = "Problem: <!channel> \"a\" Over: b\n(Longshore, message 01234567-7-5)";
         assert_eq!(body(ReceiverKind::Ntfy, what, 1), plain);
-        assert!(
-            body(ReceiverKind::Slack, what, 1)
-                .starts_with(r#"{"text":"Problem: &lt;!channel&gt; \"a\" Over"#)
-        );
+        let slack = json_body(ReceiverKind::Slack, what, 1);
+        assert!(slack["text"].as_str().unwrap().starts_with("Problem: &lt;!channel&gt; \"a\" Over"));
+        assert_eq!(slack["mrkdwn"], false);
         let json = json_body(ReceiverKind::Json, what, 1);
         assert_eq!((&json["id"], &json["begun"][0]["code"]), (&json!("01234567-7-5"), &json!("job-failed")));
         let telegram = json_body(ReceiverKind::Telegram, what, 1);
