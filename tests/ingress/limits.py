@@ -64,12 +64,16 @@ def check_upload_of_five_minutes_succeeds_and_stalled_clients_end(stage):
 
 
 def check_wrong_port_is_named_until_it_is_corrected(stage):
-    stage.up("shop", {"web": stage.service(domain=NAME, port=81)})
-    eventually(lambda: stage.status(f"https://{NAME}") == 503)
+    says(stage.up("shop", {"web": stage.service(domain=NAME, port=81)}, code=1), "rolled back", "does not listen on port 81")
+
+    # A first deploy has nothing to return to.
+    stage.up("typo", {"web": stage.service(domain="typo.test", port=81)})
+    stage.serial("typo.test")
+    same(stage.status("https://typo.test"), 503)
     eventually(lambda: "web does not listen on port 81" in stage.ask("health"))
-    says(stage.type("ls shop"), "port: NUMBER")
-    says(stage.up("shop", {"web": stage.service()}, "--dry-run"), f"stops serving {NAME}")
-    stage.up("shop", {"web": stage.service(domain=NAME, port=8000)})
+    says(stage.type("ls typo"), "port: NUMBER")
+    says(stage.up("typo", {"web": stage.service()}, "--dry-run"), "stops serving typo.test")
+    stage.up("typo", {"web": stage.service(domain="typo.test", port=8000)})
     eventually(lambda: "does not listen" not in stage.ask("health"))
 
 

@@ -75,6 +75,17 @@ def check_shutdown_that_ends_the_guard_first(hosts):
         same([seen.lost(), len(seen.database.servers())], [[], 1])
 
 
+def check_guard_that_stays_away(hosts):
+    scene.reset(hosts, SHORTEST)
+    hosts.guards[HOME].terminate()
+    hosts.guards[HOME].wait()
+    # A restart of the guard is no problem, so it is named after two minutes.
+    named_s = seconds(lambda: eventually(lambda: "failover-unguarded" in scene.problems(hosts), 120 + NAMED_WITHIN_S))
+    scene.repair(hosts)
+    eventually(lambda: "failover-unguarded" not in scene.problems(hosts))
+    return f"named after {named_s:.0f} s"
+
+
 def check_shutdown_during_a_backup(hosts):
     scene.reset(hosts, SHORTEST)
     hosts.run_in("shop", "db", "dd", "if=/dev/urandom", f"of={BALLAST}", "bs=1M", "count=600")

@@ -48,6 +48,14 @@ def check_mail_goes_without_tls_only_if_the_url_says_so(fleet):
     has_one_test(server)
 
 
+def check_mail_url_that_does_not_fit_its_server_gets_a_hint(fleet):
+    plain = MailServer(fleet.outside)
+    says(fleet.try_out(plain.url(), code=1), "use smtps://, or add `&tls=none`")
+    says(fleet.try_out(plain.url().replace("smtp://", "smtps://"), code=1), "use smtp://")
+    open_relay = MailServer(fleet.outside, fleet.tls(), auth_exclude_mechanism=["PLAIN", "LOGIN"])
+    says(fleet.try_out(open_relay.url(), code=1), "leave it out of the URL")
+
+
 def check_wrong_or_missing_mail_login_is_named(fleet):
     server = MailServer(fleet.outside, fleet.tls())
     says(said := fleet.try_out(server.url(WRONG), code=1), "535", "credentials invalid")

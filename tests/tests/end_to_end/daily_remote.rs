@@ -165,6 +165,10 @@ fn project_goes_from_a_laptop_to_git_and_gets_newer_images() {
         hosts.get(0, 8080, "/theme/style").as_deref() == Ok("dark")
     });
     eventually("its deploy to end", WAIT, || !sh("longshore history").ok().contains("under way"));
+    let guarded = "    x-longshore: {routes: [{domain: site.test, allow: [192.0.2.0/24]}]}";
+    sh(&format!("sed -i '/ports:/a\\{guarded}' compose.yaml && {COMMIT} && longshore sync")).ok();
+    sh(&format!("sed -i 's/, allow: [^}}]*//' compose.yaml && {COMMIT} && longshore sync")).ok();
+    assert!(sh("longshore events").ok().contains("site: site.test loses its `allow`"));
     sh("longshore stop >/dev/null 2>&1 && longshore sync").fails(5, &["web is stopped"], &[]);
     sh("longshore up >/dev/null 2>&1 && longshore sync").fails(5, &["longshore resume site"], &[]);
 
