@@ -168,7 +168,9 @@ impl Certifier for Acme {
         if status == OrderStatus::Invalid {
             return Err(refused(why.unwrap_or_else(|| "the order has expired".to_owned())));
         }
-        if let Some(why) = why.filter(|_| authorization.status != AuthorizationStatus::Valid) {
+        if let Some(why) = why
+            && authorization.status != AuthorizationStatus::Valid
+        {
             return Ok(Progress::Failing(why));
         }
         if authorization.status != AuthorizationStatus::Pending {

@@ -34,7 +34,7 @@ impl EngineImage {
 }
 
 fn key_of(name: &ImageReference) -> ImageKey {
-    let loaded = name.loaded_digest().filter(|_| name.digest().is_none());
+    let loaded = if name.digest().is_some() { None } else { name.loaded_digest() };
     ImageKey::of(loaded.as_ref().unwrap_or(name))
 }
 

@@ -53,7 +53,8 @@ pub fn lost_guards<'a>(
     before: impl IntoIterator<Item = &'a Route>,
     after: impl IntoIterator<Item = &'a Route>,
 ) -> Vec<String> {
-    let (before, after) = (with_delegated(before), with_delegated(after));
+    let before = with_delegated(before);
+    let after = with_delegated(after);
     let places = before.iter().chain(&after).map(|route| (&route.domain, &route.path));
     let sentence = |(domain, path): (&String, &String)| {
         let old = serving(&before, domain, path)?;
