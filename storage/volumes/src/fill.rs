@@ -160,7 +160,8 @@ impl Filler {
         for ((_, found), entry) in listed.iter().zip(&self.tree.entries) {
             // The other names of a file were listed at other moments, perhaps while it changed.
             let first = entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(entry);
-            if restored(found) != restored(&first.stat) {
+            if restored(found) != restored(&first.stat) || !is_same_time(found.mtime_ns, first.stat.mtime_ns)
+            {
                 return differs(&entry.path, "size, owner, mode or time");
             }
         }
@@ -194,15 +195,17 @@ impl Filler {
     }
 }
 
-/// What a restore reproduces on every file system. Some keep whole seconds only.
+/// What a restore reproduces exactly.
 fn restored(stat: &Stat) -> Stat {
-    Stat {
-        mtime_ns: stat.mtime_ns.div_euclid(1_000_000_000),
-        ctime_ns: 0,
-        inode: 0,
-        is_linked: false,
-        ..*stat
-    }
+    Stat { mtime_ns: 0, ctime_ns: 0, inode: 0, is_linked: false, ..*stat }
+}
+
+/// Some file systems keep only whole seconds or microseconds, which shows in their last digits.
+/// Any other difference is a write, also within the same second.
+fn is_same_time(found_ns: i128, wanted_ns: i128) -> bool {
+    let mut units = (0..=9).rev().map(|digits| 10_i128.pow(digits));
+    let unit = units.find(|unit| found_ns % unit == 0).unwrap_or(1);
+    (found_ns - wanted_ns).abs() < unit
 }
 
 /// Whether writing and setting metadata is enough to turn one file into the other.
@@ -218,4 +221,20 @@ fn can_become(old: &Entry, new: &Entry) -> bool {
         && !old.stat.is_linked
         && !new.stat.is_linked
         && old.data(1).iter().all(is_covered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_within_the_same_second_shows_but_a_coarse_file_system_does_not() {
+        let wanted = 1_800_000_000_123_456_789;
+        for found in [wanted, wanted - 89, wanted - 789, wanted - 123_456_789] {
+            assert!(is_same_time(found, wanted), "{found}");
+        }
+        for found in [wanted + 2, wanted + 600_000_000, 1_800_000_002_000_000_000] {
+            assert!(!is_same_time(found, wanted), "{found}");
+        }
+    }
 }
