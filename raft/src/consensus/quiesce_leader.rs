@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use longshore_core::Runtime;
 use longshore_core::ids::NodeId;
 use longshore_core::machine::{GroupStatus, Member, Role};
+use longshore_core::{Instant, Runtime};
 
 use super::core::Core;
 use super::quiesce::QuiesceProposal;
@@ -20,6 +20,8 @@ use crate::transport::Lane;
 /// How long members may take to agree. The leader sends no heartbeats meanwhile, so this must be
 /// well below its lease.
 const AGREE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How soon a silent leader notices that it has a quorum again.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The members to ask whether the group can quiesce, and those whose nodes are suspected.
 #[derive(Debug, PartialEq, Eq)]
@@ -91,10 +93,18 @@ impl Core {
 
     /// Gives followers that hear only this leader the chance to elect one that has a quorum, as
     /// openraft's `quorum_loss_probe_interval` would.
+    ///
+    /// Entries still go out. Followers that return and accept them elect nobody for seconds, so the
+    /// silence ends with their replies.
     async fn keep_silent(&self, epoch: u64, term: u64) {
         self.quiescence.set_silent(true);
         self.set_ticks(epoch, false);
-        self.still_leads_after(epoch, term, Duration::from_millis(2 * self.timings.election_max_ms)).await;
+        let end = Instant::now() + Duration::from_millis(2 * self.timings.election_max_ms);
+        while Instant::now() < end && self.has_lost_quorum() {
+            if !self.still_leads_after(epoch, term, SILENCE_CHECK_INTERVAL).await {
+                break;
+            }
+        }
         self.quiescence.set_silent(false);
         self.set_ticks(epoch, true);
     }
