@@ -31,7 +31,7 @@ pub struct Fate {
     pub hosts: BTreeSet<HostId>,
 }
 
-/// One start of a container.
+/// The time from the start or the thaw of a container until it ends or is frozen.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Stay {
     pub(crate) host: HostId,
@@ -107,6 +107,15 @@ impl Story {
         });
     }
 
+    /// Begins another stay of a frozen container. The earlier one gets a key that no start has.
+    fn thaw(&mut self, start: u64, at: i64) {
+        let Some(stay) = self.stays.get_mut(&start).filter(|stay| stay.to != OPEN) else { return };
+        let earlier = stay.clone();
+        stay.from = at;
+        stay.to = OPEN;
+        self.stays.insert(u64::MAX - self.stays.len() as u64, earlier);
+    }
+
     pub(crate) fn see(&mut self, Observation { at_ns, seen }: &Observation) {
         let at = (at_ns / 1_000_000) as i64;
         match seen {
@@ -129,7 +138,10 @@ impl Story {
                     (*start, Stay { host: *host, service, name, version, from: at, to: OPEN })
                 }));
             }
-            Seen::ContainerEnded { start, .. } => _ = self.stays.entry(*start).and_modify(|it| it.to = at),
+            Seen::ContainerEnded { start, .. } | Seen::ContainerFrozen { start, is_frozen: true, .. } => {
+                self.stays.entry(*start).and_modify(|stay| stay.to = stay.to.min(at));
+            }
+            Seen::ContainerFrozen { start, is_frozen: false, .. } => self.thaw(*start, at),
             Seen::Points(PointEvent::Paused { host, container }) => {
                 self.points.push((*host, container.clone(), at))
             }
