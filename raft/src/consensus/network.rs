@@ -282,6 +282,10 @@ impl NetSnapshot<Types> for Client {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => sent,
+            // A request from the time of its absence would end only with its time limit.
+            () = self.context.router.until_returned(self.link.node) => {
+                Err(self.link.rpc_error(LinkError::GivenUp, RPCTypes::InstallSnapshot, Duration::ZERO).into())
+            }
         }
     }
 }

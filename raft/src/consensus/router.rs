@@ -194,6 +194,17 @@ impl Router {
         }
     }
 
+    /// Resolves when the node has been suspected, and is trusted again.
+    pub(crate) async fn until_returned(&self, node: NodeId) {
+        loop {
+            let seen = self.suspect_changes.version();
+            if self.is_suspect(node) {
+                return self.until_trusted(node).await;
+            }
+            self.suspect_changes.after(seen).await;
+        }
+    }
+
     /// The process on `node` restarted, so it no longer leads any group.
     pub(crate) fn on_restarted(&self, node: NodeId) {
         for replica in self.replicas() {
