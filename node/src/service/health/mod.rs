@@ -6,6 +6,7 @@ mod events;
 mod faults;
 mod incident;
 pub(super) mod last_hour;
+pub(super) mod led_groups;
 mod metrics;
 mod mutes;
 pub(super) mod overview;

@@ -1,10 +1,9 @@
 //! Problems that only one node sees. It puts them on record, so that every node can show them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{FormatLevel, Instant, Runtime};
+use longshore_core::{FormatLevel, Runtime};
 use longshore_model::control::Command;
 use longshore_model::control::troubles::{Trouble, Troubles};
 
@@ -13,8 +12,6 @@ use crate::service::Service;
 use crate::service::views::list_names;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a former leader still reports the failures of its group. By then the new one does.
-const HANDOVER: Duration = Duration::from_secs(7);
 /// A shorter detour is no problem: a node that starts is heard by its peers one after the other.
 const DETOUR_MAX: Duration = Duration::from_secs(3);
 /// Most problems of one kind that are taken from other nodes.
@@ -70,19 +67,12 @@ impl Service {
 
     /// Never returns. It writes to the log only when its problems have changed.
     pub(crate) async fn publish_troubles(self: Arc<Self>) {
-        let mut last_led = BTreeMap::new();
         loop {
             Runtime::sleep(PUBLISH_INTERVAL).await;
             self.work.projects.note_absences();
             let (core, mut problems) = (&self.core, self.host_problems());
             problems.extend(self.broken_links().into_iter().chain(self.short_services(self.replicas.led())));
-
-            last_led.extend(self.replicas.led().into_iter().map(|(group, _)| (group, Instant::now())));
-            last_led.retain(|_, at| at.elapsed() < HANDOVER);
-            let mut lately_led = self.replicas.all();
-            lately_led.retain(|(group, _)| last_led.contains_key(group));
-            problems.extend(self.project_failures(lately_led));
-
+            problems.extend(self.review_led_groups().into_iter().chain(self.project_faults()));
             problems.extend(self.node_faults());
             problems.sort_by_key(|problem| std::cmp::Reverse(problem.code.severity()));
             let trouble =

@@ -89,6 +89,7 @@ impl Service {
             .into_iter()
             .chain(of_fleet)
             .chain(self.project_failures(self.replicas.all()))
+            .chain(self.failures_of_closed_groups())
             .collect()
     }
 
@@ -185,8 +186,12 @@ impl Service {
         &self,
         replicas: Vec<(GroupId, PartitionReplica)>,
     ) -> Vec<Problem> {
+        [self.failures_in(replicas), self.project_faults()].concat()
+    }
+
+    /// Those that the state of these groups shows.
+    pub(in crate::service) fn failures_in(&self, replicas: Vec<(GroupId, PartitionReplica)>) -> Vec<Problem> {
         let mut all = self.set_aside_problems(&replicas);
-        all.extend(self.project_faults());
         for (_, replica) in replicas {
             let now = replica.log_time();
             replica.with_state(|state| {
