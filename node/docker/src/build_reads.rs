@@ -40,7 +40,7 @@ pub(super) struct Reads(Option<UnboundedSender<String>>);
 impl Reads {
     pub(super) fn report(&self, image: &str) {
         if let Some(sender) = &self.0 {
-            // After a refusal nobody listens.
+            // The receiver is gone once a check has refused the build.
             let _ = sender.send(image.to_owned());
         }
     }

@@ -65,7 +65,10 @@ impl ClassicReads {
                 self.report(source);
             }
         }
-        let Some(base) = words.next().filter(|_| is_from) else { return };
+        if !is_from {
+            return;
+        }
+        let Some(base) = words.next() else { return };
 
         // In `FROM`, a number is the start of an id.
         match base {

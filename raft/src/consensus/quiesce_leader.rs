@@ -94,8 +94,8 @@ impl Core {
     /// Gives followers that hear only this leader the chance to elect one that has a quorum, as
     /// openraft's `quorum_loss_probe_interval` would.
     ///
-    /// Entries still go out. Followers that return and accept them elect nobody for seconds, so the
-    /// silence ends with their replies.
+    /// A silent leader still sends entries. A follower that accepts them delays its election by
+    /// seconds, so the leader resumes as soon as a quorum replies.
     async fn keep_silent(&self, epoch: u64, term: u64) {
         self.quiescence.set_silent(true);
         self.set_ticks(epoch, false);

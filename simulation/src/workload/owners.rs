@@ -22,7 +22,8 @@ use crate::{random, runtime};
 const PUBLIC_IMAGE: &str = "registry.example/public:1";
 const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often the other developer asks all hosts after a removal. The project's record goes meanwhile.
+/// How often the other developer asks all hosts after a removal. The project's record goes
+/// meanwhile.
 const ROUNDS: u32 = 4;
 
 #[derive(Clone, Copy)]

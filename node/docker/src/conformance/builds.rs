@@ -35,7 +35,8 @@ pub async fn builds_conform(engine: &dyn ContainerEngine, fixture: &BuildFixture
     dropped_build_is_cancelled(engine, fixture).await;
 }
 
-/// Checks that a real engine reports each image that a build reads, however the Dockerfile spells it.
+/// Checks that a real engine reports each image that a build reads, however the Dockerfile spells
+/// it.
 pub async fn checked_builds_conform(engine: &dyn ContainerEngine, fixture: &BuildFixture) {
     let base = &fixture.base;
     let private = format!("FROM {base}\nRUN echo classified > /secret\n");

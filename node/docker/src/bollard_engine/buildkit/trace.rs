@@ -71,7 +71,7 @@ fn parse_name(name: &str) -> Option<(Option<&str>, Step)> {
 /// The image that a step resolves or loads. With several platforms, `internal` has a prefix.
 fn image_of(name: &str) -> Option<&str> {
     let (place, rest) = name.split_once("] ").unwrap_or(("", name));
-    let resolved = rest.strip_prefix("load metadata for ").filter(|_| place.ends_with("internal"));
+    let resolved = if place.ends_with("internal") { rest.strip_prefix("load metadata for ") } else { None };
     // Engine 20.10 does not resolve the source of `COPY --from`. Its step has no stage, or that of
     // another build which reads the same image.
     resolved.or_else(|| rest.strip_prefix("FROM ")).or_else(|| name.strip_prefix("docker-image://"))
