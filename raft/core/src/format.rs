@@ -13,10 +13,10 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 28] = [
+const RELEASES: [&str; 29] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
     "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0", "0.19.0", "0.20.0", "0.21.0",
-    "0.22.0", "0.23.0", "0.24.0", "0.25.0", "0.26.0", "0.27.0", "0.28.0",
+    "0.22.0", "0.23.0", "0.24.0", "0.25.0", "0.26.0", "0.27.0", "0.28.0", "0.29.0",
 ];
 
 impl FormatLevel {
@@ -77,6 +77,9 @@ impl FormatLevel {
     pub const V0_27: Self = Self(27);
     /// Adds the options of routes, more kinds of receivers, and the owners of caches.
     pub const V0_28: Self = Self(28);
+    /// Adds default backups, protection that a compose file declares, and the release of a
+    /// project's data.
+    pub const V0_29: Self = Self(29);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -196,7 +199,8 @@ mod tests {
             ("0.25.0", FormatLevel::V0_25),
             ("0.26.0", FormatLevel::V0_26),
             ("0.27.0", FormatLevel::V0_27),
-            ("0.28.0", FormatLevel::LATEST),
+            ("0.28.0", FormatLevel::V0_28),
+            ("0.29.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),
