@@ -80,6 +80,7 @@ mod status;
 mod streams;
 mod submit;
 mod suggest;
+mod tables;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -116,6 +117,7 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
     }
     let args: Vec<_> = std::env::args_os().collect();
     let mut terminal = Terminal::system();
+    tables::fit_standard_output();
     // Spares other commands a second tree of all commands.
     if args.iter().any(|word| word == "deploy") {
         deploy::hint_at_hidden_service(&args, &Cli::command(), &mut terminal);

@@ -1,10 +1,10 @@
 //! Output formats: tables, JSON, sizes, durations and times.
 
-use comfy_table::presets::NOTHING;
-use comfy_table::{Cell, Color, ContentArrangement, Table};
+use comfy_table::Color;
 use serde::Serialize;
 
 use super::args::Format;
+pub(super) use super::tables::{Text, table};
 use longshore_api::overview::words;
 pub(super) use longshore_api::overview::words::{NONE, ago, bytes, one_line, role, used};
 use longshore_api::types::{
@@ -20,41 +20,6 @@ pub(super) fn json<T: Serialize>(value: &T) -> String {
     let mut text = serde_json::to_string_pretty(value).expect("plain structs encode as JSON");
     text.push('\n');
     text
-}
-
-/// The text of a table cell, and its colour if colours are on.
-#[derive(Debug, Clone)]
-pub(super) struct Text(pub(super) String, pub(super) Option<Color>);
-
-impl<T: Into<String>> From<T> for Text {
-    fn from(text: T) -> Self {
-        Self(text.into(), None)
-    }
-}
-
-/// A table without borders: one line per row, columns three spaces apart, no trailing spaces.
-pub(super) fn table(head: &[&str], rows: Vec<Vec<Text>>, colour: bool) -> String {
-    let mut table = Table::new();
-    table
-        .load_preset(NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(head.to_vec());
-    if colour {
-        table.enforce_styling();
-    } else {
-        table.force_no_tty();
-    }
-    for row in rows {
-        assert_eq!(row.len(), head.len(), "a row has a cell for each column");
-        table.add_row(row.into_iter().map(|Text(text, color)| {
-            let cell = Cell::new(one_line(&text));
-            color.map_or(cell.clone(), |color| cell.fg(color))
-        }));
-    }
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 3));
-    }
-    lines(table.to_string().lines())
 }
 
 /// `name:  value` lines, values aligned. A value of several lines is indented below its name.
@@ -206,18 +171,6 @@ mod tests {
         }
         assert_eq!(time(1_700_000_000_000), "2023-11-14T22:13:20Z");
         assert_eq!((count(1, "node"), count(2, "node")), ("1 node".into(), "2 nodes".into()));
-    }
-
-    #[test]
-    fn tables_are_plain_lines() {
-        let rows = vec![
-            vec!["a".into(), "b\n\u{1b}[31mc".into()],
-            vec![Text("long".into(), Some(Color::Red)), "".into()],
-        ];
-        let plain = table(&["ONE", "TWO"], rows.clone(), false);
-        assert_eq!(plain, "ONE    TWO\na      b  [31mc\nlong\n");
-        assert!(table(&["ONE", "TWO"], rows, true).contains("\u{1b}[38;5;9mlong"), "no colour");
-        assert_eq!(table(&["ONE"], vec![], false), "ONE\n");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use super::state::{HELP, Overlay, Pane, State};
 use crate::cli::output;
+use crate::cli::tables::cut;
 use longshore_api::overview::Tone;
 
 /// Lines above and below the panes.
@@ -310,23 +311,6 @@ fn natural_widths(head: &[&str], rows: &[Cells]) -> Vec<u16> {
         cells.chain([width(head[index])]).max().unwrap_or(0)
     };
     (0..head.len()).map(of_column).collect()
-}
-
-/// Cuts text that is too wide, and marks the cut.
-fn cut(text: String, width: u16) -> String {
-    let room = usize::from(width);
-    if Span::raw(text.as_str()).width() <= room {
-        return text;
-    }
-    let mut short = String::new();
-    for character in text.chars() {
-        short.push(character);
-        if Span::raw(short.as_str()).width() > room.saturating_sub(1) {
-            short.pop();
-            break;
-        }
-    }
-    short + "…"
 }
 
 /// The widths of as many columns as fit. The widest columns are cut first; if that is not enough,
