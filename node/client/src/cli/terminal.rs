@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use rustix::fs::{FileType, fstat};
 use rustix::io::ioctl_fionread;
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 use super::args::ColourChoice;
 use super::error::{CliError, Exit};
@@ -28,6 +28,13 @@ pub struct Terminal {
     pub variables: Variables,
     pub(super) stdout_colour: bool,
     pub(super) stderr_colour: bool,
+}
+
+/// The size of a terminal, in characters.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Size {
+    pub(super) columns: u16,
+    pub(super) rows: u16,
 }
 
 impl fmt::Debug for Terminal {
@@ -118,6 +125,17 @@ impl Terminal {
             // always`.
             crossterm::style::force_color_output(true);
         }
+    }
+
+    /// The size of the terminal at standard error, if its cursor can return to earlier lines.
+    pub(super) fn size_for_redrawing(&self) -> Option<Size> {
+        let is_dumb = self.variables.get("TERM").is_some_and(|term| term == "dumb");
+        if is_dumb || !self.stderr_is_terminal {
+            return None;
+        }
+        // CI runners give their terminals no size, and keep a log of all that is written.
+        let size = tcgetwinsize(io::stderr()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0)?;
+        Some(Size { columns: size.ws_col, rows: size.ws_row })
     }
 
     /// Prints a result and flushes it. If the reader has gone (`| head`), the command ends without

@@ -1,11 +1,11 @@
 //! Waits for the end of a deploy or a removal, shows its progress, and judges the result.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
 
 use super::find;
+use super::progress::Progress;
 use super::show::printable;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
@@ -17,8 +17,6 @@ const POLL: Duration = Duration::from_millis(200);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long a deploy may wait for a host before the command ends.
 const BLOCKED_MAX: Duration = Duration::from_secs(10);
-/// Shortest time between two lines about a service that differ only in their numbers.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How often the last table is read again if a busy host has not told the state of its containers.
 const LAST_LOOKS_MAX: u32 = 5;
@@ -68,39 +66,13 @@ async fn ask_again<T>(
     found
 }
 
-/// The lines that have been shown for each service.
-#[derive(Default)]
-struct Progress(BTreeMap<String, (String, Instant)>);
-
-impl Progress {
-    fn news(&mut self, view: &ProjectView) -> String {
-        let mut text = String::new();
-        for service in view.services.iter().chain(&view.jobs) {
-            let is_done = service.containers.iter().all(|it| it.current) && service.ready >= service.wanted;
-            let line = match &service.waiting {
-                Some(waiting) => waiting.clone(),
-                None if is_done && self.0.contains_key(&service.name) => "is ready".to_owned(),
-                None => continue,
-            };
-            let words = |line: &str| line.split('(').next().map(str::to_owned);
-            let is_new = self.0.get(&service.name).is_none_or(|(last, at)| {
-                *last != line && (words(last) != words(&line) || at.elapsed() >= PROGRESS_INTERVAL)
-            });
-            if is_new {
-                text.push_str(&format!("{} {}\n", service.name, printable(&line)));
-                self.0.insert(service.name.clone(), (line, Instant::now()));
-            }
-        }
-        text
-    }
-}
-
 /// Returns when the deploy has ended, or has waited for a host for too long.
 pub(super) async fn until_ended(
     session: &mut Session<'_>,
     begun: &DeployView,
 ) -> Result<ProjectView, CliError> {
-    let (mut progress, mut moving, mut has_failed) = (Progress::default(), Instant::now(), false);
+    let mut progress = Progress::default();
+    let mut moving = Instant::now();
     let mut last_looks = 0;
     loop {
         let view = look_again(session, &begun.project, "deploy").await?;
@@ -111,9 +83,7 @@ pub(super) async fn until_ended(
             );
             return Err(error.hint(format!("longshore ls {}", begun.project)));
         };
-        if view.state == ProjectState::RollingBack && !std::mem::replace(&mut has_failed, true) {
-            session.terminal.report("rolling back\n");
-        }
+        progress.note_rollback(&view, session.terminal);
         if !view.blocked {
             moving = Instant::now();
         }
@@ -124,9 +94,10 @@ pub(super) async fn until_ended(
             continue;
         }
         if has_ended || moving.elapsed() > BLOCKED_MAX {
+            progress.finish(session.terminal);
             return Ok(view);
         }
-        session.terminal.report(&progress.news(&view));
+        progress.show(&view, session.terminal);
     }
 }
 
@@ -230,7 +201,7 @@ pub(super) async fn until_none_lags(
     {
         let Some(next) = look_again(session, &view.name, what).await? else { break };
         view = next;
-        session.terminal.report(&progress.news(&view));
+        progress.show(&view, session.terminal);
         let is_moving = |it: &ServiceContainerView| {
             it.state == "stopping" || it.state == "starting" && it.exit_code.is_none()
         };
@@ -238,5 +209,6 @@ pub(super) async fn until_none_lags(
             moving = Instant::now();
         }
     }
+    progress.finish(session.terminal);
     Ok(view)
 }

@@ -17,6 +17,7 @@ mod logs;
 mod mounts;
 mod one_off;
 mod placeholders;
+mod progress;
 mod remove;
 mod request;
 mod secrets;
