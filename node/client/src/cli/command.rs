@@ -131,7 +131,7 @@ Examples:
   longshore events --since 10m
   longshore events --since 24h --format json | jq -r .what")]
     Events(EventsArgs),
-    /// Live view of nodes, unhealthy groups and running operations
+    /// Live view of projects, nodes, unhealthy groups and running operations
     #[command(after_help = "\
 Examples:
   longshore top

@@ -22,7 +22,7 @@ mod remove;
 mod request;
 mod secrets;
 mod short_forms;
-mod show;
+pub(super) mod show;
 mod source;
 mod web;
 

@@ -56,7 +56,7 @@ pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
 }
 
 /// A project is only as well as its containers are now, however its last deploy has ended.
-fn state(view: &ProjectView) -> Text {
+pub(in crate::cli) fn state(view: &ProjectView) -> Text {
     let is_stopped = view.services.iter().any(|it| it.stopped);
     let some_run = view
         .services
@@ -184,22 +184,29 @@ fn remarks(view: &ProjectView) -> String {
     all.map(|remark| format!("{}: {}\n", view.name, printable(&remark))).collect()
 }
 
+/// Such as `3/4`. Services that have completed do not count.
+pub(in crate::cli) fn ready_containers(view: &ProjectView) -> String {
+    let has_work =
+        |it: &&ServiceView| it.ready < it.wanted || it.containers.iter().any(|it| it.state != "completed");
+    let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
+    format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted))
+}
+
+pub(in crate::cli) fn published_ports(view: &ProjectView) -> Text {
+    let ports = view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next());
+    or_none(Vec::from_iter(ports).join(", "))
+}
+
 fn projects(views: &[ProjectView], colour: bool) -> String {
     let row = |view: &ProjectView| {
-        let has_work = |it: &&ServiceView| {
-            it.ready < it.wanted || it.containers.iter().any(|it| it.state != "completed")
-        };
-        let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
-        let ports: Vec<&str> =
-            view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next()).collect();
         let known = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
         vec![
             view.name.as_str().into(),
             state(view),
-            format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted)).into(),
+            ready_containers(view).into(),
             or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
-            or_none(ports.join(", ")),
+            published_ports(view),
             known(view.revision.to_string()),
             known(output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms))),
         ]
@@ -209,7 +216,7 @@ fn projects(views: &[ProjectView], colour: bool) -> String {
         + &views.iter().map(remarks).collect::<String>()
 }
 
-fn containers(view: &ProjectView, colour: bool) -> String {
+pub(in crate::cli) fn containers(view: &ProjectView, colour: bool) -> String {
     let fields = [
         ("State", state(view).0),
         (

@@ -25,7 +25,7 @@ node gamma is suspected to be dead
     assert!(ran.stdout.lines().all(|line| line == line.trim_end()) && !ran.stdout.contains("q quit"));
     let mut calls = site.fleet.calls();
     calls.sort();
-    assert_eq!(calls, ["list_nodes", "list_operations Some(100) true", "ring", "status"]);
+    assert_eq!(calls, ["list_nodes", "list_operations Some(100) true", "list_projects", "ring", "status"]);
 }
 
 #[test]

@@ -21,7 +21,7 @@ use longshore_core::{Instant, Runtime};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 pub(super) use screen::Screen;
-use state::{Answer, Flow, State};
+use state::{Answer, Flow, Part, State};
 
 use super::error::{CliError, Exit};
 use super::session::Session;
@@ -32,6 +32,9 @@ use longshore_api::types::OperationQuery;
 
 /// Pause between an answer and the next request, and the longest time between two frames.
 const REFRESH: Duration = Duration::from_secs(1);
+
+/// The list of projects costs a read in every group, and a call to every host.
+const PROJECTS_REFRESH: Duration = Duration::from_secs(3);
 
 /// Time limit for an answer. A node that cannot reach a quorum takes a while to say so.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,7 +87,7 @@ async fn live(client: &Client, state: &mut State, screen: &mut Screen<'_>) -> Re
     let mut stop = std::pin::pin!(signals::stop_requested());
     let mut keys = EventStream::new();
     let mut answers: FuturesUnordered<_> =
-        Query::ALL.into_iter().map(|part| ask(client, part, Duration::ZERO)).collect();
+        Part::all().map(|part| ask(client, part, Duration::ZERO)).collect();
     loop {
         screen.draw(|frame| view::draw(frame, state, now_ms())).map_err(no_terminal)?;
         tokio::select! {
@@ -104,7 +107,8 @@ async fn live(client: &Client, state: &mut State, screen: &mut Screen<'_>) -> Re
             Some(answer) = answers.next() => {
                 let (part, answer) = answer;
                 state.take(answer, now_ms());
-                answers.push(ask(client, part, REFRESH));
+                let pause = if part == Part::Projects { PROJECTS_REFRESH } else { REFRESH };
+                answers.push(ask(client, part, pause));
             }
             // Redraw without new answers, too: the ages on the screen change.
             () = Runtime::sleep(REFRESH) => {}
@@ -113,15 +117,16 @@ async fn live(client: &Client, state: &mut State, screen: &mut Screen<'_>) -> Re
 }
 
 /// Sends one query, `after` a pause.
-async fn ask(client: &Client, part: Query, after: Duration) -> (Query, Answer) {
+async fn ask(client: &Client, part: Part, after: Duration) -> (Part, Answer) {
     if !after.is_zero() {
         Runtime::sleep(after).await;
     }
     let answer = match part {
-        Query::Status => client.status().await.map(|status| Answer::Status(Box::new(status))),
-        Query::Nodes => client.list_nodes().await.map(Answer::Nodes),
-        Query::Ring => client.ring().await.map(|ring| Answer::Ring(Box::new(ring))),
-        Query::Operations => {
+        Part::Projects => client.list_projects().await.map(Answer::Projects),
+        Part::Fleet(Query::Status) => client.status().await.map(|status| Answer::Status(Box::new(status))),
+        Part::Fleet(Query::Nodes) => client.list_nodes().await.map(Answer::Nodes),
+        Part::Fleet(Query::Ring) => client.ring().await.map(|ring| Answer::Ring(Box::new(ring))),
+        Part::Fleet(Query::Operations) => {
             let limit = Some(OPERATIONS_MAX);
             let query = OperationQuery { limit, active: true, ..OperationQuery::default() };
             client.list_operations(&query).await.map(Answer::Operations)
@@ -134,7 +139,7 @@ async fn ask(client: &Client, part: Query, after: Duration) -> (Query, Answer) {
 async fn once(session: &mut Session<'_>, client: &Client, mut state: State) -> Result<(), CliError> {
     let answered = async {
         state.take(Answer::Status(Box::new(client.status().await?)), 0);
-        let rest = Query::ALL.into_iter().filter(|part| *part != Query::Status);
+        let rest = Part::all().filter(|part| *part != Part::STATUS);
         let mut answers: FuturesUnordered<_> = rest.map(|part| ask(client, part, Duration::ZERO)).collect();
         while let Some((_, answer)) = answers.next().await {
             state.take(answer, 0);

@@ -6,12 +6,35 @@ use std::collections::BTreeMap;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::details;
+use crate::cli::deploy::show;
 use crate::cli::output;
 use longshore_api::overview::{Answers, Overview, Query};
-use longshore_api::types::{NodeList, OperationView, RingView, StatusView};
+use longshore_api::types::{NodeList, OperationView, ProjectView, RingView, StatusView};
 
 /// The node counts as not answering after this time without a status.
 const SILENT_MS: u64 = 3_000;
+
+/// What `top` asks the node for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    Fleet(Query),
+    Projects,
+}
+
+impl Part {
+    pub(super) const STATUS: Self = Self::Fleet(Query::Status);
+
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        Query::ALL.into_iter().map(Self::Fleet).chain([Self::Projects])
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Fleet(query) => query.name(),
+            Self::Projects => "projects",
+        }
+    }
+}
 
 /// An answer, or why it failed.
 #[derive(Debug)]
@@ -20,16 +43,18 @@ pub(super) enum Answer {
     Nodes(NodeList),
     Ring(Box<RingView>),
     Operations(Vec<OperationView>),
-    Failed(Query, String),
+    Projects(Vec<ProjectView>),
+    Failed(Part, String),
 }
 
 impl Answer {
-    fn part(&self) -> Query {
+    fn part(&self) -> Part {
         match self {
-            Self::Status(_) => Query::Status,
-            Self::Nodes(_) => Query::Nodes,
-            Self::Ring(_) => Query::Ring,
-            Self::Operations(_) => Query::Operations,
+            Self::Status(_) => Part::STATUS,
+            Self::Nodes(_) => Part::Fleet(Query::Nodes),
+            Self::Ring(_) => Part::Fleet(Query::Ring),
+            Self::Operations(_) => Part::Fleet(Query::Operations),
+            Self::Projects(_) => Part::Projects,
             Self::Failed(part, _) => *part,
         }
     }
@@ -40,10 +65,11 @@ pub(super) enum Pane {
     Nodes,
     Groups,
     Operations,
+    Projects,
 }
 
 impl Pane {
-    pub(super) const ALL: [Self; 3] = [Self::Nodes, Self::Groups, Self::Operations];
+    pub(super) const ALL: [Self; 4] = [Self::Nodes, Self::Groups, Self::Operations, Self::Projects];
 
     pub(super) fn index(self) -> usize {
         Self::ALL.iter().position(|pane| *pane == self).expect("all are listed")
@@ -83,11 +109,12 @@ pub(super) struct State {
     pub(super) has_colour: bool,
     answers: Answers,
     pub(super) dashboard: Overview,
+    projects: Option<Vec<ProjectView>>,
     /// When the last status arrived. Starts at 0.
     heard_ms: u64,
-    problems: BTreeMap<Query, String>,
+    problems: BTreeMap<Part, String>,
     pub(super) focus: Pane,
-    selected: [usize; 3],
+    selected: [usize; Pane::ALL.len()],
     pub(super) open: Overlay,
 }
 
@@ -98,10 +125,11 @@ impl State {
             has_colour,
             answers: Answers::default(),
             dashboard: Overview::default(),
+            projects: None,
             heard_ms: 0,
             problems: BTreeMap::new(),
             focus: Pane::Nodes,
-            selected: [0; 3],
+            selected: [0; Pane::ALL.len()],
             open: Overlay::Nothing,
         }
     }
@@ -118,6 +146,7 @@ impl State {
             Answer::Nodes(nodes) => self.answers.nodes = Some(nodes),
             Answer::Ring(ring) => self.answers.ring = Some(*ring),
             Answer::Operations(operations) => self.answers.operations = Some(operations),
+            Answer::Projects(projects) => self.projects = Some(projects),
             Answer::Failed(part, why) => {
                 self.problems.insert(part, output::one_line(&why));
             }
@@ -126,11 +155,23 @@ impl State {
     }
 
     pub(super) fn knows(&self, pane: Pane) -> bool {
-        self.answers.has(match pane {
-            Pane::Nodes => Query::Nodes,
-            Pane::Groups => Query::Ring,
-            Pane::Operations => Query::Operations,
+        self.has(match pane {
+            Pane::Nodes => Part::Fleet(Query::Nodes),
+            Pane::Groups => Part::Fleet(Query::Ring),
+            Pane::Operations => Part::Fleet(Query::Operations),
+            Pane::Projects => Part::Projects,
         })
+    }
+
+    fn has(&self, part: Part) -> bool {
+        match part {
+            Part::Fleet(query) => self.answers.has(query),
+            Part::Projects => self.projects.is_some(),
+        }
+    }
+
+    pub(super) fn projects(&self) -> &[ProjectView] {
+        self.projects.as_deref().unwrap_or_default()
     }
 
     pub(super) fn rows(&self, pane: Pane) -> usize {
@@ -138,6 +179,7 @@ impl State {
             Pane::Nodes => self.dashboard.nodes.len(),
             Pane::Groups => self.dashboard.groups.len(),
             Pane::Operations => self.dashboard.operations.len(),
+            Pane::Projects => self.projects().len(),
         }
     }
 
@@ -149,14 +191,14 @@ impl State {
     /// The worst problem with the answers.
     pub(super) fn problem(&self, now_ms: u64) -> Option<String> {
         let silent_ms = now_ms.saturating_sub(self.heard_ms);
-        let status = self.problems.get(&Query::Status);
+        let status = self.problems.get(&Part::STATUS);
         if status.is_some() || silent_ms >= SILENT_MS {
             let why = status.map_or_else(|| format!("{} does not answer", self.target), Clone::clone);
             let last = if self.answers.status.is_some() { "; showing the last known state" } else { "" };
             return Some(format!("no answer for {}{last}: {why}", output::span(silent_ms)));
         }
         let (part, why) = self.problems.first_key_value()?;
-        let how = if self.answers.has(*part) { "are outdated" } else { "are not known" };
+        let how = if self.has(*part) { "are outdated" } else { "are not known" };
         Some(format!("{} {how}: {why}", part.name()))
     }
 
@@ -175,11 +217,16 @@ impl State {
                 let row = dashboard.operations.iter().find(|row| row.id == *id);
                 ("operation", row.map(details::details_of_operation))
             }
+            Pane::Projects => {
+                let project = self.projects().iter().find(|project| project.name == *id);
+                ("project", project.map(|project| show::containers(project, false)))
+            }
         };
         let gone = match pane {
             Pane::Nodes => "This node is no longer in the fleet.",
             Pane::Groups => "This group is healthy again.",
             Pane::Operations => "This operation has ended; `longshore op inspect` shows it.",
+            Pane::Projects => "This project is removed.",
         };
         Some((format!("{what} {id}"), text.unwrap_or_else(|| gone.to_owned())))
     }
@@ -191,6 +238,7 @@ impl State {
             Pane::Nodes => dashboard.nodes.get(row).map(|row| row.name.clone()),
             Pane::Groups => dashboard.groups.get(row).map(|row| row.id.clone()),
             Pane::Operations => dashboard.operations.get(row).map(|row| row.id.clone()),
+            Pane::Projects => self.projects().get(row).map(|project| project.name.clone()),
         }
     }
 
@@ -219,7 +267,7 @@ impl State {
                 };
                 return Flow::GoOn;
             }
-            KeyCode::Char(digit @ '1'..='3') => return self.focus(Pane::ALL[digit as usize - '1' as usize]),
+            KeyCode::Char(digit @ '1'..='4') => return self.focus(Pane::ALL[digit as usize - '1' as usize]),
             KeyCode::Tab | KeyCode::Right => return self.focus(self.focus.after(1)),
             KeyCode::BackTab | KeyCode::Left => return self.focus(self.focus.after(Pane::ALL.len() - 1)),
             KeyCode::Down | KeyCode::Char('j') => 1,
@@ -255,7 +303,7 @@ impl State {
 
 pub(super) const HELP: &str = "\
 q, Ctrl-C           quit
-1, 2, 3             nodes, unhealthy groups, running operations
+1, 2, 3, 4          nodes, unhealthy groups, running operations, projects
 Tab, left, right    the next pane, or the one before
 up, down, k, j      select a row, or scroll
 PgUp, PgDn, space   the same, one page at a time
@@ -304,6 +352,7 @@ mod tests {
         assert_eq!(press(KeyCode::BackTab), (Pane::Nodes, 0));
         assert_eq!(press(KeyCode::Char('3')), (Pane::Operations, 0));
         assert_eq!(press(KeyCode::End), (Pane::Operations, 0));
+        assert_eq!(press(KeyCode::Tab), (Pane::Projects, 0));
         assert_eq!(press(KeyCode::Tab), (Pane::Nodes, 0));
         assert_eq!(press(KeyCode::Char('2')), (Pane::Groups, 2));
     }
@@ -351,8 +400,8 @@ mod tests {
         let mut state = state();
         assert_eq!(state.problem(1_000), None);
         assert_eq!(state.problem(3_000).unwrap(), "no answer for 3s: unix:///x.sock does not answer");
-        state.take(Answer::Failed(Query::Ring, "it has\nno time".into()), 3_000);
-        state.take(Answer::Failed(Query::Status, "nobody is there".into()), 3_000);
+        state.take(Answer::Failed(Part::Fleet(Query::Ring), "it has\nno time".into()), 3_000);
+        state.take(Answer::Failed(Part::Fleet(Query::Status), "nobody is there".into()), 3_000);
         assert_eq!(state.problem(4_000).unwrap(), "no answer for 4s: nobody is there");
         assert_eq!((state.rows(Pane::Nodes), state.rows(Pane::Groups)), (3, 3));
     }
@@ -360,11 +409,11 @@ mod tests {
     #[test]
     fn failed_query_is_named() {
         let mut state = state();
-        state.take(Answer::Failed(Query::Operations, "it has\nno time".into()), 0);
+        state.take(Answer::Failed(Part::Fleet(Query::Operations), "it has\nno time".into()), 0);
         assert_eq!(state.problem(0).unwrap(), "operations are not known: it has no time");
         state.take(Answer::Operations(vec![]), 0);
         assert_eq!(state.problem(0), None);
-        state.take(Answer::Failed(Query::Operations, "late".into()), 0);
+        state.take(Answer::Failed(Part::Fleet(Query::Operations), "late".into()), 0);
         assert_eq!(state.problem(0).unwrap(), "operations are outdated: late");
     }
 }

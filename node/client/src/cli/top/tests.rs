@@ -13,6 +13,34 @@ fn status() -> StatusView {
     }
 }
 
+/// One of its two containers runs.
+fn shop() -> ProjectView {
+    let container =
+        serde_json::json!({"name": "shop-web.1", "node": "beta", "state": "running", "current": true});
+    let web = serde_json::json!({
+        "name": "web", "image": "web:1", "wanted": 2, "ready": 1, "ports": ["8080->80"], "containers": [container],
+    });
+    ProjectView {
+        name: "shop".into(),
+        state: ProjectState::Deployed,
+        revision: 1,
+        origin: String::new(),
+        deployed_at_ms: 0,
+        host: Some("beta".into()),
+        standby: None,
+        data: Default::default(),
+        stores: Vec::new(),
+        services: vec![serde_json::from_value(web).unwrap()],
+        failure: None,
+        blocked: false,
+        problems: Vec::new(),
+        unserved_ports: Vec::new(),
+        stale: false,
+        jobs: Vec::new(),
+        repository: None,
+    }
+}
+
 /// A fleet of `nodes`. Three of its groups are unhealthy.
 fn fleet(nodes: u64) -> State {
     let mut state = State::new("unix:///x.sock".into(), true);
@@ -31,6 +59,7 @@ fn fleet(nodes: u64) -> State {
     (operation.sub_operations[0].current_bytes, operation.sub_operations[0].total_bytes) = (3 << 20, 4 << 20);
     operation.sub_operations[1].state = SubOperationState::Succeeded;
     state.take(Answer::Operations(vec![operation]), 0);
+    state.take(Answer::Projects(vec![shop()]), 0);
     state
 }
 
@@ -53,14 +82,14 @@ g2     beta    +delta -gamma, catching up             alpha, beta, gamma
 ─ 3 Operations under way (1) ───────────────────────────────────────────────────
 ID           KIND  STATE    PROGRESS                 ENDED   IMAGES
 op-171-42-0  pull  running  [=============>  ]  87%  1 of 2  nginx:1.27
+─ 4 Projects (1) ───────────────────────────────────────────────────────────────
+PROJECT  STATE     READY  HOST  PORTS
+shop     degraded  1/2    beta  8080
 
 
 
 
-
-
-
-q quit  1 2 3 Tab pane  j k scroll  Enter details  ? help
+q quit  1 2 3 4 Tab pane  j k scroll  Enter details  ? help
 ";
     assert_eq!(frame_as_text(&fleet(3), 80, 24, 0), expected);
 }
@@ -144,6 +173,9 @@ fn help_and_details_cover_the_panes() {
     press(Char('2'));
     let text = press(Enter);
     assert!(text.contains("─ group g3 ─") && text.contains("beta, gamma missing"), "{text}");
+    press(Char('4'));
+    let text = press(Enter);
+    assert!(text.contains("─ project shop ─") && text.contains("shop-web.1"), "{text}");
 }
 
 #[test]
@@ -158,7 +190,10 @@ fn wide_columns_are_cut_with_a_mark_and_last_columns_dropped() {
 #[test]
 fn silent_node_is_reported_and_last_answers_stay() {
     let mut state = fleet(3);
-    state.take(Answer::Failed(Query::Status, "no longshore is running at unix:///x.sock".into()), 5_000);
+    state.take(
+        Answer::Failed(Part::Fleet(Query::Status), "no longshore is running at unix:///x.sock".into()),
+        5_000,
+    );
     let text = frame_as_text(&state, 100, 24, 12_000);
     let expected =
         "no answer for 12s; showing the last known state: no longshore is running at unix:///x.sock";

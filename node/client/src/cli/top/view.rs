@@ -9,9 +9,11 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use super::state::{HELP, Overlay, Pane, State};
-use crate::cli::output;
+use crate::cli::deploy::show;
+use crate::cli::output::{self, Text};
 use crate::cli::tables::cut;
 use longshore_api::overview::Tone;
+use longshore_api::types::ProjectView;
 
 /// Lines above and below the panes.
 const HEADER_LINES: u16 = 3;
@@ -29,7 +31,7 @@ const BAR: usize = 16;
 /// Characters of a fleet's id that are shown.
 const FLEET_CHARS: usize = 8;
 
-const KEYS: &str = "q quit  1 2 3 Tab pane  j k scroll  Enter details  ? help";
+const KEYS: &str = "q quit  1 2 3 4 Tab pane  j k scroll  Enter details  ? help";
 
 /// The height at which everything fits.
 pub(super) fn height_of_all(state: &State) -> u16 {
@@ -144,17 +146,18 @@ fn note(state: &State, now_ms: u64) -> Line<'static> {
     }
 }
 
-/// The height of each pane: up to a third of the space. What is left goes to the focused pane
+/// The height of each pane: up to an equal share of the space. What is left goes to the focused pane
 /// first. On a tiny screen the focused pane gets all of it.
-fn heights(total: u16, state: &State) -> [u16; 3] {
+fn heights(total: u16, state: &State) -> [u16; Pane::ALL.len()] {
     let focus = state.focus.index();
-    let mut heights = [0; 3];
-    if total < PANE_MIN * 3 {
+    let mut heights = [0; Pane::ALL.len()];
+    let panes = Pane::ALL.len() as u16;
+    if total < PANE_MIN * panes {
         heights[focus] = total;
         return heights;
     }
     let wanted = Pane::ALL.map(|pane| wanted_lines(state, pane));
-    heights = wanted.map(|wanted| wanted.min(total / 3));
+    heights = wanted.map(|wanted| wanted.min(total / panes));
     let mut left = total - heights.iter().sum::<u16>();
     for pane in std::iter::once(focus).chain(0..wanted.len()) {
         let more = (wanted[pane] - heights[pane]).min(left);
@@ -233,7 +236,7 @@ fn nothing(state: &State, pane: Pane) -> String {
         Pane::Nodes => "none",
         Pane::Groups if state.dashboard.header.groups == 0 => "there are no groups yet",
         Pane::Groups => return format!("all {} groups are healthy", state.dashboard.header.groups),
-        Pane::Operations => "none",
+        Pane::Operations | Pane::Projects => "none",
     };
     text.to_owned()
 }
@@ -293,7 +296,29 @@ fn content(state: &State, pane: Pane) -> (&'static str, Vec<&'static str>, Vec<C
             let head = vec!["ID", "KIND", "STATE", "PROGRESS", "ENDED", "IMAGES"];
             ("Operations under way", head, rows.collect())
         }
+        Pane::Projects => {
+            let rows = state.projects().iter().map(project_cells);
+            ("Projects", vec!["PROJECT", "STATE", "READY", "HOST", "PORTS"], rows.collect())
+        }
     }
+}
+
+fn project_cells(project: &ProjectView) -> Cells {
+    let Text(state, colour) = show::state(project);
+    let tone = match colour {
+        Some(comfy_table::Color::Red) => Tone::Bad,
+        Some(comfy_table::Color::Yellow) => Tone::Warning,
+        Some(comfy_table::Color::Green) => Tone::Good,
+        _ => Tone::Plain,
+    };
+    let plain = |text: &str| (output::one_line(text), Tone::Plain);
+    vec![
+        plain(&project.name),
+        (state, tone),
+        plain(&show::ready_containers(project)),
+        plain(project.host.as_deref().unwrap_or(output::NONE)),
+        plain(&show::published_ports(project).0),
+    ]
 }
 
 /// `[=======>        ]  45%`.
