@@ -8,12 +8,18 @@ use std::sync::Arc;
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
 use longshore_storage::BlobReader;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::project_data::DataHost;
 use crate::docker::{BoxFuture, Confinement, ContainerDetails, EngineError};
 
 /// The result of a call.
 pub type HostResult<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
+
+/// A TCP connection to a container.
+pub trait PortConnection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> PortConnection for T {}
 
 /// A file or folder that a host keeps for a project.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,6 +139,15 @@ pub trait ProjectHost: Send + Sync + 'static {
     /// The TCP ports on which a container takes connections from others, if this host can tell.
     fn listening_ports(&self, container: &str, details: &ContainerDetails)
     -> BoxFuture<'_, Option<Vec<u16>>>;
+    /// Connects to a TCP port of a running container, and never to anything else.
+    fn connect_to_port<'a>(
+        &'a self,
+        _container: &'a str,
+        _port: u16,
+    ) -> HostResult<'a, Box<dyn PortConnection>> {
+        let reason = "this host cannot connect to its containers".to_owned();
+        Box::pin(std::future::ready(Err(EngineError::Host { reason })))
+    }
     /// Whether another host's proxy answers this host's. False if this host has none.
     fn proxy_answers(&self, address: SocketAddr) -> BoxFuture<'_, bool>;
     /// Gives the proxy the certificates that its status has asked for. It asks again after a

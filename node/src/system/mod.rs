@@ -14,6 +14,7 @@ mod disks;
 mod edge;
 mod enforcer;
 mod folders;
+mod forwarding;
 mod freezer;
 mod gateway;
 mod git;

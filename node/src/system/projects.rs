@@ -14,9 +14,9 @@ use super::folders::Folders;
 use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
 use super::proxy::ProxyProcess;
-use super::{listening, project_secrets};
+use super::{forwarding, listening, project_secrets};
 use crate::docker::{BollardEngine, BoxFuture, Confinement, ContainerDetails, ContainerEngine, EngineError};
-use crate::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
+use crate::ports::{DataHost, HostResult, InUse, Place, PortConnection, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
 #[derive(Debug)]
@@ -247,6 +247,14 @@ impl ProjectHost for LocalHost {
         let (id, pid) = (container.to_owned(), details.pid.filter(|_| !details.endpoints.is_empty()));
         let read = move || listening::ports_of(&id, pid?);
         Box::pin(async { Runtime::blocking(read).await.ok().flatten() })
+    }
+
+    fn connect_to_port<'a>(
+        &'a self,
+        container: &'a str,
+        port: u16,
+    ) -> HostResult<'a, Box<dyn PortConnection>> {
+        Box::pin(forwarding::connect(self, container, port))
     }
 
     fn proxy_answers(&self, address: std::net::SocketAddr) -> BoxFuture<'_, bool> {

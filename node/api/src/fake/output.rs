@@ -66,4 +66,25 @@ impl OutputService for FakeFleet {
         let end = stream::iter([Ok(OutputView::Exit { code: 0 })]);
         Ok(echoed.chain(end).boxed() as ApiStream<OutputView>)
     }
+
+    /// Each port returns what it gets.
+    async fn forward(
+        &self,
+        container: String,
+        request: ForwardRequest,
+        input: ApiStream<InputView>,
+    ) -> Result<ApiStream<OutputView>, ApiError> {
+        self.enter("forward", &format!("{container} {}", request.port)).await?;
+        let end = stream::iter([Ok(piece(&container, OutputStream::Stdout, ""))]);
+        let echoed = input.map(move |input| match input? {
+            InputView::Data { data } => Ok(OutputView::Piece {
+                node: "alpha".into(),
+                container: container.clone(),
+                stream: OutputStream::Stdout,
+                data,
+            }),
+            _ => Err(ApiError::new(ErrorCode::Invalid, "a connection takes only data")),
+        });
+        Ok(echoed.chain(end).boxed() as ApiStream<OutputView>)
+    }
 }

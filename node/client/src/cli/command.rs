@@ -195,6 +195,18 @@ Examples:
   longshore logs shop web --since 10m --timestamps
   longshore logs shop-web.1 --tail 20")]
     Logs(LogsArgs),
+    /// Reach a port of a service from this machine, without publishing it
+    ///
+    /// Needs the rights of `exec`. Each connection goes to a container that runs at that moment.
+    #[command(
+        override_usage = "longshore forward [OPTIONS] [PROJECT] <SERVICE> <[LOCAL:]PORT>...",
+        after_help = "\
+Examples:
+  longshore forward db 5432
+  longshore forward shop db 15432:5432
+  longshore forward web :80 :9090 --index 2"
+    )]
+    Forward(super::deploy::ForwardArgs),
     #[command(flatten)]
     Docker(DockerVerb),
     #[command(flatten)]

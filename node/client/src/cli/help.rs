@@ -23,7 +23,10 @@ const fn named(heading: &'static str, commands: &'static str) -> Group {
 }
 
 pub(super) const GROUPS: &[Group] = &[
-    explained("Applications", "up down ls ps logs exec run restart stop start rm scale secret ingress"),
+    explained(
+        "Applications",
+        "up down ls ps logs exec forward run restart stop start rm scale secret ingress",
+    ),
     explained("Images", "pull build push tag images image login logout"),
     explained("Fleet", "init join leave node status health ui"),
     named("Deploys", "history rollback jobs outdated update follow sync unfollow resume"),

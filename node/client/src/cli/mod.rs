@@ -243,6 +243,7 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Down(args) => deploy::down(session, args).await,
         Command::Ls(args) => deploy::ls(session, args).await,
         Command::Logs(args) => deploy::logs(session, args).await,
+        Command::Forward(args) => Box::pin(deploy::forward(session, args)).await,
         Command::Deploy(args) => deploy::deploy(session, *args).await,
         Command::Rotate(args) => rotate::rotate(session, args).await,
         Command::Secret(command) => secret::secret(session, command).await,

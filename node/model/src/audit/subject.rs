@@ -158,6 +158,11 @@ impl Subject {
         Self::Command { container: Text::word(container), program: Text::word(program) }
     }
 
+    /// A connection to a port of a container. No program's name in an event has a colon.
+    pub fn forward(container: &str, port: u16) -> Self {
+        Self::Command { container: Text::word(container), program: Text::path(&format!("forward:{port}")) }
+    }
+
     /// Files of a container, at this path.
     pub fn files(container: &str, path: &str) -> Self {
         Self::Files { container: Text::word(container), path: Text::path(path) }

@@ -61,6 +61,12 @@ pub(crate) enum EngineCall {
     Access {
         container: String,
     },
+    /// Connects to a TCP port of a container, and opens a stream that takes input like one of
+    /// `Talk`. Since release 0.29.0.
+    Forward {
+        container: String,
+        port: u16,
+    },
 }
 
 /// The place of a call among those that open, read and close one stream.

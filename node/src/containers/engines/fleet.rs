@@ -84,7 +84,7 @@ impl Engines {
         }
     }
 
-    /// Opens a stream with [`EngineCall::Logs`], [`EngineCall::Exec`] or [`EngineCall::Talk`].
+    /// Opens a stream with a call such as [`EngineCall::Logs`] or [`EngineCall::Talk`].
     /// `level`: the one that the fleet has agreed on.
     pub(crate) async fn open(
         &self,

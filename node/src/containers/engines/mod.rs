@@ -12,6 +12,7 @@ mod container_reconciler;
 mod conversations;
 mod expected_containers;
 mod fleet;
+mod forwarding;
 mod lifecycle;
 #[cfg(test)]
 mod recorded_tests;

@@ -15,11 +15,13 @@ use super::calls::{
     NumberedCall, Staleness, StreamEnd,
 };
 use super::conversations::Conversations;
+use super::forwarding::{self, FORWARDS_MAX};
 use super::streams::Streams;
 use crate::containers::confinement::{self, ContainerAccess};
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, EngineError};
 use crate::host::inventory::{Inventory, Item};
+use crate::ports::ProjectHost;
 use crate::wire;
 
 /// Most calls served at a time.
@@ -39,7 +41,9 @@ pub(crate) struct EngineRpcServer {
     local: Option<LocalEngine>,
     /// Unset while the node starts.
     core: OnceLock<Arc<Core>>,
+    host: OnceLock<Arc<dyn ProjectHost>>,
     streams: Streams,
+    forwards: Arc<Semaphore>,
     conversations: Conversations,
     permits: Semaphore,
 }
@@ -105,6 +109,10 @@ impl LocalEngine {
     }
 }
 
+fn starting() -> CallError {
+    CallError { kind: CallErrorKind::Unavailable, message: "the node is starting".to_owned() }
+}
+
 impl EngineRpcServer {
     /// `None` if the node has no engine.
     pub(crate) fn new(inventory: Option<Arc<Inventory>>) -> Arc<Self> {
@@ -112,7 +120,9 @@ impl EngineRpcServer {
         Arc::new(Self {
             local,
             core: OnceLock::new(),
+            host: OnceLock::new(),
             streams: Streams::new(),
+            forwards: Arc::new(Semaphore::new(FORWARDS_MAX)),
             conversations: Conversations::default(),
             permits: Semaphore::new(CALLS_MAX),
         })
@@ -123,14 +133,34 @@ impl EngineRpcServer {
         let _ = self.core.set(Arc::clone(core));
     }
 
+    /// Sets the host that connects to the ports of containers.
+    pub(crate) fn open_ports(&self, host: Arc<dyn ProjectHost>) {
+        let _ = self.host.set(host);
+    }
+
+    /// Opens a stream with a connection to a container's port.
+    async fn forward(&self, container: &str, port: u16) -> Result<u64, CallError> {
+        let host = self.host.get().ok_or_else(starting)?;
+        let permit = Arc::clone(&self.forwards).try_acquire_owned().map_err(|_| CallError {
+            kind: CallErrorKind::Busy,
+            message: format!("the node already forwards {FORWARDS_MAX} connections, its limit; close some"),
+        })?;
+        let connection = host.connect_to_port(container, port).await.map_err(|error| match error {
+            EngineError::Host { reason } => CallError { kind: CallErrorKind::Conflict, message: reason },
+            other => other.into(),
+        })?;
+        self.streams.talk(|input, sink| async move {
+            let _permit = permit;
+            forwarding::relay(connection, input, sink).await
+        })
+    }
+
     /// Whose a container is, and what it can reach.
     async fn access(
         &self,
         engine: &dyn ContainerEngine,
         container: &str,
     ) -> Result<ContainerAccess, CallError> {
-        let starting =
-            || CallError { kind: CallErrorKind::Unavailable, message: "the node is starting".to_owned() };
         let core = self.core.get().ok_or_else(starting)?;
         let Some(host) = &core.engine_host else {
             // An engine without a host, as in tests: only the labels say something.
@@ -224,6 +254,9 @@ impl EngineRpcServer {
                     }
                 })?;
                 EngineReply::Opened { stream }
+            }
+            EngineCall::Forward { container, port } => {
+                EngineReply::Opened { stream: self.forward(&container, port).await? }
             }
             EngineCall::Type { stream, number, input, is_all } => {
                 self.streams.write_input(stream, number, input, is_all).await?;

@@ -38,6 +38,7 @@ pub(super) struct Work {
 
 impl Base<'_> {
     pub(super) fn start_hosting(&self, host: Arc<dyn ProjectHost>, identity: Identity) -> Arc<Hosting> {
+        self.intake.rpc_server.open_ports(host.clone());
         let expected = self.intake.expected.clone();
         let hosting = Hosting::new(HostingParts {
             core: self.core.clone(),

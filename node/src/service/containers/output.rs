@@ -122,6 +122,35 @@ impl OutputService for Service {
         let output = Box::pin(self.output_views(stream, node, &container));
         Ok(self.while_permitted(Permission::Exec, output))
     }
+
+    async fn forward(
+        &self,
+        name: String,
+        request: ForwardRequest,
+        input: ApiStream<InputView>,
+    ) -> Result<ApiStream<OutputView>, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.forward(name, request, input).await;
+        }
+        let port = request.port;
+        if port == 0 {
+            return Err(ApiError::new(ErrorCode::Invalid, "a port is a number from 1 to 65535"));
+        }
+        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        let (node, container) = self.container_to_enter(name, request.on).await?;
+        check_running(&container)?;
+        if request.dry_run {
+            return Ok(Box::pin(stream::empty()));
+        }
+
+        self.record_entry((EventKind::Exec, Subject::forward(&container.name, port))).await?;
+        let call = EngineCall::Forward { container: container.id.clone(), port };
+        let stream =
+            self.work.engines.open(node, call, self.core.formats.agreed()).await.map_err(call_error)?;
+        Runtime::run_task("forwarded input", forward_input(input, stream.typist()));
+        let output = Box::pin(self.output_views(stream, node, &container));
+        Ok(self.while_permitted(Permission::Exec, output))
+    }
 }
 
 /// Forwards input to the process, in messages of all pieces that are ready.

@@ -1,13 +1,13 @@
-//! Attaches a client to a process: request body and reply are streamed at the same time.
+//! Attaches a client to a process or a port: request body and reply are streamed at the same time.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
 use axum::body::BodyDataStream;
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::endpoints::prelude::*;
@@ -23,16 +23,32 @@ pub(super) async fn attach_to_container(
     PathSegment(container): PathSegment,
     body: Body,
 ) -> Result<Response, ApiError> {
+    let (request, input) = read_conversation(body).await?;
+    let output = api.service.attach(container, request, input).await?;
+    Ok(output::Watch::send(output, &api))
+}
+
+pub(super) async fn forward_to_container(
+    api: FleetAccess,
+    PathSegment(container): PathSegment,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (request, input) = read_conversation(body).await?;
+    let output = api.service.forward(container, request, input).await?;
+    Ok(output::Watch::send(output, &api))
+}
+
+/// The request in the first line, and the input that follows it.
+async fn read_conversation<T: DeserializeOwned>(body: Body) -> Result<(T, ApiStream<InputView>), ApiError> {
     let mut lines = LineReader { body: body.into_data_stream(), buffer: Vec::new(), lines: VecDeque::new() };
-    let first = match within(FIRST_LINE_TIMEOUT, lines.next::<AttachRequest>()).await {
+    let first = match within(FIRST_LINE_TIMEOUT, lines.next::<T>()).await {
         Some(Some(first)) => first?,
         Some(None) | None => {
             return Err(ApiError::new(ErrorCode::Invalid, "the first line did not arrive in time"));
         }
     };
     let input = stream::unfold(lines, async |mut lines| Some((lines.next::<InputView>().await?, lines)));
-    let output = api.service.attach(container, first, input.boxed()).await?;
-    Ok(output::Watch::send(output, &api))
+    Ok((first, input.boxed()))
 }
 
 struct LineReader {
@@ -74,8 +90,8 @@ impl LineReader {
     }
 }
 
-fn line<T: Serialize>(value: &T) -> Result<Frame<Bytes>, Infallible> {
-    Ok(Frame::data([&body(value)[..], b"\n"].concat().into()))
+fn line(json: Bytes) -> Result<Frame<Bytes>, Infallible> {
+    Ok(Frame::data([&json[..], b"\n"].concat().into()))
 }
 
 impl Client {
@@ -87,17 +103,40 @@ impl Client {
         request: &AttachRequest,
         input: impl Stream<Item = InputView> + Send + 'static,
     ) -> Result<Watch<OutputView>, ClientError> {
-        let mut sender = self.connect_for().await?;
-        let lines = stream::iter([line(request)]).chain(input.map(|input| line(&input)));
         let path = format!("/v1/containers/{}/attach", encode(container));
+        self.converse(&path, body(request), input.boxed(), "the process did not start in time").await
+    }
+
+    /// Connects to a port of a container: sends it `input`, and returns what it sends. Each
+    /// direction ends on its own: the input with its stream, the output with a piece without data.
+    pub async fn forward(
+        &self,
+        container: &str,
+        request: &ForwardRequest,
+        input: impl Stream<Item = InputView> + Send + 'static,
+    ) -> Result<Watch<OutputView>, ClientError> {
+        let path = format!("/v1/containers/{}/forward", encode(container));
+        self.converse(&path, body(request), input.boxed(), "the container did not answer in time").await
+    }
+
+    async fn converse(
+        &self,
+        path: &str,
+        request: Bytes,
+        input: BoxStream<'static, InputView>,
+        if_late: &'static str,
+    ) -> Result<Watch<OutputView>, ClientError> {
+        let mut sender = self.connect_for().await?;
+        let lines = stream::iter([request]).chain(input.map(|input| body(&input))).map(line);
+        let lines: BoxStream<'static, _> = lines.boxed();
         let request = self
-            .request(Method::POST, &path)
+            .request(Method::POST, path)
             .header(header::CONTENT_TYPE, "application/x-ndjson")
-            .body(StreamBody::new(Box::pin(lines)))
+            .body(StreamBody::new(lines))
             .map_err(|error| self.unexpected_reply(error))?;
         let response = match within(self.reply_timeout, sender.send_request(request)).await {
             Some(reply) => reply.map_err(|error| self.no_reply(error))?,
-            None => return Err(self.interrupted("the process did not start in time")),
+            None => return Err(self.interrupted(if_late)),
         };
         self.read_watch(response).await
     }

@@ -3,7 +3,7 @@
 mod attach;
 pub(super) mod types;
 
-use self::attach::attach_to_container;
+use self::attach::{attach_to_container, forward_to_container};
 use super::prelude::*;
 
 endpoints! {
@@ -55,6 +55,17 @@ endpoints! {
             request_body(content = AttachRequest, content_type = "application/x-ndjson"),
             responses((status = 200, body = OutputView, content_type = "application/x-ndjson"))
         }
+
+        /// Carries one TCP connection to a port of a running container, published or not.
+        ///
+        /// The request body has one JSON value per line: first a `ForwardRequest`, then an
+        /// `InputView` with each piece of data. The end of the body closes the way to the
+        /// container. The reply begins once the container has accepted the connection, and streams
+        /// its data. A piece without data closes the way back.
+        POST "/v1/containers/{container}/forward", EXEC, body = BodyKind::Conversation => forward_to_container {
+            request_body(content = ForwardRequest, content_type = "application/x-ndjson"),
+            responses((status = 200, body = OutputView, content_type = "application/x-ndjson"))
+        }
     }
     methods {
         /// Attaches to a new command or to the container's main process, which reads `input`.
@@ -64,6 +75,16 @@ endpoints! {
             request: AttachRequest,
             input: ApiStream<InputView>,
         ) -> Result<ApiStream<OutputView>, ApiError>;
+
+        /// Connects to a port of the container, which gets `input`.
+        async fn forward(
+            &self,
+            _container: String,
+            _request: ForwardRequest,
+            _input: ApiStream<InputView>,
+        ) -> Result<ApiStream<OutputView>, ApiError> {
+            Err(table::not_implemented("forward"))
+        }
     }
 
     /// Runs: containers that the fleet keeps running.

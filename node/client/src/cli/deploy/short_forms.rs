@@ -14,7 +14,10 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::session::Session;
 use crate::cli::streams::{self, ExecArgs};
 
-async fn means_a_project(session: &mut Session<'_>, first: Option<&String>) -> Result<bool, CliError> {
+pub(super) async fn means_a_project(
+    session: &mut Session<'_>,
+    first: Option<&String>,
+) -> Result<bool, CliError> {
     let Some(name) = first else { return Ok(true) };
     if of_folder(session).await.is_some_and(|(own, _)| has_service(&own, name)) {
         return Ok(true);
@@ -110,28 +113,40 @@ pub(super) async fn exec_in_service(session: &mut Session<'_>, mut args: ExecArg
     let project = take_project(session, &mut args.command).await?;
     let view = last_known(session, &project).await?;
     let name = args.command.remove(0);
+    let container = running_container(&view, &name, args.index, args.on.as_deref())?;
+    (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
+    streams::exec(session, args).await
+}
+
+/// The healthiest container of a service. `index` counts from 1.
+pub(super) fn running_container<'a>(
+    view: &'a ProjectView,
+    name: &str,
+    index: Option<u32>,
+    on: Option<&str>,
+) -> Result<&'a ServiceContainerView, CliError> {
+    let project = &view.name;
     let failed = |why: String| CliError::new(Exit::Failed, why).hint(format!("longshore ls {project}"));
     let service = view
         .services
         .iter()
         .find(|it| it.name == name)
         .ok_or_else(|| failed(format!("{project} has no service {name:?}")))?;
-    refuse_a_cache(&view, &name)?;
+    refuse_a_cache(view, name)?;
     let is_meant = |(number, it): &(u32, &ServiceContainerView)| {
-        args.index.is_none_or(|index| index == *number) && args.on.as_ref().is_none_or(|on| *on == it.node)
+        index.is_none_or(|index| index == *number) && on.is_none_or(|on| on == it.node)
     };
     let meant = (1..).zip(&service.containers).filter(is_meant).map(|(_, it)| it);
     let running = meant.filter_map(|it| {
         Some((["healthy", "running", "starting", "unhealthy"].iter().position(|word| *word == it.state)?, it))
     });
     let Some((_, container)) = running.min_by_key(|(rank, _)| *rank) else {
-        let which = args.index.map(|index| format!(" {index}")).unwrap_or_default();
+        let which = index.map(|index| format!(" {index}")).unwrap_or_default();
         let why =
             service.waiting.as_ref().map(|why| format!(": it {}", show::printable(why))).unwrap_or_default();
         return Err(failed(format!("{name} has no running container{which}{why}")));
     };
-    (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
-    streams::exec(session, args).await
+    Ok(container)
 }
 
 /// What a script reads does not depend on its folder.

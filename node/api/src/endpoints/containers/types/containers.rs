@@ -330,6 +330,27 @@ pub struct AttachRequest {
     pub files: Option<FilesView>,
 }
 
+/// The first line of the request body when a client connects to a port of a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ForwardRequest {
+    /// The TCP port in the container.
+    pub port: u16,
+    /// Only containers on this node.
+    #[serde(default)]
+    pub on: Option<String>,
+    /// Checks only that the container runs, and that the client may connect. The reply is empty.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl ForwardRequest {
+    pub fn new(port: u16) -> Self {
+        Self { port, on: None, dry_run: false }
+    }
+}
+
 /// Files to copy from or to a container, which need not be running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
