@@ -1,6 +1,6 @@
-//! The help of `longshore` and of `longshore op`: their commands in groups.
+//! The help of `longshore` on one screen, and all its commands and those of `longshore op` in groups.
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 use super::version::VERSION;
 
@@ -21,6 +21,36 @@ const fn explained(heading: &'static str, commands: &'static str) -> Group {
 const fn named(heading: &'static str, commands: &'static str) -> Group {
     Group { heading, commands, is_explained: false }
 }
+
+/// What `--help` shows: under each heading, lines with some commands and what they do.
+pub(super) const FIRST_SCREEN: &[(&str, &[(&str, &str)])] = &[
+    (
+        "In the folder of a compose file",
+        &[
+            ("up, down", "Deploy the project; remove its containers, keep its data"),
+            ("ps, logs, exec", "List its containers; show their output; run a command"),
+            ("restart, rollback", "Restart its services; return to an earlier deploy"),
+            ("compose", "Run a line of `docker compose`, with the same options"),
+            ("forward", "Reach a private port from here: `forward db 5432`"),
+            ("backup, restore", "Back up its data now; bring a backup back"),
+            ("hand-back", "Return the project and its data to Docker Compose"),
+        ],
+    ),
+    (
+        "The fleet",
+        &[
+            ("init, join", "Start a fleet on this host; add this host to one"),
+            ("ls, status, ui", "List the projects; see what is wrong; open the dashboard"),
+            ("node, context", "List and drain hosts; use a fleet from your laptop"),
+            ("secret, ingress", "Keep secrets; serve host names over HTTPS"),
+            ("what-if", "Tell what the loss of a host would do"),
+        ],
+    ),
+];
+
+const MORE_HELP: &str = "\
+`longshore help COMMAND` explains a command, with examples.
+`longshore help --all` lists all commands, options and exit codes.";
 
 pub(super) const GROUPS: &[Group] = &[
     explained(
@@ -64,7 +94,8 @@ pub(super) fn describe(root: Command) -> Command {
     // `parser.rs` answers it. clap's own would also capture `deploy help`, which names a service.
     let help = Command::new("help")
         .about("Explain a command")
-        .arg(Arg::new("command").value_name("COMMAND").num_args(0..).help("Such as `up` or `node drain`"));
+        .arg(Arg::new("command").value_name("COMMAND").num_args(0..).help("Such as `up` or `node drain`"))
+        .arg(Arg::new("all").long("all").short('a').action(ArgAction::SetTrue).help("List all commands"));
     let root = root
         .about("A fleet of Docker hosts that works as one")
         .version(VERSION)
@@ -74,7 +105,25 @@ pub(super) fn describe(root: Command) -> Command {
         .mut_subcommands(with_own_project)
         .mut_subcommand("op", |op| grouped(op, OP_GROUPS))
         .subcommand(help);
+    let template = first_screen(&root);
+    root.help_template(template)
+}
+
+/// Gives the root command the help of `help --all`.
+pub(super) fn with_all_commands(root: Command) -> Command {
     grouped(root, GROUPS)
+}
+
+fn first_screen(root: &Command) -> String {
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (heading, lines) in FIRST_SCREEN {
+        text += &format!("\n{header}{heading}:{header:#}\n");
+        for (commands, purpose) in *lines {
+            text += &format!("  {literal}{commands:<18}{literal:#} {purpose}\n");
+        }
+    }
+    text + "\n" + MORE_HELP
 }
 
 fn grouped(command: Command, groups: &[Group]) -> Command {

@@ -43,9 +43,16 @@ pub(super) fn parse(mut args: Vec<OsString>) -> Result<Cli, Error> {
     let mut scanner = ArgScanner { args: &args, at: 1 };
     let name = scanner.subcommand(&[&root]).map(Command::get_name);
     let at = scanner.at - 1;
+    let wants_all = args.iter().any(|word| word == "--all" || word == "-a");
     match name {
         Some("run") => return node_or_container(args, at, &mut root),
-        Some("help") => args = help_form(&args, at, &root),
+        Some("help") => {
+            args = help_form(&args, at, &root);
+            if wants_all {
+                root = help::with_all_commands(root);
+            }
+        }
+        None if wants_all => root = help::with_all_commands(root),
         Some("scale") => args = scale_by_hand(&args, at, &root).unwrap_or(args),
         _ => {}
     }

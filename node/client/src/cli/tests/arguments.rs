@@ -279,7 +279,7 @@ fn usage_errors_say_what_is_expected() {
     }
     let error = Cli::try_parse_from(["longshore", "--help"]).unwrap_err();
     assert_eq!((error.kind(), error.exit_code()), (ErrorKind::DisplayHelp, 0));
-    assert!(error.to_string().contains("Examples:") && error.to_string().contains("Exit codes:"));
+    assert!(error.to_string().contains("`longshore help --all`"));
 }
 
 #[test]

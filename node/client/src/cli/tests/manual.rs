@@ -70,7 +70,9 @@ fn documented_commands_are_accepted() {
             // A text may name a command without its arguments.
             let is_short = matches!(
                 error.kind(),
-                ErrorKind::MissingRequiredArgument | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+                ErrorKind::MissingRequiredArgument
+                    | ErrorKind::DisplayHelp
+                    | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
             );
             assert!(is_short, "{}: {command}\n{error}", page.display());
         }

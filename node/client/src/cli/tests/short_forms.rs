@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory};
 use proptest::prelude::*;
 
 use super::*;
-use crate::cli::help::{GROUPS, OP_GROUPS};
+use crate::cli::help::{FIRST_SCREEN, GROUPS, OP_GROUPS};
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(["longshore"].into_iter().chain(line.split_whitespace()))
@@ -97,7 +97,21 @@ fn each_command_is_in_one_group() {
         grouped.sort_unstable();
         assert_eq!(all, grouped);
     }
-    assert!(printed("--help").contains("Applications:\n  up       Run a compose file"));
+    let all = printed("help --all");
+    assert!(all.contains("Applications:\n  up ") && all.contains("--data-dir"), "{all}");
+    assert!(all.contains("Examples:") && all.contains("Exit codes:"), "{all}");
+    assert_eq!(printed("--help --all"), all);
+}
+
+#[test]
+fn help_fits_one_screen_with_the_prompt() {
+    let help = printed("--help");
+    assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
+    let root = Cli::command();
+    for (commands, _) in FIRST_SCREEN.iter().flat_map(|(_, lines)| *lines) {
+        assert!(help.contains(commands), "{help}");
+        assert!(commands.split(", ").all(|name| root.find_subcommand(name).is_some()), "{commands}");
+    }
 }
 
 #[test]
