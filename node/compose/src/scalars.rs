@@ -54,8 +54,19 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     if bytes < i64::MAX as f64 { Ok(bytes as u64) } else { Err(WRONG) }
 }
 
-/// Go's syntax, such as `1m30s` or `1.5s`, with days and weeks.
+/// Compose's syntax, or that of the command line, such as `30min` or `1h 30m`.
 pub(crate) fn duration(text: &str) -> Parsed<Duration> {
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("has the unit M, which could be minutes or months; write m for minutes, or months");
+    }
+    go_duration(text).or_else(|wrong| {
+        let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase()).ok();
+        parsed.filter(|duration| i64::try_from(duration.as_nanos()).is_ok()).ok_or(wrong)
+    })
+}
+
+/// Go's syntax, such as `1m30s` or `1.5s`, with days and weeks.
+fn go_duration(text: &str) -> Parsed<Duration> {
     const WRONG: &str = "is not a duration; write one with units, such as 500ms, 10s, 1m30s or 30d";
     let (mut rest, mut nanoseconds) = (text.trim(), 0.0);
     if rest == "0" {

@@ -7,11 +7,25 @@ use std::time::Duration;
 
 use longshore_core::ring::GroupCount;
 
-/// Parses `500ms`, `1h 30m`, `2days`.
+/// Parses `500ms`, `1h 30m`, `2days`, `1H`. `6M` is six months, so see [`parse_interval`].
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text.trim()).map_err(|_| {
+    let lowered = if has_capital_m(text) { text.to_owned() } else { text.to_ascii_lowercase() };
+    humantime::parse_duration(lowered.trim()).map_err(|_| {
         format!("{text:?} is not a duration; write a number with a unit, such as 500ms, 10s or 1h")
     })
+}
+
+/// Like [`parse_duration`], for a time that is usually minutes. It refuses `15M`, which would
+/// silently be 15 months.
+pub fn parse_interval(text: &str) -> Result<Duration, String> {
+    if has_capital_m(text) {
+        return Err(format!("M in {text:?} could be minutes or months; write m for minutes, or months"));
+    }
+    parse_duration(text)
+}
+
+fn has_capital_m(text: &str) -> bool {
+    text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
 
 /// Formats a duration such as `1h30m`; parses back to the same value.
@@ -22,21 +36,20 @@ pub fn format_duration(duration: Duration) -> String {
     humantime::format_duration(duration).to_string().replace(' ', "")
 }
 
-/// Parses a whole number of bytes: `1024`, `64KiB`, `1MB`. As in IEC 80000-13, `MB` is decimal and
-/// `MiB` is binary.
+/// Parses a number of bytes: `1024`, `64KiB`, `1MB`, `1.5g`. As in IEC 80000-13, `MB` is decimal
+/// and `MiB` is binary. As in Docker, `m` is binary.
 pub fn parse_size(text: &str) -> Result<usize, String> {
-    let wrong = || format!("{text:?} is not a size; write a whole number with a unit, such as 64KiB or 1MiB");
+    let wrong = || format!("{text:?} is not a size; write a number with a unit, such as 64KiB or 1MiB");
     let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    let number: usize = number.parse().map_err(|_| wrong())?;
-    let factor = match unit.trim().to_ascii_lowercase().as_str() {
+    let factor: usize = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
-        "kib" => 1 << 10,
-        "mib" => 1 << 20,
-        "gib" => 1 << 30,
-        "tib" => 1 << 40,
-        "pib" => 1 << 50,
+        "k" | "kib" => 1 << 10,
+        "m" | "mib" => 1 << 20,
+        "g" | "gib" => 1 << 30,
+        "t" | "tib" => 1 << 40,
+        "p" | "pib" => 1 << 50,
         "kb" => 1000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
@@ -44,7 +57,11 @@ pub fn parse_size(text: &str) -> Result<usize, String> {
         "pb" => 1_000_000_000_000_000,
         _ => return Err(wrong()),
     };
-    number.checked_mul(factor).ok_or_else(wrong)
+    if factor > 1 && number.contains('.') {
+        let bytes = number.parse::<f64>().map_err(|_| wrong())? * factor as f64;
+        return if bytes < usize::MAX as f64 { Ok(bytes as usize) } else { Err(wrong()) };
+    }
+    number.parse::<usize>().ok().and_then(|number| number.checked_mul(factor)).ok_or_else(wrong)
 }
 
 /// Parses a container's memory as `docker run` does: all units are binary (`512m`, `512MB`), and
@@ -180,6 +197,8 @@ mod tests {
             ("1h 30m", Some(5_400_000)),
             ("1h30m", Some(5_400_000)),
             (" 2days ", Some(172_800_000)),
+            ("1H", Some(3_600_000)),
+            ("15MIN", Some(900_000)),
             ("0s", Some(0)),
             ("10", None),
             ("-1s", None),
@@ -192,7 +211,18 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_whole_numbers_with_an_optional_unit() {
+    fn capital_m_is_months_only_where_months_are_usual() {
+        assert_eq!(parse_duration("6M"), parse_duration("6months"));
+        for text in ["15M", "1h 30M", "15 M", "1H30M"] {
+            assert!(parse_interval(text).unwrap_err().contains("minutes or months"), "{text}");
+        }
+        for text in ["15m", "15Min", "500MS", "1month"] {
+            assert_eq!(parse_interval(text), Ok(parse_duration(text).unwrap()), "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_numbers_with_an_optional_unit() {
         for (text, bytes) in [
             ("0", Some(0)),
             ("1024", Some(1024)),
@@ -204,7 +234,11 @@ mod tests {
             ("7B", Some(7)),
             ("", None),
             ("MiB", None),
-            ("1.5MiB", None),
+            ("1.5MiB", Some(3 << 19)),
+            ("512m", Some(512 << 20)),
+            ("1.5G", Some(3 << 29)),
+            ("1.5", None),
+            ("1.2.3m", None),
             ("-1", None),
             ("1EB", None),
             ("99999999999999999999", None),

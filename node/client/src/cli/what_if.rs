@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use longshore_api::client::ClientError;
-use longshore_api::config::units::parse_duration;
+use longshore_api::config::units::parse_interval;
 use longshore_api::types::*;
 use longshore_api::what_if::{page, words};
 
@@ -28,10 +28,10 @@ pub(super) struct WhatIfArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "html", "max_down", "max_loss", "allow"])]
     scenario: Option<PathBuf>,
     /// A longer outage is a finding
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_interval)]
     max_down: Option<Duration>,
     /// A greater loss is a finding [default: each project's own setting]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_interval)]
     max_loss: Option<Duration>,
     /// Accept the findings of this project; may be repeated
     #[arg(long, global = true, value_name = "PROJECT")]

@@ -99,6 +99,10 @@ fn scalars_have_dockers_units() {
     for (text, ms) in [("0", 0), ("1m30s", 90_000), ("1.5s", 1_500), ("1us", 1), ("1h0m", 3_600_000)] {
         assert_eq!(scalars::milliseconds(text), Ok(ms), "{text}");
     }
+    for text in ["90min", "1h 30m", "1.5H", "90 minutes"] {
+        assert_eq!(scalars::milliseconds(text), Ok(5_400_000), "{text}");
+    }
+    assert!(scalars::duration("15M").unwrap_err().contains("minutes or months"));
     for text in ["", "-1", "1x", "m", "1..2s", "99999999999999999999999s"] {
         assert!(scalars::bytes(text).is_err() && scalars::duration(text).is_err(), "{text}");
     }

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::span;
-use longshore_api::config::units::parse_duration;
+use longshore_api::config::units::{parse_duration, parse_interval};
 use longshore_api::types::*;
 
 const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
@@ -32,7 +32,7 @@ pub(in crate::cli) struct ScheduleArgs {
     #[arg(long, value_enum, ignore_case = true)]
     failover: Option<FailoverArg>,
     /// Longest period of writes that an automatic failover may lose, such as 20m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
     max_loss: Option<Duration>,
     /// How long an automatic failover waits for a silent host, 10s to 1h [default: 90s]
     ///
@@ -226,7 +226,8 @@ impl<'a> Fields<'a> {
     }
 
     fn ms(&self, name: &str) -> Result<Option<u64>, String> {
-        self.0.get(name).map(|text| parse_duration(text).map(millis)).transpose()
+        let parse = if name == "keep" { parse_duration } else { parse_interval };
+        self.0.get(name).map(|text| parse(text).map(millis)).transpose()
     }
 
     /// Of hours, days and months.
