@@ -39,7 +39,15 @@ impl RecoveryKey {
     /// Finds the key in what a user has saved or typed, such as the output of `target add`.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let text = text.to_ascii_uppercase();
-        let (_, rest) = text.split_once(PREFIX).ok_or("that is no recovery key: one begins with LSRK-")?;
+        if !text.contains(PREFIX) {
+            return Err("that is no recovery key: one begins with LSRK-");
+        }
+        // The name of a variable may have the prefix too.
+        let mut rests = text.match_indices(PREFIX).map(|(at, _)| &text[at + PREFIX.len()..]);
+        rests.find_map(Self::at_start_of).ok_or("the recovery key has a typing error, or is cut off")
+    }
+
+    fn at_start_of(rest: &str) -> Option<Self> {
         // The alphabet lacks the digits that look like letters.
         let letter = |c: u8| {
             [(b'0', b'O'), (b'1', b'I'), (b'8', b'B')].iter().find(|it| it.0 == c).map_or(c, |it| it.1)
@@ -49,7 +57,7 @@ impl RecoveryKey {
         let key = bytes
             .split_first_chunk()
             .filter(|(key, check)| **check == blake3::hash(*key).as_bytes()[..CHECK_BYTES]);
-        key.map(|(key, _)| Self(*key)).ok_or("the recovery key has a typing error, or is cut off")
+        key.map(|(key, _)| Self(*key))
     }
 }
 
@@ -73,7 +81,7 @@ mod tests {
         fn key_is_read_as_people_save_it_and_a_wrong_letter_is_noticed(bytes: [u8; 32], at in 5..12usize, other in ".{0,80}") {
             let (key, text) = (RecoveryKey(bytes), RecoveryKey(bytes).text());
             let printed = format!("vault is ready\r\nRecovery key: {text}\r\nKeep it outside");
-            for form in [printed, text.to_lowercase().replace('-', " \u{2013}\n"), text.replace('O', "0")] {
+            for form in [printed, format!("LSRK_KEY={text}"), text.to_lowercase().replace('-', " \u{2013}\n"), text.replace('O', "0")] {
                 prop_assert!(RecoveryKey::parse(&form) == Ok(key.clone()));
             }
             let typo = format!("{}{}{}", &text[..at], if &text[at..=at] == "A" { "B" } else { "A" }, &text[at + 1..]);

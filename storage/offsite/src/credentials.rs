@@ -32,14 +32,32 @@ enum Field {
     Token,
 }
 
+/// Which names stand for keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Names {
+    Aws,
+    /// Also those of other providers. An env file may have a `KEY_ID` of some other service, so
+    /// they count only if AWS's names give no keys.
+    Any,
+}
+
+impl Names {
+    fn of(lines: &[&str]) -> Self {
+        if Credentials::read(lines, Self::Aws).is_ok() { Self::Aws } else { Self::Any }
+    }
+}
+
 impl Field {
-    fn named(name: &str) -> Option<Self> {
+    fn named(name: &str, names: Names) -> Option<Self> {
         let name =
             without_keyword(name).replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase();
         match name.strip_prefix("aws").unwrap_or(&name) {
             "accesskeyid" | "accesskey" => Some(Self::Access),
             "secretaccesskey" | "secretkey" => Some(Self::Secret),
             "sessiontoken" | "securitytoken" => Some(Self::Token),
+            _ if names == Names::Aws => None,
+            "s3accesskeyid" | "s3accesskey" | "keyid" | "applicationkeyid" => Some(Self::Access),
+            "s3secretaccesskey" | "s3secretkey" | "applicationkey" => Some(Self::Secret),
             _ => None,
         }
     }
@@ -72,7 +90,8 @@ impl Server {
     /// Reads the profile that [`Credentials::parse`] takes.
     pub(crate) fn parse(file: &[u8]) -> Result<Self, String> {
         let text = decoded(file)?;
-        let settings = settings_beside_keys(&lines_of(&text))?;
+        let lines = lines_of(&text);
+        let settings = settings_beside_keys(&lines, Names::of(&lines))?;
         let value_of = |name: &str| {
             let last = settings.iter().rfind(|setting| setting.name == name)?;
             (!last.value.is_empty()).then(|| last.value.to_owned())
@@ -110,15 +129,19 @@ impl Credentials {
     pub fn parse(file: &[u8]) -> Result<Self, String> {
         let text = decoded(file)?;
         let lines = lines_of(&text);
-        let settings = settings_beside_keys(&lines)?;
+        Self::read(&lines, Names::of(&lines))
+    }
+
+    fn read(lines: &[&str], names: Names) -> Result<Self, String> {
+        let settings = settings_beside_keys(lines, names)?;
         let mut profile: Profile<'_> = settings
             .iter()
-            .filter_map(|setting| Some((Field::named(setting.name)?, setting.value)))
+            .filter_map(|setting| Some((Field::named(setting.name, names)?, setting.value)))
             .collect();
         if profile.is_empty() {
-            profile = table(&lines);
+            profile = table(lines, names);
         }
-        if let ([], [line]) = (&profile[..], &lines[..])
+        if let ([], [line]) = (&profile[..], lines)
             && let Some((access, secret)) = line.split_once(':')
         {
             profile = vec![(Field::Access, access.trim()), (Field::Secret, secret.trim())];
@@ -172,24 +195,27 @@ fn lines_of(text: &str) -> Vec<&str> {
 /// Removes what shells put before the name of a variable.
 fn without_keyword(name: &str) -> &str {
     let name = name.trim();
-    ["export ", "set ", "$env:"].iter().find_map(|word| name.strip_prefix(word)).unwrap_or(name).trim()
+    let after = |word: &str| {
+        let (start, rest) = name.split_at_checked(word.len())?;
+        start.eq_ignore_ascii_case(word).then_some(rest)
+    };
+    ["export ", "set ", "$env:"].into_iter().find_map(after).unwrap_or(name).trim()
 }
 
 /// The settings of the section that has the keys. Lines before any header form a section too.
-fn settings_beside_keys<'a>(lines: &[&'a str]) -> Result<Vec<Setting<'a>>, String> {
+fn settings_beside_keys<'a>(lines: &[&'a str], names: Names) -> Result<Vec<Setting<'a>>, String> {
     let mut profiles = BTreeMap::<&str, Vec<Setting<'a>>>::new();
     let mut section = "";
     for &line in lines {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             section = name.trim();
-        } else if let Some((name, value)) = line.strip_prefix("$env:").unwrap_or(line).split_once(['=', ':'])
-        {
-            let setting = Setting { name: without_keyword(name), value: unquoted(value) };
+        } else if let Some((name, value)) = without_keyword(line).split_once(['=', ':']) {
+            let setting = Setting { name: name.trim(), value: unquoted(value) };
             profiles.entry(section).or_default().push(setting);
         }
     }
 
-    profiles.retain(|_, settings| settings.iter().any(|setting| Field::named(setting.name).is_some()));
+    profiles.retain(|_, settings| settings.iter().any(|setting| Field::named(setting.name, names).is_some()));
     match profiles.remove("default") {
         Some(profile) => Ok(profile),
         None if profiles.len() > 1 => Err(format!(
@@ -209,17 +235,19 @@ fn unquoted(value: &str) -> &str {
 }
 
 /// CSV with a header.
-fn table<'a>(lines: &[&'a str]) -> Profile<'a> {
+fn table<'a>(lines: &[&'a str], names: Names) -> Profile<'a> {
+    let Some((header, rows)) = lines.split_first() else { return Vec::new() };
+    // Excel writes semicolons where numbers have a decimal comma.
+    let separator = if header.contains(',') { ',' } else { ';' };
     let cells = |line: &'a str| {
         let mut is_quoted = false;
         line.split(move |c| {
             is_quoted ^= c == '"';
-            c == ',' && !is_quoted
+            c == separator && !is_quoted
         })
     };
-    let Some((header, rows)) = lines.split_first() else { return Vec::new() };
     let pairs = rows.iter().flat_map(|row| cells(header).zip(cells(row)));
-    pairs.filter_map(|(name, value)| Some((Field::named(name)?, unquoted(value)))).collect()
+    pairs.filter_map(|(name, value)| Some((Field::named(name, names)?, unquoted(value)))).collect()
 }
 
 fn value(profile: &Profile<'_>, field: Field) -> Result<Option<String>, String> {

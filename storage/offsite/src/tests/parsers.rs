@@ -85,6 +85,22 @@ fn locations_give_the_right_urls_or_are_refused() {
 }
 
 #[test]
+fn credentials_are_read_as_other_providers_and_shells_write_them() {
+    for file in [
+        "$Env:AWS_ACCESS_KEY_ID=\"a\"\n$Env:AWS_SECRET_ACCESS_KEY=\"b\"",
+        "SET AWS_ACCESS_KEY_ID=a\r\nSET AWS_SECRET_ACCESS_KEY=b",
+        "S3_ACCESS_KEY=a\nS3_SECRET_KEY=b",
+        "keyID: a\nkeyName: backups\napplicationKey: b",
+        "Key name: backups\nKey ID: a\nSecret key: b",
+        "Access key ID;Secret access key\na;b",
+        "KEY_ID=other\nS3_SECRET_KEY=other\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b",
+    ] {
+        let expected = Credentials { access_key: "a".into(), secret_key: "b".into(), token: None };
+        assert_eq!(Credentials::parse(file.as_bytes()), Ok(expected), "{file}");
+    }
+}
+
+#[test]
 fn bad_credentials_files_name_the_cause() {
     for (file, cause) in [
         ("", "no access key"),

@@ -80,6 +80,18 @@ fn read_text(path: &Path, terminal: &mut Terminal) -> Result<String, CliError> {
         .map_err(|error| CliError::new(Exit::Usage, format!("{}: {error}", path.display())))
 }
 
+/// PowerShell writes UTF-16. The key is ASCII and has a checksum, so other characters may be lost.
+fn key_text(file: &[u8]) -> String {
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(file.as_chunks().0.iter().map(|pair| unit(*pair))))
+    };
+    match file {
+        [0xff, 0xfe, ..] | [_, 0, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(file).into_owned(),
+    }
+}
+
 pub(super) fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<String, CliError> {
     match file {
         // The error of a missing file would repeat the key.
@@ -87,7 +99,7 @@ pub(super) fn read_key(file: Option<&Path>, terminal: &mut Terminal) -> Result<S
             Err(CliError::new(Exit::Usage, "--key-file takes the path of a file, not the key")
                 .hint("save the key in a file, or leave the option out to type it"))
         }
-        Some(path) => read_text(path, terminal),
+        Some(path) => read(path, terminal).map(|bytes| key_text(&bytes)),
         None if terminal.stdin_is_terminal => terminal.ask_secret("Recovery key: "),
         None => Err(CliError::new(
             Exit::Usage,
@@ -146,5 +158,20 @@ impl ServerArgs {
             credentials: credentials.map(|bytes| BASE64.encode(&bytes)),
             ..NewTarget::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_file_may_be_utf16() {
+        for text in ["LSRK-A4DQOBY\r\n", "\u{feff}Schlüssel: LSRK-A4DQOBY"] {
+            assert_eq!(key_text(text.as_bytes()), text);
+            for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+                assert_eq!(key_text(&Vec::from_iter(text.encode_utf16().flat_map(bytes))), text);
+            }
+        }
     }
 }
