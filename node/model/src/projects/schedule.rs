@@ -43,9 +43,11 @@ fn zone_named(name: &str) -> Result<Tz, String> {
     let name = if name.is_empty() { "UTC" } else { name };
     TZ_VARIANTS.into_iter().find(|zone| zone.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
         let city = |name: &str| name.rsplit('/').next().unwrap_or_default().replace(' ', "_").to_lowercase();
-        let like = TZ_VARIANTS.into_iter().find(|zone| city(zone.name()) == city(name));
+        // The sign of these is reversed: Etc/GMT+2 is two hours behind UTC.
+        let mut places = TZ_VARIANTS.into_iter().filter(|zone| !zone.name().starts_with("Etc/GMT"));
+        let like = places.find(|zone| city(zone.name()) == city(name));
         format!(
-            "{name:?} is not a time zone; write one such as {}",
+            "{name:?} is not a time zone; write a region and a city, such as {}",
             like.unwrap_or(Tz::Europe__Berlin).name()
         )
     })
@@ -69,6 +71,15 @@ impl Schedule {
         self.parse()?;
         let never = || format!("{:?} never fires; correct its day or month", self.cron);
         self.after(now_ms).next().map(drop).ok_or_else(never)
+    }
+
+    /// Its next two times in its own zone. They show how often it fires, which a line with six
+    /// fields or with `*/90` hides.
+    pub fn next_two(&self, now_ms: u64) -> Option<String> {
+        let (_, zone) = self.parse().ok()?;
+        let mut times =
+            self.after(now_ms).filter_map(|ms| zone.timestamp_millis_opt(ms.try_into().ok()?).single());
+        Some(format!("{} and {}", times.next()?, times.next()?))
     }
 
     /// Its times after this one, in ms since 1970.

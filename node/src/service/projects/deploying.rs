@@ -233,6 +233,7 @@ impl Service {
                 notes.insert(format!("{service} gets a newer image, {then}"));
             }
         }
+        notes.extend(super::routines::schedule_notes(&services, known));
         notes.extend(self.hub_note(name.as_str(), &services, &all));
         notes.extend(self.compose_notes(request, &services, node).await);
         check_pinned(&services, &must_pin)?;

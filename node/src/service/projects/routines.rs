@@ -75,3 +75,26 @@ pub(super) fn with_other_images(service: &model::Service) -> impl Iterator<Item 
     let hooks = service.routine.pre_start.iter().filter(|hook| hook.image.is_some());
     hooks.map(|hook| model::Service { container: service.one_off(hook), ..service.clone() })
 }
+
+/// Says when each new or changed schedule is due.
+pub(super) fn schedule_notes(services: &[model::Service], known: Option<&model::Project>) -> Vec<String> {
+    let mut notes = Vec::new();
+    for service in services {
+        let before = known.and_then(|project| project.services.iter().find(|old| old.name == service.name));
+        let is_known = |schedule| before.is_some_and(|old| schedules_of(old).any(|old| old == schedule));
+        let verb = if service.routine.job.is_some() { "runs" } else { "looks for a newer image" };
+        for schedule in schedules_of(service) {
+            if !is_known(schedule)
+                && let Some(times) = schedule.next_two(Runtime::unix_time_ms())
+            {
+                notes.push(format!("{} {verb} next at {times}", service.name));
+            }
+        }
+    }
+    notes
+}
+
+fn schedules_of(service: &model::Service) -> impl Iterator<Item = &Schedule> {
+    let of_job = service.routine.job.iter().flat_map(|job| &job.schedules);
+    of_job.chain(service.routine.update.iter().flat_map(|update| &update.schedule))
+}

@@ -236,6 +236,9 @@ fn wrong_schedules_name_their_mistake() {
             && error(schedule("nightly")).contains("not a cron")
     );
     assert!(error(Schedule { zone: "New York".into(), ..schedule("@daily") }).ends_with("America/New_York"));
+    assert!(error(Schedule { zone: "GMT+2".into(), ..schedule("@daily") }).ends_with("Europe/Berlin"));
+    let hourly = "1970-01-01 01:04:00 CET and 1970-01-01 02:04:00 CET";
+    assert_eq!(schedule("0 4 * * * *").next_two(0).as_deref(), Some(hourly));
     let skips = [Schedule { skips_missed: true, ..schedule("0 * * * *") }];
     assert_eq!(
         [1, 120_000].map(|late| due_times(&skips, NEW_YEAR_MS, NEW_YEAR_MS + HOUR_MS + late).unwrap().runs),
