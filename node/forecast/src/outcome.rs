@@ -6,6 +6,7 @@ use longshore_api::types::{Comeback, ProjectForecast, WhatIfEvent};
 use longshore_api::what_if::words::listed;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::comeback::{Lack, LackKind};
+use longshore_model::container::Protocol;
 use longshore_model::projects::{Pin, Project};
 use longshore_model::sessions::{Point, WAIT_MS, WAIT_USUAL_MS};
 
@@ -268,6 +269,14 @@ impl<'a> Outcome<'a> {
         note(
             BTreeSet::from_iter(names.map(|it| it.domain.clone())).into_iter().collect(),
             " does not answer for {} meanwhile",
+        );
+        let arrivals = self.course.arrivals();
+        let moved = services().filter(|service| arrivals.iter().any(|(name, _)| *name == service.name));
+        let with_udp =
+            moved.filter(|service| service.container.ports.iter().any(|port| port.protocol == Protocol::Udp));
+        note(
+            with_udp.map(|service| service.name.clone()).collect(),
+            " gets another address for the UDP ports of {}, which are only open on the container's host",
         );
         let is_stuck =
             self.view.comeback == Comeback::WhenYouAct || !situation.has_majority(application.group);

@@ -66,6 +66,20 @@ fn fix_is_printed_only_for_what_it_removes() {
 }
 
 #[test]
+fn udp_ports_are_said_to_change_their_address() {
+    let notes = |port: &str| {
+        let mut fleet = sample::fleet(3);
+        let mut dns = deployment("dns", &["db"], 3);
+        dns.services[0].container.ports.push(port.parse().unwrap());
+        longshore_model::projects::set_versions(&mut dns.services);
+        fleet.set_applications(vec![application(&fleet, dns, MAX_LOSS)]);
+        dies(&fleet, &[3]).notes.concat()
+    };
+    assert!(notes("53:53/udp").contains("dns gets another address for the UDP ports of db"));
+    assert!(!notes("53:53").contains("UDP"));
+}
+
+#[test]
 fn deploy_after_the_point_is_said_to_be_repeated() {
     let notes = |fleet| dies(&fleet, &[3]).notes.concat();
     assert!(!notes(with(3, &["db"], MAX_LOSS, |_| {})).contains("once more"));

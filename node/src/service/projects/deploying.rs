@@ -49,7 +49,12 @@ pub(super) fn check_unique(
                 service.published.iter().find(|it| other.published.iter().any(|port| port.collides_with(it)))
             {
                 let message = format!("service {}: port {} is published by {owner}", service.name, it.port);
-                return Err(conflict(message, "every host serves a published port, so choose another one"));
+                let hint = format!(
+                    "every host serves a published port, so choose another one; or, for HTTP, replace `ports` of {} \
+                     by `x-longshore: {{domain: {name}.example.com, port: {}}}`, since domains share the ports 80 and 443",
+                    service.name, it.target
+                );
+                return Err(conflict(message, hint));
             }
             if service.container_name == other.container_name {
                 let message = format!(
