@@ -49,9 +49,25 @@ pub(crate) fn certified(chain: &str, key: &str) -> Result<CertifiedKey, String> 
     let key = key.map_err(|_| "the key is none of RSA with 2,048 to 4,096 bits, P-256, P-384 and Ed25519")?;
     let is_own =
         |it: &CertificateDer<'static>| CertifiedKey::new(vec![it.clone()], key.clone()).keys_match().is_ok();
-    let own = chain.iter().position(is_own).ok_or("the certificate does not match the key")?;
+    let first = chain.iter().find(|it| is_own(it)).ok_or("the certificate does not match the key")?;
+
+    // A renewal often keeps the key, and is appended to the old file.
+    let subject = subject_and_end(first).map(|(subject, _)| subject);
+    let is_version =
+        |it: &CertificateDer<'static>| is_own(it) && subject_and_end(it).map(|it| it.0) == subject;
+    let newest = chain.iter().rev().filter(|it| is_version(it)).max_by_key(|it| subject_and_end(it));
+    let newest = newest.unwrap_or(first).clone();
+    chain.retain(|it| *it == newest || !is_version(it));
+
+    let own = chain.iter().position(|it| *it == newest).unwrap_or(0);
     chain[..=own].reverse();
+    chain.dedup();
     Ok(CertifiedKey::new(chain, key))
+}
+
+fn subject_and_end(certificate: &CertificateDer<'_>) -> Option<(Vec<u8>, i64)> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    Some((parsed.subject().as_raw().to_vec(), parsed.validity().not_after.timestamp()))
 }
 
 pub(crate) fn check(chain: &str, key: &Secret) -> Result<Checked, String> {

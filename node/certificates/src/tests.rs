@@ -41,6 +41,22 @@ fn files_are_read_in_any_order_and_form_and_the_key_stays_out_of_the_chain() {
 }
 
 #[test]
+fn renewal_wins_over_the_old_certificate_in_its_file() {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let valid_until = |year| {
+        let mut params = rcgen::CertificateParams::new(["shop.test".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        files::to_pem("CERTIFICATE", params.self_signed(&key).unwrap().der())
+    };
+    let (old, new) = (valid_until(2040), valid_until(2041));
+    let issuer = signed("other.test").1.chain;
+    let key = files::to_pem("PRIVATE KEY", &key.serialize_der()).into();
+    for file in [format!("{old}{issuer}{new}{issuer}"), format!("{new}{issuer}{old}{issuer}")] {
+        assert_eq!(files::check(&file, &key).unwrap().chain, format!("{new}{issuer}"));
+    }
+}
+
+#[test]
 fn local_authority_cannot_sign_for_public_names_or_addresses() {
     for (name, is_trusted) in [("shop.test", true), ("bank.example", false), ("192.0.2.1", false)] {
         let ((leaf, root), mut roots) = (signed(name), rustls::RootCertStore::empty());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use longshore_api::types::NewSiteCertificate;
 use longshore_core::{Instant, Runtime};
+use x509_parser::pem::Pem;
 
 use super::{read_text, show};
 use crate::cli::deploy::printable;
@@ -74,6 +75,20 @@ async fn renew(session: &mut Session<'_>, name: &str) -> Result<String, CliError
         .hint("longshore ingress ls"))
 }
 
+/// The issuer of a site's certificate, if the file lacks it. Browsers fetch a missing intermediate,
+/// and most other clients do not.
+fn missing_issuer(file: &str) -> Option<String> {
+    // `cat` joins two lines if a file lacks its last line break.
+    let lines = Vec::from_iter(file.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
+    let text = lines.join("\n").replace("----------", "-----\n-----");
+    let blocks = Vec::from_iter(Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok));
+    let all = Vec::from_iter(blocks.iter().filter_map(|block| block.parse_x509().ok()));
+
+    let mut issuers = all.iter().filter(|certificate| !certificate.is_ca()).map(|site| site.issuer());
+    let missing = issuers.find(|issuer| all.iter().all(|other| other.subject().as_raw() != issuer.as_raw()));
+    missing.map(|issuer| printable(&issuer.to_string()))
+}
+
 pub(super) async fn run(session: &mut Session<'_>, command: CertCommand) -> Result<(), CliError> {
     let said = match command {
         CertCommand::Add { chain, key } => {
@@ -84,15 +99,15 @@ pub(super) async fn run(session: &mut Session<'_>, command: CertCommand) -> Resu
                 .map(|path| read_text(path))
                 .collect::<Result<Vec<_>, _>>()?
                 .join("\n");
-            format!(
-                "added {}",
-                show::certificate(
-                    &session
-                        .client
-                        .add_certificate(&NewSiteCertificate { chain: both.clone(), key: both })
-                        .await?
-                )
-            )
+            let new = NewSiteCertificate { chain: both.clone(), key: both };
+            let added = session.client.add_certificate(&new).await?;
+            if let Some(issuer) = missing_issuer(&new.chain) {
+                session.terminal.report(&format!(
+                    "warning: the file lacks the certificate of the issuer {issuer}; unless clients trust that \
+                     one itself, add the full chain, such as fullchain.pem\n"
+                ));
+            }
+            format!("added {}", show::certificate(&added))
         }
         CertCommand::Rm { name } => session
             .client
