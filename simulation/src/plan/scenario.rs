@@ -316,6 +316,7 @@ fn parse_content(text: &str) -> Result<Content, Mistake> {
     for (fields, table) in std::mem::take(&mut content.fault).into_iter().zip(tables) {
         let zones: Vec<_> = (1..=hosts).map(|host| content.fleet.zone_of(host)).collect();
         let rule = FaultRule::read(fields, &zones).map_err(|what| fault_mistake(text, table, &what))?;
+        rule.check_begins_within(content.fleet.fault_ms).map_err(|what| fault_mistake(text, table, &what))?;
         content.rules.push(rule);
     }
     Ok(content)

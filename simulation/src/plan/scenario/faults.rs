@@ -133,6 +133,26 @@ impl FaultRule {
         Ok(rule)
     }
 
+    /// Refuses a rule that creates no fault, so that a scenario cannot pass without it.
+    pub(super) fn check_begins_within(&self, fault_ms: u64) -> Result<(), String> {
+        let (key, first_ms, last_ms) = match self.when {
+            When::At(at_ms) => ("at_ms", at_ms, fault_ms),
+            When::Every { from_ms, to_ms, .. } => ("every_ms", from_ms, to_ms.unwrap_or(fault_ms)),
+            When::Between { from_ms, .. } => ("between_ms", from_ms, fault_ms),
+        };
+        if first_ms > fault_ms {
+            return Err(format!(
+                "`{key}` begins at {first_ms}, after fleet.fault_ms ({fault_ms}), so nothing would happen"
+            ));
+        }
+        if first_ms > last_ms {
+            return Err(format!(
+                "`to_ms` is {last_ms}, before the first time ({first_ms}), so nothing would happen"
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns all faults that this rule creates in a plan.
     pub(super) fn expand(&self, number: usize, plan: &Plan) -> Vec<ScheduledFault> {
         let dice = &mut Dice::new(plan.seed, &format!("scenario/{number}"));

@@ -172,6 +172,13 @@ fn errors_name_the_line_and_the_nearest_key() {
         ),
         (fault("do = 'pause'\nhost = 1\nbetween_ms = [5, 2]"), "line 14: `between_ms` starts at 5"),
         (fault("do = 'pause'\nhost = 1\nevery_ms = 0"), "line 14: `every_ms` must not be 0"),
+        (
+            fault("do = 'pause'\nhost = 1\nat_ms = 60_001"),
+            "line 14: `at_ms` begins at 60001, after fleet.fault_ms",
+        ),
+        (fault("do = 'pause'\nhost = 1\nevery_ms = 70_000"), "line 14: `every_ms` begins at 70000"),
+        (fault("do = 'pause'\nhost = 1\nevery_ms = 9\nto_ms = 8"), "line 15: `to_ms` is 8"),
+        (fault("do = 'pause'\nhost = 1\nbetween_ms = [70_000, 80_000]"), "line 14: `between_ms` begins"),
         (fault("do = 'heal_network'\nhost = 1\nat_ms = 1"), "this fault has no target"),
         (
             fault("do = 'leave'\nhost = 1\nat_ms = 1\nfor_ms = 2"),
