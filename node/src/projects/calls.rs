@@ -11,6 +11,7 @@ use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{PINS_MAX, PROJECTS_MAX, SERVICES_MAX};
 
 use crate::containers::hosting::{ContainerLog, GroupRoutes, LogFilter, RequestFilter};
+use crate::host::usage::Span;
 use crate::wire::{self, Kind, Message};
 
 /// Most containers of one [`Call::LogCopies`].
@@ -78,6 +79,8 @@ pub(crate) enum Call {
     Requests(RequestFilter),
     /// `bool`: both digests are one image for the receiver's platform.
     IsSameImage { old: ImageReference, new: ImageReference },
+    /// `Vec<StepMean>`. Since release 0.29.0.
+    Usage { project: String, span: Span },
 }
 
 impl Call {

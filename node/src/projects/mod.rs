@@ -56,6 +56,7 @@ use crate::core::derived::DerivedByGroup;
 use crate::fleet::presence::thresholds::PROJECTS_MOVE_AFTER;
 use crate::fleet::presence::{NodeOutage, Presence};
 use crate::fleet::ring::{PartitionRouter, Replicas};
+use crate::host::usage::Tally;
 
 /// Hosts that are asked at a time.
 const LOOKS_AT_ONCE: usize = 32;
@@ -71,6 +72,7 @@ pub(crate) struct ProjectParts {
     pub(crate) offers: Arc<Offers>,
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) presence: Arc<Presence>,
+    pub(crate) usage: Arc<Mutex<Tally>>,
 }
 
 /// See the module's docs. One per node.

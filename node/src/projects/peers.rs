@@ -21,6 +21,7 @@ use crate::containers::hosting::{
     ContainerLog, Found, FrontState, GroupRoutes, LogFilter, LoggedRequest, OldRequest, ProxyState,
     RequestFilter, ServiceNames, Survey,
 };
+use crate::host::usage::{Span, StepMean};
 use crate::ports::{Located, proxy};
 use crate::wire::{self, Answer, Responder};
 
@@ -105,6 +106,10 @@ impl Projects {
 
     pub(crate) async fn traffic(&self, node: NodeId) -> Option<LastMinute> {
         self.ask(node, Call::Traffic).await
+    }
+
+    pub(crate) async fn usage(&self, node: NodeId, project: &str, span: Span) -> Option<Vec<StepMean>> {
+        self.ask(node, Call::Usage { project: project.to_owned(), span }).await
     }
 
     pub(crate) async fn requests(&self, node: NodeId, filter: RequestFilter) -> Option<Vec<LoggedRequest>> {
@@ -226,6 +231,10 @@ impl Projects {
                     minutes.map(|(name, it)| (name.clone(), it.requests, it.errors, it.micros)),
                 ))
             }),
+            Call::Usage { project, span } => {
+                let means = self.parts.usage.lock().history.of(&project, span, Runtime::unix_time_ms());
+                wire::encode_reply(&means)
+            }
             Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
             Call::Tend { project, stops } => {

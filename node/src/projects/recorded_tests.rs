@@ -12,6 +12,7 @@ use crate::containers::hosting::{
     ContainerLog, FrontState, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, RequestFilter,
     ServiceNames,
 };
+use crate::host::usage::{Span, StepMean};
 use crate::recorded::{Records, each};
 use crate::wire;
 
@@ -99,6 +100,8 @@ fn requests_and_replies_are_encoded_as_recorded() {
         ),
         ("call.add_files", Call::AddFiles { volume: "a".into(), archive, detached_ms: 862 }),
         ("call.traffic", Call::Traffic),
+        ("call.usage.hour", Call::Usage { project: "shop".into(), span: Span::Hour }),
+        ("call.usage.day", Call::Usage { project: "shop".into(), span: Span::Day }),
         ("call.access_log", Call::AccessLog { project: "shop".into(), count: 830 }),
         (
             "call.requests",
@@ -172,5 +175,11 @@ fn requests_and_replies_are_encoded_as_recorded() {
         SeenContainer { knows_listening: true.into(), watched_ms: Some(836).into(), ..listens.clone() };
     let undelivered = SeenContainer { undelivered: "./data/page".to_owned().into(), ..listens.clone() };
     records.check_stored(vec![("listening", listens), ("watched", watched), ("undelivered", undelivered)]);
+    let mean = StepMean { steps_ago: 837, cpu_us_a_second: 838, memory_bytes: 839, requests_an_hour: 840 };
+    records.check(
+        vec![("usage-reply", vec![mean])],
+        |reply| wire::encode_reply(reply).to_vec(),
+        wire::decode_reply,
+    );
     records.finish();
 }

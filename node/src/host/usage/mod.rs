@@ -4,6 +4,7 @@
 //! take an engine a tenth of a second.
 //! Must never: keep more than a fixed number of names, since clients choose them.
 
+mod history;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use longshore_api::config::ContainerMetrics;
 use longshore_core::Runtime;
+use longshore_model::container::{PROJECT_LABEL, SESSION_LABEL};
 use longshore_model::operations::{OperationId, Origin};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::docker::Container;
 use crate::host::inventory::Inventory;
 use crate::ports::{ContainerUsage, HostProbe};
+pub(crate) use history::{Span, StepMean};
 use tally::Measured;
 pub(crate) use tally::{RUNS_MAX, Tally, Used};
 
@@ -30,11 +33,15 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of the containers of one round: some ten thousand.
 const LISTED_BYTES_MAX: usize = 16 << 20;
 
+/// The requests that the container with this id has answered in the last minute.
+pub(crate) type RequestCount = Box<dyn Fn(&str) -> u32 + Send + Sync>;
+
 /// See the module's docs. One per node with an engine.
 pub(crate) struct UsageSampler {
     pub(crate) inventory: Arc<Inventory>,
     /// The names of kept runs, as far as this node has their records.
     pub(crate) run_names: Box<dyn Fn() -> BTreeMap<OperationId, String> + Send + Sync>,
+    pub(crate) requests_a_minute: RequestCount,
     pub(crate) host: Arc<dyn HostProbe>,
     pub(crate) fleet: String,
     /// What is measured.
@@ -74,12 +81,26 @@ impl UsageSampler {
         let read = move || ids.iter().map(|id| host.container(id)).collect::<Vec<_>>();
         let Ok(mut used) = Runtime::blocking(read).await else { return };
         let _ = Runtime::timeout(ENGINE_TIMEOUT, self.ask_engine(&wanted, &mut used)).await;
-        let now_s = Runtime::unix_time_ms() / 1_000;
+        let now_ms = Runtime::unix_time_ms();
+        let now_s = now_ms / 1_000;
         let measured = wanted.into_iter().zip(used).map(|((run, container), usage)| {
             let is_new = now_s.saturating_sub(container.created_unix_s) <= NEW_S;
-            Measured { id: container.id, name: container.name, run, is_new, usage }
+            let project = project_of(&container.labels).filter(|_| run.is_some());
+            let requests_a_minute = (self.requests_a_minute)(&container.id);
+            Measured {
+                id: container.id,
+                name: container.name,
+                run,
+                project,
+                is_new,
+                usage,
+                requests_a_minute,
+            }
         });
-        self.tally.lock().add(measured.collect(), self.what == ContainerMetrics::All);
+        let measured = measured.collect();
+        let mut tally = self.tally.lock();
+        let projects = tally.add(measured, self.what == ContainerMetrics::All);
+        tally.history.add(now_ms, &projects);
     }
 
     /// Adds what the host does not show.
@@ -91,6 +112,12 @@ impl UsageSampler {
                 usage.map(|usage| ContainerUsage { cpu_ns: usage.cpu_ns, memory_bytes: usage.memory_bytes });
         }
     }
+}
+
+/// An image can have any project's label, but the fleet sets that of the session.
+fn project_of(labels: &BTreeMap<String, String>) -> Option<String> {
+    let project = labels.get(PROJECT_LABEL)?;
+    (labels.get(SESSION_LABEL) == Some(project)).then(|| project.clone())
 }
 
 /// The run that the fleet keeps this container for, under the name that the run's other metrics

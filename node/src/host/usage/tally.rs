@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::history::{Round, UsageHistory};
 use crate::ports::ContainerUsage;
 
 /// Most runs with a sum of their own. The others are summed together.
@@ -19,6 +20,8 @@ pub(crate) struct Measured {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) run: Option<String>,
+    pub(crate) project: Option<String>,
+    pub(crate) requests_a_minute: u32,
     /// It was created since the last round, so all that it has used counts.
     pub(crate) is_new: bool,
     /// `None`: neither the host nor the engine told it this time.
@@ -54,6 +57,7 @@ pub(crate) struct Tally {
     containers: Sums,
     /// Values that were left out, counted in every round.
     dropped: u64,
+    pub(crate) history: UsageHistory,
 }
 
 impl Used {
@@ -92,15 +96,16 @@ impl Sums {
 
 impl Tally {
     /// Adds a round. Sums increases, because a sum of the containers' own counters would fall when
-    /// one ends.
-    pub(crate) fn add(&mut self, measured: Vec<Measured>, by_container: bool) {
+    /// one ends. Returns what each project has used in this round.
+    pub(crate) fn add(&mut self, measured: Vec<Measured>, by_container: bool) -> BTreeMap<String, Round> {
+        let mut projects: BTreeMap<String, Round> = BTreeMap::new();
         self.runs.begin_round();
         self.containers.begin_round();
         if let Some(others) = &mut self.others {
             others.memory_bytes = 0;
         }
         let mut last = std::mem::take(&mut self.last);
-        for Measured { id, name, run, is_new, usage } in measured {
+        for Measured { id, name, run, project, requests_a_minute, is_new, usage } in measured {
             let before = last.remove(&id);
             let Some(usage) = usage else {
                 self.last.extend(before.map(|before| (id, before)));
@@ -115,6 +120,11 @@ impl Tally {
                 None => 0,
             };
             self.last.insert(id, usage.cpu_ns);
+            if let Some(project) = project {
+                let requests_a_minute = requests_a_minute.into();
+                let round = Round { cpu_ns, memory_bytes: usage.memory_bytes, requests_a_minute };
+                projects.entry(project).or_default().add(round);
+            }
             if let Some(run) = run {
                 let used = match self.runs.entry(&run, RUNS_MAX) {
                     Some(used) => used,
@@ -129,6 +139,7 @@ impl Tally {
                 }
             }
         }
+        projects
     }
 
     /// Each run that has a sum of its own.
@@ -160,6 +171,8 @@ mod tests {
             id: id.to_owned(),
             name: format!("{run}.{id}"),
             run: Some(run.to_owned()),
+            project: None,
+            requests_a_minute: 0,
             is_new: false,
             usage: Some(ContainerUsage { cpu_ns, memory_bytes: 10 }),
         }

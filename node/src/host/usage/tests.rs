@@ -72,8 +72,17 @@ async fn usage_comes_from_the_host_and_otherwise_from_the_engine() {
         let host = Arc::new(Host(vec![first.clone()]));
         let inventory = Arc::clone(&inventory);
         let (run_names, fleet) = (Box::new(BTreeMap::new), FLEET.to_owned());
-        let sampler =
-            UsageSampler { inventory, run_names, host, fleet, what, tally: Arc::clone(&tally), stop };
+        let requests_a_minute: RequestCount = Box::new(|_| 0);
+        let sampler = UsageSampler {
+            inventory,
+            run_names,
+            requests_a_minute,
+            host,
+            fleet,
+            what,
+            tally: Arc::clone(&tally),
+            stop,
+        };
         drop(Runtime::spawn(sampler.run()));
         Runtime::sleep(INTERVAL).await;
         let tally = tally.lock();
@@ -90,6 +99,18 @@ async fn usage_comes_from_the_host_and_otherwise_from_the_engine() {
     let containers = containers.map(|(name, bytes)| (name.to_owned(), bytes)).to_vec();
     assert_eq!(measured(ContainerMetrics::All).await, (runs, containers));
     assert_eq!(measured(ContainerMetrics::None).await, (vec![], vec![]));
+}
+
+#[test]
+fn label_of_an_image_adds_nothing_to_another_project() {
+    let labels = |session: &str| {
+        BTreeMap::from([
+            (PROJECT_LABEL.to_owned(), "shop".to_owned()),
+            (SESSION_LABEL.to_owned(), session.to_owned()),
+        ])
+    };
+    assert_eq!(project_of(&labels("shop")).as_deref(), Some("shop"));
+    assert_eq!(project_of(&labels("~bob")), None);
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Base<'_> {
         BuildRunner::new(self.core.clone(), self.intake.contexts.clone(), self.transport.clone())
     }
 
-    fn projects(&self, hosting: Arc<Hosting>) -> Arc<Projects> {
+    fn projects(&self, hosting: Arc<Hosting>, usage: Arc<Mutex<Tally>>) -> Arc<Projects> {
         Projects::new(ProjectParts {
             core: self.core.clone(),
             replicas: self.replicas.clone(),
@@ -89,6 +89,7 @@ impl Base<'_> {
             offers: self.intake.offers.clone(),
             expected: self.intake.expected.clone(),
             presence: self.presence.clone(),
+            usage,
         })
     }
 
@@ -120,7 +121,7 @@ impl Base<'_> {
             run_until_stopped("node lease", tasks, leases.clone().keep());
         }
         run_until_stopped("lease watch", tasks, LeaseWatch::new(leases.clone()).run());
-        let projects = self.projects(hosting.clone());
+        let projects = self.projects(hosting.clone(), Arc::clone(&usage));
         let asked = projects.clone();
         let lifecycle = Arc::new(Lifecycle {
             core: core.clone(),
@@ -171,9 +172,11 @@ impl Base<'_> {
         let Self { core, tasks, .. } = self;
         Runtime::run_loop("inventory", inventory.clone().run(tasks.clone()));
         let (named, usage) = (self.replicas.clone(), Arc::default());
+        let front = hosting.clone();
         let sampler = UsageSampler {
             inventory: inventory.clone(),
             run_names: Box::new(move || named.run_names()),
+            requests_a_minute: Box::new(move |id| front.requests_of(id).answered),
             host: self.host.clone(),
             fleet: core.fleet.to_string(),
             what: self.options.metrics.containers,

@@ -147,7 +147,7 @@ impl Service {
     }
 
     /// Passes the answers of all members to `take`. Returns the names of those that give none.
-    async fn ask_members<T, F: Future<Output = Option<T>>>(
+    pub(super) async fn ask_members<T, F: Future<Output = Option<T>>>(
         &self,
         ask: impl Fn(NodeId) -> F,
         mut take: impl FnMut(NodeId, T),

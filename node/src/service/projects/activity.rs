@@ -70,7 +70,7 @@ impl Service {
         }
     }
 
-    fn user_name(&self, actor: &Actor) -> String {
+    pub(in crate::service) fn user_name(&self, actor: &Actor) -> String {
         if let Actor::Root(node) = actor {
             format!("root on {}", self.node_name(*node))
         } else {

@@ -34,7 +34,12 @@ impl DailyService for Service {
         rights.may_run_jobs = rights.may_deploy && self.is_allowed_in(Permission::Exec, &info);
         rights.may_take_points = may_run;
         rights.may_read_logs = self.is_allowed_in(Permission::Logs, &info);
+        rights.may_restore = self.is_allowed_in(Permission::Restore, &info);
         Ok(rights)
+    }
+
+    async fn project_usage(&self, name: String, query: UsageQuery) -> Result<ProjectUsage, ApiError> {
+        self.gather_usage(&name, query.span).await
     }
 
     async fn saved_logs(

@@ -32,6 +32,7 @@ mod saved_logs;
 mod secrets;
 mod services;
 mod stores;
+mod usage;
 mod views;
 mod walls;
 mod web;

@@ -67,6 +67,10 @@ endpoints! {
         GET "/v1/projects/{project}/rights", READ;
         fn project_rights(project: Path) -> Json<ProjectRights>;
 
+        /// Returns the processor time, memory and requests of a project in the last hour or day.
+        GET "/v1/projects/{project}/usage", READ;
+        fn project_usage(project: Path, query: Query<UsageQuery>) -> Json<ProjectUsage>;
+
         /// Returns the last output of a project's containers by time, also of those that are gone.
         GET "/v1/projects/{project}/logs", LOGS;
         fn saved_logs(project: Path, query: Query<SavedLogsQuery>) -> Watch<OutputView>;

@@ -6,6 +6,7 @@ mod detached;
 mod project_data;
 mod projects;
 mod rights;
+mod usage;
 mod web;
 
 pub use attempt::*;
@@ -14,4 +15,5 @@ pub use detached::*;
 pub use project_data::*;
 pub use projects::*;
 pub use rights::*;
+pub use usage::*;
 pub use web::*;

@@ -13,4 +13,6 @@ pub struct ProjectRights {
     pub may_run_jobs: bool,
     pub may_take_points: bool,
     pub may_read_logs: bool,
+    /// Restore it, fail it over, and download its recovery points.
+    pub may_restore: bool,
 }
