@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use longshore_api::types::{Incident, IncidentProject};
+use longshore_api::types::{Incident, IncidentProject, JobKind, JobSubmission};
 use longshore_core::NodeId;
 
 use crate::points::{Gap, Points};
@@ -208,8 +208,21 @@ impl Outage {
                 format!("longshore ls {name}"),
             ),
         };
-        Some(IncidentProject::new(name.clone(), what, command))
+        let mut advice = IncidentProject::new(name.clone(), what, command);
+        advice.job = failover_of(&advice.command);
+        Some(advice)
     }
+}
+
+/// The request that a command sends, if it is a failover. The dashboard's button sends the same.
+fn failover_of(command: &str) -> Option<JobSubmission> {
+    let words = Vec::from_iter(command.strip_prefix(FAILOVER)?.split(' '));
+    Some(JobSubmission {
+        kind: JobKind::Failover,
+        point: words.windows(2).find(|pair| pair[0] == "--point").map(|pair| pair[1].to_owned()),
+        confirmed_off: words.contains(&"--confirmed-off"),
+        ..JobSubmission::default()
+    })
 }
 
 /// The gap's sentence, without the containers and the host, and its command.
@@ -275,6 +288,21 @@ mod tests {
         let stopped = outage(Absence::OfNode, projects());
         assert_eq!(commands(&stopped)[0], "longshore project failover notes");
         assert!(stopped.summary().ends_with("may be down") && stopped.remedy().contains("start the node"));
+    }
+
+    #[test]
+    fn only_a_failover_comes_with_its_request() {
+        let projects = vec![
+            with_data("notes", "longshore project failover notes --point pt-1-2"),
+            with_data("wiki", Points::NO_WAY_BACK),
+        ];
+        let (incident, _) = outage(Absence::OfHost, projects).fold(&[]).unwrap();
+        let job = incident.projects[0].job.as_ref().unwrap();
+        assert_eq!(
+            (job.kind, job.point.as_deref(), job.confirmed_off),
+            (JobKind::Failover, Some("pt-1-2"), true)
+        );
+        assert_eq!(incident.projects[1].job, None);
     }
 
     #[test]

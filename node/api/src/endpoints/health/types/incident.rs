@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::ProblemView;
+use crate::types::JobSubmission;
 
 /// The present incident of the fleet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -41,6 +42,9 @@ pub struct IncidentProject {
     pub what: String,
     /// What to type if the host does not return.
     pub command: String,
+    /// If the command is a failover: the same as a request for the project's job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobSubmission>,
 }
 
 impl IncidentReport {
@@ -51,6 +55,6 @@ impl IncidentReport {
 
 impl IncidentProject {
     pub fn new(name: String, what: String, command: String) -> Self {
-        Self { name, what, command }
+        Self { name, what, command, job: None }
     }
 }
