@@ -9,6 +9,7 @@ pub mod client;
 pub mod command;
 pub mod config;
 mod connector;
+pub mod dashboard_pass;
 mod endpoints;
 pub mod errors;
 #[cfg(any(test, feature = "testing"))]

@@ -151,6 +151,7 @@ impl Estate {
         let names = [
             ("operations/{id}", &*format!("operations/{operation}")),
             ("points/{id}", &format!("points/{}", run("point ls billing -q"))),
+            ("{point}", &run("point ls billing -q")),
             ("{node}/kill", "none/kill"),
             ("{id}", "1"),
             ("{exec}", &exec),

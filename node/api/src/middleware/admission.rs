@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use super::failures::{FAILURES_MAX, Failures, TooManyFailures};
 use super::observe::internal;
+use super::passes::Presented;
 use crate::endpoints::table::needs::Need;
 use crate::endpoints::table::{Endpoint, fleet_access};
 use crate::identity::{Identity, Peer, TRACE_PARENT};
@@ -38,12 +39,13 @@ pub(super) async fn admit<F: Future<Output = Response>>(
 ) -> Response {
     let _open = admission.gate.open_request();
     let (mut parts, body) = request.into_parts();
+    let pass = Presented::find(&parts.headers, &parts.uri);
     // Removed, so that no handler can log the token.
     let authorization: Vec<HeaderValue> = parts.headers.get_all(AUTHORIZATION).iter().cloned().collect();
     parts.headers.remove(AUTHORIZATION);
-    let need = Endpoint::of_request(&parts.method, &parts.extensions).map_or(Need::Nothing, |it| it.need);
-    if need != Need::Nothing {
-        match admission.admit(&parts, &authorization, need).await {
+    let endpoint = Endpoint::of_request(&parts.method, &parts.extensions);
+    if let Some(endpoint) = endpoint.filter(|it| it.need != Need::Nothing) {
+        match admission.admit(&parts, &authorization, pass, endpoint).await {
             Ok(service) => fleet_access::admit(&mut parts.extensions, service),
             Err(refusal) => return refusal.into_response(),
         }
@@ -60,23 +62,29 @@ impl Admission {
         &self,
         request: &Parts,
         authorization: &[HeaderValue],
-        need: Need,
+        pass: Option<Presented>,
+        endpoint: &Endpoint,
     ) -> Result<Arc<dyn FleetService>, Refusal> {
         let Some(peer) = request.extensions.get::<Peer>().cloned() else {
             return Err(internal("the listener did not say who the client is").into());
         };
-        let address = counted_address(&peer, !authorization.is_empty());
+        // After a node's restart all its tabs fail at once, which must not block the next login.
+        let address = counted_address(&peer, !authorization.is_empty()).filter(|_| pass.is_none());
         if let Some(ip) = address {
             self.failures.check(ip, Instant::now())?;
         }
-        let admitted = match bearer_token(authorization) {
+        let token = match pass {
+            Some(pass) => pass.check(endpoint, &peer).map(|()| Some(pass.secret)),
+            None => bearer_token(authorization),
+        };
+        let admitted = match token {
             Ok(token) => {
                 let header = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
                 let user_agent = header(USER_AGENT.as_str()).map(str::to_owned);
                 // An invalid one counts as none: W3C Trace Context, 4.3.
                 let trace = header(TRACE_PARENT).and_then(|text| text.parse().ok());
                 let who = Identity { peer, token, user_agent, trace };
-                self.ask(who, need, request.uri.query()).await
+                self.ask(who, endpoint.need, request.uri.query()).await
             }
             Err(error) => Err(error),
         };

@@ -6,6 +6,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
 use tokio::sync::SemaphorePermit;
 
+use super::passes::Presented;
 use super::{Access, MiddlewareState};
 use crate::types::{ApiError, ErrorCode};
 
@@ -16,8 +17,8 @@ const PRIVATE_PATHS: [&str; 2] = ["/v1/access/", "/v1/audit"];
 const SOCKET_HINT: &str = "use the unix socket (longshore --host unix:///PATH, on the node itself) or https";
 
 /// Refuses changes that a page of another site makes a browser send. On a read-only listener, also
-/// requires a `Host` header that names this host, a method that reads, and a path that anybody may
-/// read.
+/// requires a `Host` header that names this host, a method that reads or a pass of the dashboard,
+/// and a path that anybody may read.
 pub(super) fn check_access(access: Access, request: &Request) -> Result<(), ApiError> {
     if !request.method().is_safe() && is_from_other_site(request.headers()) {
         let error = ApiError::new(ErrorCode::Denied, "a web page of another site sent this request");
@@ -30,7 +31,8 @@ pub(super) fn check_access(access: Access, request: &Request) -> Result<(), ApiE
             let error = ApiError::new(ErrorCode::Denied, message);
             return Err(error.hint("use localhost, or the address of the listener"));
         }
-        if request.method() != Method::GET && request.method() != Method::HEAD {
+        let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
+        if !is_read && Presented::find(request.headers(), request.uri()).is_none() {
             let error = ApiError::new(
                 ErrorCode::Denied,
                 "changes are not accepted over plain http, which has no access control",

@@ -7,6 +7,7 @@ mod body;
 mod failures;
 mod guards;
 mod observe;
+mod passes;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,9 +29,9 @@ use crate::service::Gate;
 pub enum Access {
     /// Everything that the gate allows.
     Full,
-    /// Only reads, and only if the `Host` header names this host. Otherwise a web page could reach
-    /// the API through its own domain name that resolves to this host (DNS rebinding). `bound` is
-    /// the address of the listener.
+    /// Only reads and what a login of the dashboard allows, and only if the `Host` header names
+    /// this host. Otherwise a web page could reach the API through its own domain name that
+    /// resolves to this host (DNS rebinding). `bound` is the address of the listener.
     ReadOnly { bound: IpAddr },
 }
 

@@ -138,10 +138,14 @@ Examples:
   longshore --host http://127.0.0.1:7400 top
   longshore top --once")]
     Top(TopArgs),
-    /// Print the dashboard's address
+    /// Print a link that logs in to the dashboard
+    ///
+    /// The link works once, within 10 minutes, and gives the browser your own rights. In a pipe,
+    /// standard output has the address without the login, and standard error has the link.
     #[command(after_help = "\
 Examples:
-  longshore ui")]
+  longshore ui
+  longshore ui --link")]
     Ui(UiArgs),
     /// Manage the fleet's nodes
     #[command(subcommand)]

@@ -1,28 +1,87 @@
-//! `longshore ui`: where the dashboard is.
+//! `longshore ui`: a link that logs in to the dashboard.
 
 use clap::Args;
+use longshore_api::client::Target;
+use longshore_api::config::addresses::{API_TLS_PORT, DEFAULT_PORT};
+use longshore_api::types::LoginLink;
 
 use super::error::CliError;
 use super::session::Session;
-use longshore_api::config::addresses::DEFAULT_PORT;
 
 #[derive(Debug, Args)]
 pub(super) struct UiArgs {
     /// Port of the API on loopback
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     port: u16,
+    /// Print only the link, also into a pipe
+    #[arg(long)]
+    link: bool,
 }
 
-pub(super) async fn ui(session: &mut Session<'_>, UiArgs { port }: UiArgs) -> Result<(), CliError> {
+pub(super) async fn ui(session: &mut Session<'_>, args: UiArgs) -> Result<(), CliError> {
     let status = session.client.status().await?;
-    session.print(&format!("http://127.0.0.1:{port}/ui/\n"))?;
     let host = status.address.rsplit_once(':').map_or(status.address.as_str(), |(host, _)| host);
-    session.terminal.report(&format!(
-        "to log in with an access token, once the fleet has users, open\n  https://{host}:7443/ui/\n"
-    ));
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    session.terminal.report(&format!(
-        "to see it on another machine, run this there and open the same address:\n  ssh -N -L {port}:127.0.0.1:{port} {host}\n"
-    ));
+    let loopback = format!("http://127.0.0.1:{}", args.port);
+    let link = match session.client.create_login_link().await {
+        Ok(link) => link,
+        Err(error) if args.link => return Err(error.into()),
+        // The node is older, or the client uses the read-only port.
+        Err(error) => {
+            session.print(&format!("{loopback}/ui/\n"))?;
+            session.terminal.report(&format!(
+                "this address only shows the fleet; the node gave no login link: {error}\n\
+                 to log in with an access token, once the fleet has users, open\n  \
+                 https://{host}:{API_TLS_PORT}/ui/\n{}",
+                tunnel(&loopback, host)
+            ));
+            return Ok(());
+        }
+    };
+
+    let origin = origin_of(session, &link, args.port).unwrap_or_else(|| loopback.clone());
+    let url = |origin: &str| format!("{origin}/ui/#login={}", link.pass.secret);
+    if args.link {
+        return session.print(&format!("{}\n", url(&origin)));
+    }
+    let minutes = link.pass.expires_in_ms / 60_000;
+    let mut notes = format!("this link logs in once as {}, within {minutes} minutes", link.user);
+    if session.terminal.stdout_is_terminal {
+        session.print(&format!("{}\n", url(&origin)))?;
+        notes.push('\n');
+    } else {
+        // Scripts append to this address, and store it.
+        session.print(&format!("{loopback}/ui/\n"))?;
+        notes.push_str(&format!(":\n  {}\n", url(&origin)));
+    }
+    if origin.starts_with("http://") {
+        notes.push_str(&tunnel(&origin, host));
+        if let Some(secure) = &link.secure_origin {
+            notes.push_str(&format!("or open there:\n  {}\n", url(secure)));
+        }
+    }
+    session.terminal.report(&notes);
     Ok(())
+}
+
+/// Where a browser on this machine reaches the node that has issued the link.
+fn origin_of(session: &Session<'_>, link: &LoginLink, port: u16) -> Option<String> {
+    let target = session.client.target();
+    // A route chooses the node, so only the reply tells which one it was.
+    if session.client.place() != target.to_string() {
+        return link.secure_origin.clone().or_else(|| link.local_origin.clone());
+    }
+    if matches!(target, Target::Https { .. }) {
+        return Some(target.to_string());
+    }
+    link.local_origin.clone().or_else(|| link.secure_origin.clone()).filter(|_| port == DEFAULT_PORT)
+}
+
+fn tunnel(origin: &str, host: &str) -> String {
+    let address = origin.trim_start_matches("http://");
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let local = address.strip_prefix("127.0.0.1:").unwrap_or(address);
+    format!(
+        "to see it on another machine, run this there and open the same address:\n  \
+         ssh -N -L {local}:{address} {host}\n"
+    )
 }

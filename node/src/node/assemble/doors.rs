@@ -29,6 +29,14 @@ pub(super) fn open_api(doors: &[ApiEndpoint]) -> Option<IpAddr> {
     })
 }
 
+/// The URL of the API without TLS, if it is on loopback.
+pub(super) fn local_api(doors: &[ApiEndpoint]) -> Option<String> {
+    doors.iter().find_map(|door| match door.access {
+        Access::ReadOnly { bound } if bound.is_loopback() => Some(door.listener.describe()),
+        _ => None,
+    })
+}
+
 impl Base<'_> {
     pub(super) fn service_dependencies(
         &self,

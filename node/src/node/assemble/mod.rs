@@ -62,7 +62,12 @@ pub(super) async fn assemble(
     let Started { mut node, founding } = started;
     let (storage, committer) =
         Storage::open(&ports.disk, ports.drive, options, &mut node, &store, formats).await?;
-    let exposure = Exposure { open_api: doors::open_api(&ports.doors), identity: node.identity.clone() };
+    let exposure = Exposure {
+        open_api: doors::open_api(&ports.doors),
+        local_api: doors::local_api(&ports.doors),
+        secure_api: ports.secure_api.as_ref().map(|port| port.address()),
+        identity: node.identity.clone(),
+    };
     let connection = Connection {
         options,
         node: &node,

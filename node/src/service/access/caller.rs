@@ -13,6 +13,7 @@ use longshore_model::audit::{EventDetails, EventKind, Subject, Text};
 use longshore_model::control::CredentialError;
 use longshore_model::operations::{Client, PolicyResult, Requester, SessionId, TraceParent};
 
+use super::passes::{Pass, ended};
 use super::proof::{Proof, credential_error};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::policy::checks::shown_session;
@@ -36,6 +37,8 @@ pub(crate) struct Caller {
     pub(crate) proof: Option<Proof>,
     /// The rights are from a linearizable read during this request, so they suffice for a change.
     pub(crate) is_confirmed: bool,
+    /// The pass, if it is a browser that acts for the client.
+    pub(crate) pass: Option<Pass>,
 }
 
 impl Caller {
@@ -45,7 +48,16 @@ impl Caller {
     }
 
     pub(super) fn with_fixed_rights(actor: Actor, rights: Rights) -> Self {
-        Self { actor, rights, ip: None, user_agent: None, trace: None, proof: None, is_confirmed: false }
+        Self {
+            actor,
+            rights,
+            ip: None,
+            user_agent: None,
+            trace: None,
+            proof: None,
+            is_confirmed: false,
+            pass: None,
+        }
     }
 }
 
@@ -99,12 +111,18 @@ impl Service {
         permission: Permission,
         items: ApiStream<T>,
     ) -> ApiStream<T> {
-        let Some(proof) = self.caller.proof.clone() else { return items };
+        if self.caller.proof.is_none() && self.caller.pass.is_none() {
+            return items;
+        }
         let service = self.clone();
         let lost = async move {
             loop {
                 Runtime::sleep(STREAM_CHECK_INTERVAL).await;
-                match service.look_up(&proof) {
+                if let Some(pass) = service.caller.pass.as_ref().filter(|pass| !service.passes.has(pass)) {
+                    break ended(pass.kind);
+                }
+                let Some(proof) = &service.caller.proof else { continue };
+                match service.look_up(proof) {
                     Ok((_, rights)) if rights.has(permission) => {}
                     Ok(_) => break ApiError::new(ErrorCode::Denied, "you may no longer do this"),
                     Err(error) => break credential_error(error),

@@ -7,6 +7,7 @@
 //! | on a socket for one user, of the Docker gateway | that user |
 //! | over TLS | the user of its token, or else of its certificate |
 //! | on the read-only port | anybody on this host |
+//! | a browser with a pass of the dashboard | the client that asked for the pass |
 //!
 //! An invalid token is refused, even if the uid or certificate would do: it belongs to the request.
 //!
@@ -16,6 +17,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use longshore_api::dashboard_pass::PassKind;
 use longshore_api::identity::{Identity, Peer};
 use longshore_api::service::{FleetService, Gate};
 use longshore_api::types::{ApiError, ErrorCode};
@@ -23,6 +25,7 @@ use longshore_model::access::role::built_in;
 use longshore_model::access::{Actor, Credential, Grant, Permission, Permissions, Rights, Role};
 
 use super::caller::Caller;
+use super::passes::ended;
 use super::proof::{Proof, credential_error, may_be_new};
 use super::refused_logins::RefusedLogins;
 use crate::service::Service;
@@ -133,7 +136,39 @@ impl NodeGate {
             found = self.root.look_up(&proof);
         }
         let (actor, rights) = found.map_err(|error| self.refuse(ip, credential_error(error)))?;
-        Ok(Caller { actor, rights, ip, user_agent, trace: None, proof: Some(proof), is_confirmed })
+        Ok(Caller {
+            actor,
+            rights,
+            ip,
+            user_agent,
+            trace: None,
+            proof: Some(proof),
+            is_confirmed,
+            pass: None,
+        })
+    }
+
+    /// Not a part of [`Self::identify`], since Redis clients and Docker's must not use a pass.
+    async fn identify_browser(
+        &self,
+        kind: PassKind,
+        who: Identity,
+        needs: Permissions,
+    ) -> Result<Caller, ApiError> {
+        let ip = match who.peer {
+            Peer::Tls { ip, .. } | Peer::Plain(ip) => Some(ip),
+            _ => None,
+        };
+        let secret = who.token.unwrap_or_default();
+        let pass = self.root.passes.present(kind, &secret).map_err(|error| self.refuse(ip, error))?;
+        let caller = match pass.issuer.proof.clone() {
+            Some(proof) => self.identify_user(proof, ip, who.user_agent, needs).await?,
+            None => Caller { ip, user_agent: who.user_agent, ..Caller::root(self.root.core.me) },
+        };
+        if self.root.serving(caller.clone()).owner_label() != pass.issuer.label {
+            return Err(self.refuse(ip, ended(kind)));
+        }
+        Ok(Caller { pass: Some(pass), ..caller })
     }
 
     /// Any user of this host, on the read-only port.
@@ -184,7 +219,11 @@ impl Gate for NodeGate {
             return Ok(Arc::clone(&self.root) as _);
         }
         let trace = who.trace;
-        let service = self.root.serving(Caller { trace, ..self.identify(who, needs).await? });
+        let caller = match who.token.as_ref().and_then(|token| PassKind::of(token)) {
+            Some(kind) => Box::pin(self.identify_browser(kind, who, needs)).await?,
+            None => self.identify(who, needs).await?,
+        };
+        let service = self.root.serving(Caller { trace, ..caller });
         service.permit_any(needs).await?;
         Ok(Arc::new(service))
     }

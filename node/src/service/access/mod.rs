@@ -1,15 +1,17 @@
 //! Users, what they may do, and their credentials.
 //!
-//! Must never: return or log a secret, except a new access token to the client that requested it.
+//! Must never: return or log a secret, except a new access token or pass to the client that asked.
 
 pub(super) mod caller;
 pub(super) mod control_contact;
+mod dashboard;
 mod delegation;
 pub(super) mod gate;
 mod image_owners;
 mod key_access;
 mod leftovers;
 mod owners;
+pub(super) mod passes;
 mod proof;
 mod refused_logins;
 pub(super) mod request_rights;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use longshore_api::overview::{Answers, Page, PageAnswers};
 use longshore_api::service::{
-    EngineService, EventService, NodeService, OperationService, OverviewService, ProjectService, RingService,
-    RunService, SessionService,
+    ApiStream, EngineService, EventService, NodeService, OperationService, OverviewService, ProjectService,
+    RingService, RunService, SessionService,
 };
 use longshore_api::types::*;
 use longshore_core::runtime::JoinHandle;
@@ -80,6 +80,30 @@ impl OverviewService for Service {
         let document = self.build_overview().await?;
         *last = Some((Instant::now(), document.clone()));
         Ok(document)
+    }
+
+    async fn create_login_link(&self) -> Result<LoginLink, ApiError> {
+        self.new_login_link()
+    }
+
+    async fn begin_dashboard_session(&self) -> Result<DashboardPass, ApiError> {
+        self.redeem_login_link().await
+    }
+
+    async fn dashboard_user(&self) -> Result<DashboardUser, ApiError> {
+        Ok(self.logged_in_user())
+    }
+
+    async fn end_dashboard_session(&self) -> Result<DashboardUser, ApiError> {
+        self.end_login()
+    }
+
+    async fn create_download(&self, request: DownloadRequest) -> Result<DashboardPass, ApiError> {
+        self.new_download(request.point).await
+    }
+
+    async fn dashboard_download(&self) -> Result<(String, ApiStream<Bytes>), ApiError> {
+        self.redeem_download().await
     }
 }
 

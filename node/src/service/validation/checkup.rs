@@ -36,6 +36,10 @@ const FILES_USED_PERCENT_MAX: u64 = 80;
 pub(crate) struct Exposure {
     /// The address of the API without TLS, if other hosts can reach it.
     pub(crate) open_api: Option<IpAddr>,
+    /// That API as a URL, if it is on loopback.
+    pub(crate) local_api: Option<String>,
+    /// The address of the API over TLS.
+    pub(crate) secure_api: Option<std::net::SocketAddr>,
     pub(crate) identity: Identity,
 }
 
@@ -271,7 +275,12 @@ mod tests {
     #[test]
     fn certificate_is_a_warning_for_months_and_an_error_in_its_last_week() {
         let authority = longshore_raft::transport::pki::Authority::create(longshore_core::FleetId([7; 16]));
-        let exposure = Exposure { open_api: None, identity: authority.unwrap().issue(NodeId(1)).unwrap() };
+        let exposure = Exposure {
+            open_api: None,
+            local_api: None,
+            secure_api: None,
+            identity: authority.unwrap().issue(NodeId(1)).unwrap(),
+        };
         let end_s = exposure.identity.valid_until_s().unwrap();
         let on = |day| exposure.findings(end_s - 100 * DAY_S + day * DAY_S).map(|it| it.severity).next();
         assert_eq!(

@@ -7,7 +7,7 @@ mod ui;
 use axum::extract::State;
 
 use self::metrics::{node_metrics, own_metrics, scrape_targets};
-use self::ui::{overview, ui_file, ui_folder, ui_page};
+use self::ui::{download, overview, ui_file, ui_folder, ui_page};
 use super::prelude::*;
 use super::table::fleet_access::ApiState;
 use super::table::openapi;
@@ -136,8 +136,37 @@ endpoints! {
     }
 
     /// The dashboard.
-    trait OverviewService, tag "fleet" {}
+    trait OverviewService, tag "fleet" {
+        /// Returns the secret of a link that logs in to this node's dashboard, once, as the client.
+        POST "/v1/dashboard/links", READ;
+        fn create_login_link() -> Created<LoginLink>;
+
+        /// Spends the secret of a link, which is the bearer token. Returns that of the session.
+        ///
+        /// A session only reads, and does what the dashboard has buttons for. It ends with the
+        /// credential of the client that asked for the link.
+        POST "/v1/dashboard/session", READ;
+        fn begin_dashboard_session() -> Created<DashboardPass>;
+
+        /// Returns who is logged in. Works without a quorum.
+        GET "/v1/dashboard/session", READ;
+        fn dashboard_user() -> Json<DashboardUser>;
+
+        /// Ends the session whose secret is the bearer token.
+        DELETE "/v1/dashboard/session", READ;
+        fn end_dashboard_session() -> Json<DashboardUser>;
+
+        /// Returns a secret with which a browser downloads a recovery point, once.
+        POST "/v1/dashboard/download", RESTORE;
+        fn create_download(request: Json<DownloadRequest>) -> Created<DashboardPass>;
+    }
     handlers {
+        /// Spends the secret of a download, and returns its recovery point as an unencrypted tar.
+        GET "/v1/dashboard/download", RESTORE => download {
+            params(("pass" = String, Query, description = "the secret")),
+            responses((status = 200, body = Vec<u8>, content_type = "application/x-tar"))
+        }
+
         /// What the dashboard shows, for its page only: the fields can change with every release.
         ///
         /// Status 304 if nothing has changed since the `ETag` in `If-None-Match`.
@@ -157,6 +186,10 @@ endpoints! {
     methods {
         /// Built at most once a second, for all clients.
         async fn overview(&self) -> Result<OverviewDocument, ApiError>;
+        /// The name and the contents of the file that the client's pass is for.
+        async fn dashboard_download(&self) -> Result<(String, ApiStream<Bytes>), ApiError> {
+            Err(table::not_implemented("dashboard_download"))
+        }
     }
 }
 

@@ -48,6 +48,18 @@ fn file((_, kind, text): &(&str, &'static str, &'static str)) -> Response {
     (headers, *text).into_response()
 }
 
+pub(super) async fn download(api: FleetAccess) -> Result<Response, ApiError> {
+    let (name, pieces) = api.service.dashboard_download().await?;
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_");
+    let headers = [
+        (header::CONTENT_TYPE, "application/x-tar".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+    ];
+    Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
 pub(super) async fn overview(api: FleetAccess, headers: HeaderMap) -> Result<Response, ApiError> {
     let OverviewDocument { tag, json } = api.service.overview().await?;
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
