@@ -20,11 +20,13 @@ def main(origin, pictures, viewer, developer, operator):
         page = browser.new_page(viewport={"width": 1280, "height": 900}, ignore_https_errors=True)
         errors = []
         page.on("pageerror", lambda error: errors.append(str(error)))
-        page.on("dialog", lambda dialog: dialog.accept())
-        page.goto(f"{origin}/ui/")
+        page.goto(f"{origin}/ui/#/projects/shop")
+
+        def open_tab(name):
+            page.locator(".tabs").get_by_role("link", name=name).click()
 
         def row(name):
-            return page.locator(f".project li[data-key='{name}']")
+            return page.locator(f".row[data-key='{name}']")
 
         log_in(page, "wrong")
         expect(page.locator("#login [role=alert]")).to_contain_text("token")
@@ -32,17 +34,32 @@ def main(origin, pictures, viewer, developer, operator):
         # The developer has the permissions, but the project is root's.
         for token in (viewer, developer):
             log_in(page, token)
+            open_tab("Logs")
+            expect(page.locator("#logs")).to_contain_text("Your role does not allow")
+            open_tab("Deploys")
             expect(row("#2")).to_contain_text("done")
-            expect(page.locator(".project button:visible, .project pre:visible")).to_have_count(0)
+            expect(page.locator("main button")).to_have_count(0)
             with page.expect_navigation():
                 page.get_by_role("button", name="Log out").click()
         log_in(page, f' "{operator}" ')
-        steps = [("web", "#3", "done"), ("#1", "#4", "done"), ("dump", "dump", "code 0"), ("0 points", "1 point", "old")]
-        for pressed, changed, text in steps:
+        for tab, pressed, shown_in, changed, text in [
+            ("Overview", "web", "Deploys", "#3", "done"),
+            ("Deploys", "#1", "Deploys", "#4", "done"),
+            ("Overview", "dump", "Overview", "dump", "code 0"),
+        ]:
+            open_tab(tab)
             row(pressed).get_by_role("button").click()
+            page.locator("dialog button[value=yes]").click()
+            open_tab(shown_in)
             expect(row(changed)).to_contain_text(text)
-        expect(page.locator(".project pre")).to_contain_text("<b>serving</b> one")
-        expect(page.locator("main > :visible").first).to_contain_text("No copy: shop")
+        open_tab("Backups")
+        page.get_by_role("button", name="Back up now").click()
+        expect(page.locator("#backups .row").first).to_contain_text("By hand")
+        page.get_by_role("link", name="Projects").click()
+        expect(page.locator("#copies")).to_contain_text("No copy: shop")
+        page.locator(".project").click()
+        open_tab("Logs")
+        expect(page.locator("#output")).to_contain_text("<b>serving</b> one")
         page.screenshot(path=f"{pictures}/project.png")
         page.set_viewport_size({"width": 320, "height": 900})
         page.screenshot(path=f"{pictures}/project-narrow.png")

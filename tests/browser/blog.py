@@ -42,7 +42,7 @@ def dashboard(page, token, picture):
     page.goto(f"https://{address}:7443/ui/")
     page.get_by_label("Access token").fill(token)
     page.get_by_role("button", name="Log in").click()
-    expect(page.locator("#names tbody tr")).to_have_count(3)
+    expect(page.locator("#names .row")).to_have_count(3)
     expect(page.locator(".project")).to_have_count(2)
     print(page.locator("body").inner_text())
     page.screenshot(path=f"{pictures}/{picture}.png")

@@ -1,4 +1,4 @@
-"""Opens the dashboard in Chromium, as a person would, and prints what it saw as JSON.
+"""Opens the dashboard's page about the fleet in Chromium, as a person would, and prints what it saw as JSON.
 
 python3 dashboard.py URL HOSTS FOLDER NAME [DOCUMENT]
 
@@ -25,13 +25,17 @@ def main(url, hosts, folder, name, document=None):
         if document:
             # Not with a route of Playwright: that would add some 100 ms of its own.
             text = json.dumps(Path(document).read_text())
-            page.add_init_script(f"const answer = {text}; window.fetch = async () => new Response(answer);")
-        page.goto(url, wait_until="commit")
+            page.add_init_script(
+                f"const answer = {text}, real = fetch;"
+                "window.fetch = async (path, options) => path.endsWith('/overview') ? new Response(answer) : real(path, options);"
+            )
+        page.goto(f"{url}#/fleet", wait_until="commit")
         shown = page.wait_for_function(
             "hosts => document.querySelectorAll('.host').length == hosts && performance.now()", arg=int(hosts), timeout=30000
         ).json_value()
-        seen = {"first_view_ms": shown, "summary": page.inner_text("#summary"), "to_do": page.inner_text("#problems")}
-        seen["incident"] = page.inner_text("#incident")
+        seen = {"first_view_ms": shown, "summary": page.inner_text("#summary")}
+        for field, section in {"to_do": "#problems", "incident": "#incident"}.items():
+            seen[field] = "".join(page.locator(section).all_inner_texts())
         if not document:
             seen["cost"] = page.locator(".cost:visible").first.inner_text()
         for suffix, (width, height, scheme) in PICTURES.items():
@@ -39,7 +43,8 @@ def main(url, hosts, folder, name, document=None):
             page.emulate_media(color_scheme=scheme)
             page.screenshot(path=f"{folder}/{name}{suffix}.png")
         seen["width_at_320"] = page.evaluate("document.documentElement.scrollWidth")
-        # By keyboard: the first host has the focus, and the ring shows its part.
+        # By keyboard: after the links to the pages, the first host has the focus, and the ring shows its part.
+        page.get_by_role("link", name="Fleet").focus()
         page.keyboard.press("Tab")
         seen["focused"] = page.evaluate("document.activeElement.className")
         seen["dimmed"] = page.evaluate("document.querySelectorAll('#ring .dim').length")

@@ -30,10 +30,7 @@ fn look(fleet: &Fleet, hosts: usize, name: &str, document: Option<&Path>) -> Val
     assert_eq!(seen["width_at_320"], 320, "the page fits a narrow screen");
     assert_eq!(seen["partitions"], 256);
     let focused = seen["focused"].as_str().expect("a class");
-    assert!(
-        focused.split(' ').any(|class| class == "host"),
-        "the first stop of the keyboard is a host: {seen}"
-    );
+    assert!(focused.split(' ').any(|class| class == "host"), "the keyboard reaches a host: {seen}");
     seen
 }
 

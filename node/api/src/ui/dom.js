@@ -1,52 +1,91 @@
-// Makes and updates elements. Text from outside only gets into the page with `textContent`.
+// Describes elements, and makes the page match a description. Strings only ever become text nodes
+// or values of attributes, so text from outside cannot become markup.
+
+const SVG = "http://www.w3.org/2000/svg";
+const SVG_TAGS = new Set(["svg", "path", "text", "title"]);
 
 export const $ = (selector) => document.querySelector(selector);
 
-/** Makes an element with a class and a text. */
-export function make(name, kind = "", text = "") {
-  const element = document.createElement(name);
-  if (kind) element.className = kind;
-  if (text !== "") element.textContent = text;
-  return element;
+/**
+ * Describes an element: `h("p.note", { title }, "text")`. The attributes are optional. `key` ties
+ * the element to an item of a list, `tone` is one more class, and `style` is an object.
+ */
+export function h(selector, ...rest) {
+  const [tag, ...classes] = selector.split(".");
+  const hasAttributes = rest[0]?.constructor === Object && !rest[0].tag;
+  const { key, tone, style = {}, ...attributes } = hasAttributes ? rest.shift() : {};
+  attributes.class = [...classes, tone].filter(Boolean).join(" ") || undefined;
+  return { tag, key, style, attributes, children: rest.flat(Infinity) };
 }
 
-export function set(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+/** A text in which commands are between backticks. */
+export const withCommands = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+
+function update(element, description) {
+  const { key, style, attributes, children } = description;
+  const old = element.description ?? { style: {}, attributes: {} };
+  for (const name of Object.keys({ ...old.attributes, ...attributes })) {
+    const value = attributes[name];
+    if (value === old.attributes[name]) continue;
+    if (name.startsWith("on")) element[name] = value ?? null;
+    else if (value === undefined || value === null || value === false) element.removeAttribute(name);
+    else element.setAttribute(name, value);
+  }
+  for (const name of Object.keys({ ...old.style, ...style })) element.style.setProperty(name, style[name] ?? "");
+  if (key !== undefined && key !== old.key) element.dataset.key = key;
+  element.description = description;
+  render(element, children);
 }
 
-/** Sets a text in which commands are between backticks. */
-export function setWithCommands(element, text) {
-  if (element.dataset.text === text) return;
-  element.dataset.text = text;
-  element.replaceChildren(...text.split("`").map((part, at) => (at % 2 ? make("code", "", part) : part)));
+function create({ tag }) {
+  if (!tag) return document.createTextNode("");
+  return SVG_TAGS.has(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
 }
 
-/** Keeps one child for each item. Children stay in place, so focus and selection do too. */
-export function sync(parent, items, key, create, update) {
-  const known = new Map([...parent.children].map((child) => [child.dataset.key, child]));
-  items.forEach((item, at) => {
-    const id = key(item);
-    let child = known.get(id);
-    known.delete(id);
-    if (!child) {
-      child = create(item);
-      child.dataset.key = id;
+/** Elements stay in place where they can, so focus, selection and scrolling do too. */
+export function render(parent, children) {
+  // A child that is left out keeps its place, so that the following ones keep theirs.
+  const wanted = children.map((child) => (child?.tag ? child : { text: typeof child === "string" ? child : "" }));
+  const keys = new Set(wanted.map((child) => child.key));
+  const keyed = new Map();
+  const others = [];
+  for (const node of [...parent.childNodes]) {
+    const key = node.description?.key;
+    if (key === undefined) others.push(node);
+    else if (keys.has(key) && !keyed.has(key)) keyed.set(key, node);
+    else node.remove();
+  }
+  others.reverse();
+  let next = parent.firstChild;
+  for (const child of wanted) {
+    let node = child.key === undefined ? others.pop() : keyed.get(child.key);
+    keyed.delete(child.key);
+    if (node && node.localName !== child.tag) {
+      if (node === next) next = next.nextSibling;
+      node = node.remove();
     }
-    if (parent.children[at] !== child) parent.insertBefore(child, parent.children[at] ?? null);
-    update(child, item, at, items.length);
-  });
-  // Not only those left in `known`: two items can have the same key.
-  while (parent.children.length > items.length) parent.lastElementChild.remove();
+    node ??= create(child);
+    if (node === next) next = next.nextSibling;
+    else parent.insertBefore(node, next);
+    if (!child.tag && node.data !== child.text) node.data = child.text;
+    if (child.tag && node.description !== child) update(node, child);
+  }
+  for (const node of others) node.remove();
 }
 
-// The functions of JavaScript for this take 20 to 50 ms when they are first called.
-export const clock = (at) => [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":");
-export const digits = (number) => String(number).replace(/\B(?=(\d{3})+$)/g, ",");
-export const count = (number, singular) => `${digits(number)} ${singular}${number === 1 ? "" : "s"}`;
+let draw = () => {};
+let isDue = false;
 
-const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
+export function onRedraw(action) {
+  draw = action;
+}
 
-export function span(ms) {
-  const [size, unit] = UNITS.find(([seconds]) => ms >= seconds * 1000) ?? UNITS.at(-1);
-  return `${Math.max(0, Math.floor(ms / 1000 / size))} ${unit}`;
+/** Draws the page again, once for all changes of the present task. */
+export function redraw() {
+  if (isDue) return;
+  isDue = true;
+  queueMicrotask(() => {
+    isDue = false;
+    draw();
+  });
 }

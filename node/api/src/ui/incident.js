@@ -1,20 +1,38 @@
-// Says which hosts are away, which projects wait for them, and what to type for each.
+// Says which hosts are away, and which projects wait for them. Each has its button or its command.
 
-import { $, make, set, setWithCommands, sync } from "./dom.js";
+import { failOverButton } from "./actions.js";
+import { rightsIn } from "./api.js";
+import { jobProgress } from "./backups.js";
+import { h, withCommands } from "./dom.js";
+import { login } from "./login.js";
+import { icon } from "./parts.js";
+import { sessionOf } from "./state.js";
+import { capital } from "./words.js";
 
-export function drawIncident(incident) {
-  $("#incident").hidden = !incident;
-  if (!incident) return;
-  set($("#incident h2"), incident.summary);
-  setWithCommands($("#incident p"), incident.remedy);
-  const create = () => {
-    const item = make("li");
-    item.append(make("b"), make("span"), make("code"));
-    return item;
-  };
-  sync($("#incident ul"), incident.projects, (one) => one.name, create, ({ children: [name, what, command] }, one) => {
-    set(name, one.name);
-    setWithCommands(what, one.what);
-    set(command, one.command);
-  });
+/** The page asks for the rights in each project that has a button. */
+const BUTTONS_MAX = 20;
+
+function strandedProject(page, project, at) {
+  const { name, what, command, job } = project;
+  const running = sessionOf(page, project)?.jobs.find((it) => it.running && it.kind === "failover" && !job);
+  const mayAct = job && at < BUTTONS_MAX && rightsIn(name).may_restore;
+  return h("li", { key: name },
+    h("div",
+      h("a", { href: `#/projects/${name}` }, name),
+      h("p", withCommands(capital(what))),
+      running ? jobProgress(running) : h("code.command", command),
+    ),
+    mayAct && failOverButton(name, job),
+  );
+}
+
+export function incident(page) {
+  if (!page.incident) return null;
+  const { summary, remedy, projects } = page.incident;
+  const lacksLogin = !login.user && projects.some((project) => project.job);
+  return h("section.card.bad", { id: "incident", "aria-label": "Incident" },
+    h("header", h("span.badge", icon("bad")), h("div", h("h2", summary), h("p", withCommands(remedy)))),
+    h("ul", projects.map((project, at) => strandedProject(page, project, at))),
+    lacksLogin && h("p.soft", withCommands("For buttons, open the link that `longshore ui` prints.")),
+  );
 }

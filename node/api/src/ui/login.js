@@ -1,57 +1,77 @@
-// Requests to the API, and the token that they carry. It is in a header and never in a cookie, so
-// no other site can make the browser send it. It goes with the tab.
+// Who uses the page: the user of a link of `longshore ui`, of an access token or of a certificate.
+// On plain http, anybody may read without a login.
 
-import { $, set, setWithCommands } from "./dom.js";
+import { forgetAnswers, send } from "./api.js";
+import { $, h, redraw, withCommands } from "./dom.js";
+import { capital } from "./words.js";
 
 const isSecure = location.protocol === "https:";
-let caller = null;
 
-/** Plain http has no users: all may read, and none may change. */
-export const isLoggedIn = () => !isSecure || caller !== null;
-export const hasRoles = () => caller !== null;
+/** `user`: `null` without a login. `why`: the reason for the form, while that is shown. */
+export const login = { isKnown: false, user: null, why: null };
 
-/** Throws an error with the node's message, hint and status. */
-export async function call(path, { json, headers = {}, ...options } = {}) {
-  const token = sessionStorage.getItem("token");
-  if (token) headers.Authorization = `Bearer ${token}`;
-  if (json) headers["Content-Type"] = "application/json";
-  const change = json ? { method: "POST", body: JSON.stringify(json) } : {};
-  const reply = await fetch(`../v1/${path}`, { cache: "no-store", headers, ...change, ...options });
-  if (reply.status < 400) return reply;
-  const { message, hint } = await reply.json();
-  throw Object.assign(new Error(hint ? `${message}; ${hint}` : message), { status: reply.status });
+function useSecret(secret) {
+  if (secret) sessionStorage.setItem("token", secret);
+  else sessionStorage.removeItem("token");
+  Object.assign(login, { isKnown: false, user: null, why: null });
+  forgetAnswers(0);
 }
 
-export function askForToken(why) {
-  setWithCommands($("#login [role=alert]"), sessionStorage.getItem("token") ? why : "");
-  sessionStorage.removeItem("token");
-  caller = null;
-  set($("#summary"), "");
-  $("#login").hidden = false;
-  $("main").hidden = $("#user").hidden = $("#score").hidden = true;
-  $("#token").focus();
+export function askForLogin(error) {
+  const why = sessionStorage.getItem("token") ? error.message : "";
+  useSecret(null);
+  login.why = why;
 }
 
-/** Calls `then` after each login. The browser may have a certificate, and need no token. */
-export async function logIn(then) {
-  if (!isSecure) return then();
-  $("#user").onclick = () => {
-    sessionStorage.removeItem("token");
-    location.reload();
-  };
-  $("#login form").onsubmit = (event) => {
-    event.preventDefault();
-    sessionStorage.setItem("token", $("#token").value.replace(/[^!-~]|["'`]/g, ""));
-    $("#token").value = "";
-    logIn(then);
-  };
-  try {
-    caller = await (await call("access/me")).json();
-  } catch (error) {
-    return askForToken(error.message);
+/** Spends the secret of a link, if the address has one. Then asks who the user is. */
+export async function identify() {
+  const secret = location.hash.match(/^#login=([\w-]*)/)?.[1];
+  if (secret !== undefined) {
+    history.replaceState(null, "", "#/");
+    try {
+      useSecret((await send("dashboard/session", {}, { secret: secret || "LSL1-" })).secret);
+    } catch (error) {
+      login.why = error.message;
+    }
   }
-  set($("#user"), `Log out ${caller.name}`);
-  $("#login").hidden = true;
-  $("main").hidden = $("#user").hidden = false;
-  then();
+  if (login.isKnown || login.why !== null) return;
+  if (isSecure || sessionStorage.getItem("token")) login.user = (await send("dashboard/session")).name;
+  login.isKnown = true;
+}
+
+export async function logOut() {
+  const isOfLink = sessionStorage.getItem("token")?.startsWith("LSS1-");
+  // A node that does not answer has lost its sessions, or ends them by itself.
+  if (isOfLink) await send("dashboard/session", undefined, { method: "DELETE" }).catch(() => {});
+  useSecret(null);
+  location.reload();
+}
+
+/** `then` is called when the form is done. */
+export function loginForm(then) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    useSecret($("#token").value.replace(/[^!-~]|["'`]/g, ""));
+    $("#token").value = "";
+    then();
+  };
+  const goOn = () => {
+    login.why = null;
+    redraw();
+    then();
+  };
+  const hasLogin = Boolean(sessionStorage.getItem("token"));
+  return h("section.card", { id: "login", key: "login" },
+    h("img", { src: "icon.svg", alt: "", width: 44, height: 44 }),
+    h("h1", "Log in to Longshore"),
+    h("p.notice.bad", { role: "alert", hidden: !login.why }, withCommands(capital(login.why))),
+    h("p.soft", "Run this command, and open the link that it prints:"),
+    h("code.command", "longshore ui"),
+    isSecure && h("form", { onsubmit },
+      h("label.soft", { for: "token" }, "Access token"),
+      h("input", { id: "token", type: "password", autocomplete: "current-password", required: "", placeholder: "LSA1-…" }),
+      h("button.primary", "Log in"),
+    ),
+    (hasLogin || !isSecure) && h("button", { onclick: goOn }, hasLogin ? "Keep my present login" : "Only look, without a login"),
+  );
 }

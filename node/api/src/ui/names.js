@@ -1,54 +1,40 @@
-// Draws each host name with its certificate and the requests of its last minute.
+// Each host name with its certificate and the requests of its last minute.
 
-import { $, count, digits, make, set, setWithCommands, span, sync } from "./dom.js";
-import { call } from "./login.js";
+import { latest } from "./api.js";
+import { h } from "./dom.js";
+import { card, notice, rows, siteLink } from "./parts.js";
+import { count, joined, span } from "./words.js";
 
 /** The node asks all hosts for it. */
 const PERIOD_MS = 5000;
 const TONES = { expired: "bad", missing: "bad", expires: "warning", valid: "good", off: "plain" };
 
-let nextAt = 0;
-
-function createRow() {
-  const row = make("tr");
-  row.append(...Array.from({ length: 6 }, () => make("td")));
-  row.children[0].append(Object.assign(make("a"), { rel: "noreferrer" }));
-  row.children[2].append(make("span"), " ", make("span", "soft"));
-  return row;
+function nameRow(name) {
+  const left = name.certificate?.expires_at_ms - Date.now();
+  const certificate = left > 0 ? `${name.certificate.issuer}, ${span(left)} left` : null;
+  return {
+    key: name.name,
+    title: siteLink(name.url, name.name),
+    state: [name.tls === "off" ? "no TLS" : `TLS ${name.tls}`, TONES[name.tls]],
+    about: [`${name.project}/${name.services.join(", ")}${name.paused ? " (paused)" : ""}`, name.error ?? h("small", certificate)],
+    side: [
+      name.errors > 0 && h("b.state.bad", `${count(name.errors, "error")} · `),
+      joined(count(name.requests, "request"), name.latency_us && `${(name.latency_us / 1000).toFixed(1)} ms`),
+    ],
+  };
 }
 
-function updateRow({ children: [{ firstChild: link }, service, { children: [state, about] }, requests, errors, latency] }, one) {
-  const left = one.certificate?.expires_at_ms - Date.now();
-  set(link, one.name);
-  if (!one.name.startsWith("*")) link.href = one.url;
-  set(service, `${one.project}/${one.services.join(", ")}${one.paused ? " (paused)" : ""}`);
-  set(state, left > 0 ? `${span(left)} left` : one.tls);
-  state.className = `state ${TONES[one.tls]}`;
-  setWithCommands(about, one.error ?? one.certificate?.issuer ?? "");
-  set(requests, digits(one.requests));
-  set(errors, digits(one.errors));
-  errors.className = one.errors ? "result bad" : "";
-  set(latency, one.latency_us ? `${(one.latency_us / 1000).toFixed(1)} ms` : "–");
-}
-
-function draw({ names, settings, silent }) {
-  const isFaulty = (one) => Boolean(one.errors || one.error);
-  const notes = [
+/** `project`: only its names. */
+export function names(project) {
+  const { value, error } = latest("ingress", PERIOD_MS);
+  if (error) return card("names", "Domains", "", notice("warning", error.message));
+  const shown = value?.names.filter((name) => !project || name.project === project) ?? [];
+  if (!shown.length) return null;
+  const { settings, silent } = value;
+  const isFaulty = (name) => Boolean(name.errors || name.error);
+  const about = joined(
     settings.float && `${settings.float} is on ${settings.holder ?? "no host"}`,
     `requests of the last minute${silent.length ? `, without ${count(silent.length, "silent host")}` : ""}`,
-  ];
-  $("#names").hidden = names.length === 0;
-  set($("#names small"), notes.filter(Boolean).join(" · "));
-  sync($("#names tbody"), names.sort((one, other) => isFaulty(other) - isFaulty(one)), (one) => one.name, createRow, updateRow);
-}
-
-export async function refreshNames() {
-  if (Date.now() < nextAt) return;
-  nextAt = Infinity;
-  try {
-    draw(await (await call("ingress", { signal: AbortSignal.timeout(3 * PERIOD_MS) })).json());
-  } catch (error) {
-    set($("#names small"), `not current: ${error.message}`);
-  }
-  nextAt = Date.now() + PERIOD_MS;
+  );
+  return card("names", "Domains", about, rows(shown.sort((one, other) => isFaulty(other) - isFaulty(one)).map(nameRow)));
 }

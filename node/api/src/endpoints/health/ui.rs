@@ -4,19 +4,35 @@ use axum::response::Redirect;
 
 use crate::endpoints::prelude::*;
 
+macro_rules! embedded {
+    ($kind:expr, $name:literal) => {
+        ($name, $kind, include_str!(concat!("../../ui/", $name)))
+    };
+}
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Name, type and contents of each file.
-const FILES: [(&str, &str, &str); 11] = [
-    ("index.html", "text/html; charset=utf-8", include_str!("../../ui/index.html")),
-    ("app.js", "text/javascript; charset=utf-8", include_str!("../../ui/app.js")),
-    ("dom.js", "text/javascript; charset=utf-8", include_str!("../../ui/dom.js")),
-    ("login.js", "text/javascript; charset=utf-8", include_str!("../../ui/login.js")),
-    ("copies.js", "text/javascript; charset=utf-8", include_str!("../../ui/copies.js")),
-    ("costs.js", "text/javascript; charset=utf-8", include_str!("../../ui/costs.js")),
-    ("incident.js", "text/javascript; charset=utf-8", include_str!("../../ui/incident.js")),
-    ("names.js", "text/javascript; charset=utf-8", include_str!("../../ui/names.js")),
-    ("projects.js", "text/javascript; charset=utf-8", include_str!("../../ui/projects.js")),
-    ("style.css", "text/css; charset=utf-8", include_str!("../../ui/style.css")),
-    ("icon.svg", "image/svg+xml", include_str!("../../ui/icon.svg")),
+const FILES: &[(&str, &str, &str)] = &[
+    embedded!("text/html; charset=utf-8", "index.html"),
+    embedded!("text/css; charset=utf-8", "style.css"),
+    embedded!("image/svg+xml", "icon.svg"),
+    embedded!(SCRIPT, "actions.js"),
+    embedded!(SCRIPT, "api.js"),
+    embedded!(SCRIPT, "app.js"),
+    embedded!(SCRIPT, "backups.js"),
+    embedded!(SCRIPT, "charts.js"),
+    embedded!(SCRIPT, "dom.js"),
+    embedded!(SCRIPT, "fleet.js"),
+    embedded!(SCRIPT, "home.js"),
+    embedded!(SCRIPT, "hosts.js"),
+    embedded!(SCRIPT, "incident.js"),
+    embedded!(SCRIPT, "login.js"),
+    embedded!(SCRIPT, "logs.js"),
+    embedded!(SCRIPT, "names.js"),
+    embedded!(SCRIPT, "parts.js"),
+    embedded!(SCRIPT, "project.js"),
+    embedded!(SCRIPT, "state.js"),
+    embedded!(SCRIPT, "words.js"),
 ];
 /// Nothing from elsewhere, and no page around it.
 const POLICY: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
