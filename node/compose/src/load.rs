@@ -14,12 +14,11 @@ use crate::normalize::normalize;
 use crate::paths::{clean, parent};
 use crate::place::Variables;
 use crate::placeholders::Placeholders;
-use crate::project::Failover;
 use crate::project::{Copies, Project};
-use crate::schema::Shape;
 use crate::scope::Scope;
+use crate::shape::Shape;
 use crate::tree::Node;
-use crate::{checks, resources, service};
+use crate::{checks, protection, resources, service};
 
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
@@ -104,7 +103,8 @@ fn read(input: &Input) -> Result<(Project, Node)> {
     let reader = ModelReader { context, base: &folder, variables: Rc::new(variables), including: &[] };
     let mut model = reader.read(&files)?;
     drop_resets(&mut model);
-    project.failover = model.parsed("x-longshore.failover", failover)?.unwrap_or_default();
+    project.failover = protection::failover_without_data(&model)?;
+    project.protection = protection::protection(&model)?;
     let active = active_services(&model, profiles, &input.services, &context.name_of(&files[0].path))?;
     let scope = Scope::new(context, &model, &folder, active);
     service::add_all(&scope, (&input.services, input.skips_dependencies), &mut project)?;
@@ -152,16 +152,6 @@ pub fn project_name(text: &str) -> Option<String> {
 fn comma_list<'a>(variables: &'a Variables, name: &str) -> impl Iterator<Item = &'a str> {
     let items = variables.get(name).into_iter().flat_map(|list| list.split(','));
     items.map(str::trim).filter(|item| !item.is_empty())
-}
-
-fn failover(text: &str) -> std::result::Result<Failover, &'static str> {
-    match text.trim().to_lowercase().as_str() {
-        "auto" => Ok(Failover::Auto),
-        "manual" => Ok(Failover::Manual),
-        time => crate::scalars::duration(time)
-            .map(Failover::After)
-            .map_err(|_| "is not auto, manual or a duration such as 2m"),
-    }
 }
 
 /// As Compose reads its switches.

@@ -7,11 +7,15 @@ use std::rc::Rc;
 
 use crate::context::Context;
 use crate::error::{Error, Result, quoted, suggestion};
+use crate::extension::ROUTE;
 use crate::interpolate::interpolate;
 use crate::limits::ENTRY_BYTES;
 use crate::scalars::is_name;
-use crate::schema::{ROUTE, SERVICE, Shape, Table};
+use crate::schema::SERVICE;
+use crate::shape::{Shape, Table};
 use crate::tree::{Merge, Node, Remark, Value};
+
+const EXTENSION: &str = "x-longshore";
 
 /// Normalizes a node whose `path` is set.
 pub(crate) fn normalize(context: &Context, node: &mut Node, shape: Shape) -> Result<()> {
@@ -20,6 +24,7 @@ pub(crate) fn normalize(context: &Context, node: &mut Node, shape: Shape) -> Res
         return Ok(());
     }
     match (shape, &node.value) {
+        (Shape::About(_, inner), _) => return normalize(context, node, *inner),
         (Shape::Whole(inner), _) => {
             node.merge = Merge::Replace;
             return normalize(context, node, *inner);
@@ -119,7 +124,11 @@ fn keys(context: &Context, node: &mut Node, table: Table) -> Result<()> {
                 normalize(context, &mut value, *shape)?;
                 kept.insert(key, value);
             }
-            None if key.starts_with("x-") && key != "x-longshore" => {}
+            None if key.starts_with("x-") && key != EXTENSION => {
+                if let Some(remedy) = near_miss(&key) {
+                    value.note(context, format!("this key has no effect; {remedy}"));
+                }
+            }
             None => return Err(unknown_key(node, &key, &value, table)),
         }
     }
@@ -127,7 +136,23 @@ fn keys(context: &Context, node: &mut Node, table: Table) -> Result<()> {
     Ok(())
 }
 
+/// What to write, if a key of an extension looks like a misspelt `x-longshore`. Compose accepts any
+/// such key, and files name their anchors so, as in `x-longshore-defaults`.
+fn near_miss(key: &str) -> Option<String> {
+    const TYPOS_MAX: usize = 2;
+    let (name, inner) = key.split_once(['.', ':']).unwrap_or((key, ""));
+    let is_near = name.len() <= EXTENSION.len() + TYPOS_MAX
+        && strsim::damerau_levenshtein(&name.to_lowercase(), EXTENSION) <= TYPOS_MAX;
+    is_near.then(|| match inner {
+        "" => format!("did you mean `{EXTENSION}`?"),
+        _ => format!("write `{EXTENSION}:`, and {} below it", quoted(inner)),
+    })
+}
+
 fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
+    if parent.path.ends_with(".x-longshore") && ["backup", "failover"].contains(&key) {
+        return value.place.error(format!("{} belongs in the `x-longshore` at the top level", quoted(key)));
+    }
     // It may be a guard, so ignoring it is no remedy.
     if parent.path.ends_with("x-longshore") && ROUTE.iter().any(|(known, _)| *known == key) {
         return value
@@ -141,6 +166,7 @@ fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
             " (it belongs at the top level, a service, a port, a mount, a volume or a service's secret)"
                 .to_owned()
         }
+        _ if parent.path.contains(EXTENSION) => suggestion(key, table.iter().map(|(known, _)| *known)),
         _ if is_service => " (a service belongs directly under `services`)".to_owned(),
         _ if SERVICE.iter().any(|(known, _)| *known == key) => {
             " (it belongs directly in a service)".to_owned()

@@ -27,6 +27,8 @@ pub struct Project {
     pub has_old_names: bool,
     /// `x-longshore: {failover: ...}` at the top level.
     pub failover: Failover,
+    /// The rest of that `x-longshore`.
+    pub protection: crate::protection::Protection,
     /// Those that a service uses, by their keys in the file. `default` is among them if it is used.
     pub networks: BTreeMap<String, Network>,
     /// Those that a service uses, by their keys in the file.

@@ -1,41 +1,10 @@
-//! The keys of the Compose specification, and the forms that their values can have.
+//! The keys of the Compose specification, each with the form of its value.
 
-use Shape::*;
-
-pub(crate) type Table = &'static [(&'static str, Shape)];
-
-#[derive(Clone, Copy)]
-pub(crate) enum Shape {
-    Text,
-    List(&'static Shape),
-    /// A list, or one scalar that stands for a list of one.
-    OneOrList(&'static Shape),
-    /// A map with these keys, and any that begin with `x-`.
-    Keys(Table),
-    /// A map from names that the user chooses.
-    Named(&'static Shape),
-    /// The same, or a list of the names alone.
-    NamedOrList(&'static Shape),
-    /// A map of scalars, or a list of `KEY=VALUE`. It becomes a map.
-    Pairs,
-    /// A list of `HOST:IP`, or a map from hosts to one or more addresses. It becomes a list.
-    Hosts,
-    /// A scalar, which stays one, or the other shape.
-    TextOr(&'static Shape),
-    /// The other shape, or a scalar that stands for a map with only this key.
-    Short(&'static str, &'static Shape),
-    /// The other shape; a later file replaces the value instead of adding to it.
-    Whole(&'static Shape),
-    /// Has no effect on a deployment, and needs no note.
-    Unused,
-    /// Accepted with a note that gives this reason.
-    NoEffect(&'static str),
-    /// An error that gives this reason.
-    Refused(&'static str),
-}
+use crate::extension;
+use crate::shape::Shape::*;
+use crate::shape::{COMMAND, Shape, Table};
 
 const TEXTS: Shape = List(&Text);
-const COMMAND: Shape = Whole(&TextOr(&TEXTS));
 const EXTERNAL: Shape = TextOr(&Keys(&[("name", Text)]));
 const WINDOWS: &str = "it is for Windows containers only";
 const HOOKS: Shape = List(&Keys(&[
@@ -63,45 +32,6 @@ const PRE_START: Shape = List(&Keys(&[
 const PRE_DEPLOY: Table =
     &[("command", COMMAND), ("environment", Pairs), ("privileged", Text), ("timeout", Text), ("user", Text)];
 const SCHEDULE: Table = &[("concurrency", Text), ("cron", Text), ("missed_fires", Text), ("timezone", Text)];
-const GATE: Table = &[("cookies", OneOrList(&Text)), ("headers", OneOrList(&Text)), ("url", Text)];
-const HSTS: Shape = TextOr(&Keys(&[("max_age", Text), ("preload", Text), ("subdomains", Text)]));
-pub(crate) const ROUTE: Table = &[
-    ("allow", OneOrList(&Text)),
-    ("basic_auth", Text),
-    ("compress", Text),
-    ("delegate", Pairs),
-    ("domain", Text),
-    ("forward_auth", Short("url", &Keys(GATE))),
-    ("hsts", HSTS),
-    ("max_body", Text),
-    ("path", Text),
-    ("port", Text),
-    ("preflights", Text),
-    ("protocol", Text),
-    ("redirect", Text),
-    ("request_headers", Named(&Text)),
-    ("response_headers", Named(&Text)),
-    ("sticky", Text),
-    ("strip", Text),
-    ("timeouts", Keys(&[("response", Text), ("stall", Text)])),
-    ("tls", Text),
-];
-const SERVICE_EXTENSION: Table = &[
-    ("allow", OneOrList(&Text)),
-    ("cache", TextOr(&Keys(&[("start_empty", Text)]))),
-    ("canary", Keys(&[("each", Text), ("max_errors", Text), ("steps", Whole(&OneOrList(&Text)))])),
-    ("compress", Text),
-    ("domain", Whole(&OneOrList(&Text))),
-    ("hsts", HSTS),
-    ("point", Keys(&[("path", Text), ("tar", COMMAND), ("user", Text)])),
-    ("port", Text),
-    ("routes", Whole(&List(&Short("domain", &Keys(ROUTE))))),
-    ("scale", Keys(&[("cpu", Text), ("max", Text), ("memory", Text), ("min", Text), ("requests", Text)])),
-    ("scratch", OneOrList(&Text)),
-    ("sticky", Text),
-    ("timeout", Text),
-    ("update", Keys(&[("cron", Text), ("min_age", Text), ("point", Text), ("timezone", Text)])),
-];
 const MODELS: Shape = Refused("Longshore has no model runner; run the model as a service");
 const SWARM_DRIVER: Shape = Refused("such drivers are plugins of Swarm");
 
@@ -117,7 +47,7 @@ pub(crate) const FILE: Shape = Keys(&[
     ("services", Named(&Keys(SERVICE))),
     ("version", Unused),
     ("volumes", Named(&Keys(VOLUME))),
-    ("x-longshore", Keys(&[("failover", Text)])),
+    ("x-longshore", Keys(extension::PROJECT)),
 ]);
 
 const INCLUDE: Table =
@@ -218,7 +148,7 @@ pub(crate) const SERVICE: Table = &[
     ("volumes", List(&TextOr(&Keys(MOUNT)))),
     ("volumes_from", TEXTS),
     ("working_dir", Text),
-    ("x-longshore", Keys(SERVICE_EXTENSION)),
+    ("x-longshore", Keys(extension::SERVICE)),
     ("x-pre_deploy", Keys(PRE_DEPLOY)),
 ];
 
@@ -277,7 +207,7 @@ const SECRET_GRANT: Table = &[
     ("source", Text),
     ("target", Text),
     ("uid", Text),
-    ("x-longshore", Keys(&[("env", Text)])),
+    ("x-longshore", Keys(extension::SECRET)),
 ];
 
 const DEVICE_REQUEST: Table =
@@ -291,7 +221,7 @@ const PORT: Table = &[
     ("protocol", Text),
     ("published", Text),
     ("target", Text),
-    ("x-longshore", Keys(&[("proxy_protocol", Text)])),
+    ("x-longshore", Keys(extension::PORT)),
 ];
 
 const MOUNT: Table = &[
@@ -308,7 +238,7 @@ const MOUNT: Table = &[
     ("tmpfs", Keys(&[("mode", Text), ("size", Text)])),
     ("type", Text),
     ("volume", Keys(MOUNTED_VOLUME)),
-    ("x-longshore", Keys(&[("backup", Text), ("data", Text), ("scratch", Text)])),
+    ("x-longshore", Keys(extension::MOUNT)),
 ];
 const MOUNTED_VOLUME: Table = &[
     ("labels", NoEffect("a volume gets the labels under the top-level `volumes`")),
@@ -385,7 +315,7 @@ const VOLUME: Table = &[
     ("external", EXTERNAL),
     ("labels", Pairs),
     ("name", Text),
-    ("x-longshore", Keys(&[("shared", Text)])),
+    ("x-longshore", Keys(extension::VOLUME)),
 ];
 
 const SECRET: Table = &[

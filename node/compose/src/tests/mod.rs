@@ -3,6 +3,8 @@
 mod choices;
 mod files;
 mod parsers;
+mod protection;
+mod reference;
 mod refusals;
 mod root;
 mod routes;

@@ -1,0 +1,148 @@
+//! Reads the top-level `x-longshore`: the backups and the failover of the whole project.
+
+use std::collections::BTreeMap;
+
+use crate::error::Result;
+use crate::project::Failover;
+use crate::scalars::{Parsed, boolean, bytes, duration, milliseconds};
+use crate::tree::Node;
+
+/// What `longshore project set` can say. `None`: the file does not say it. The node checks limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Protection {
+    /// `backup` as a single value.
+    pub backup: Option<bool>,
+    pub schedule: Retention,
+    pub keep_ms: Option<u64>,
+    pub pause_ms: Option<u64>,
+    pub consistency: Option<Consistency>,
+    pub quota_bytes: Option<u64>,
+    pub offsite: Option<Offsite>,
+    pub drill_ms: Option<u64>,
+    pub max_loss_ms: Option<u64>,
+    pub wait_ms: Option<u64>,
+    pub is_warm: Option<bool>,
+    /// `failover` is a single value, which concerns only projects without data.
+    pub has_plain_failover: bool,
+    pub ttl_ms: Option<u64>,
+    pub labels: BTreeMap<String, String>,
+    pub state: BTreeMap<String, String>,
+}
+
+/// How often backups are taken or copied, and how many periodic ones stay.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Retention {
+    pub every_ms: Option<u64>,
+    pub hourly: Option<u16>,
+    pub daily: Option<u16>,
+    pub monthly: Option<u16>,
+}
+
+/// Copies outside the fleet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offsite {
+    pub target: Option<String>,
+    pub schedule: Retention,
+}
+
+/// How the containers are kept from writing while a backup ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consistency {
+    Pause,
+    Stop,
+    Clone,
+}
+
+fn failover(text: &str) -> Parsed<Failover> {
+    match text.trim().to_lowercase().as_str() {
+        "auto" => Ok(Failover::Auto),
+        "manual" => Ok(Failover::Manual),
+        time => {
+            duration(time).map(Failover::After).map_err(|_| "is not auto, manual or a duration such as 2m")
+        }
+    }
+}
+
+fn consistency(text: &str) -> Parsed<Consistency> {
+    match text.trim().to_lowercase().as_str() {
+        "pause" => Ok(Consistency::Pause),
+        "stop" => Ok(Consistency::Stop),
+        "clone" => Ok(Consistency::Clone),
+        _ => Err("is not pause, stop or clone"),
+    }
+}
+
+fn is_warm(text: &str) -> Parsed<bool> {
+    match text.trim().to_lowercase().as_str() {
+        "warm" => Ok(true),
+        "cold" => Ok(false),
+        _ => Err("is neither warm nor cold"),
+    }
+}
+
+fn wants_backups(text: &str) -> Parsed<bool> {
+    boolean(text).map_err(|_| "is neither true nor false; for a schedule, write `backup: {every: 10m}`")
+}
+
+fn backups(text: &str) -> Parsed<u16> {
+    text.trim().parse().map_err(|_| "is not a number of backups; write one such as 7")
+}
+
+fn retention(node: &Node) -> Result<Retention> {
+    Ok(Retention {
+        every_ms: node.parsed("every", milliseconds)?,
+        hourly: node.parsed("hourly", backups)?,
+        daily: node.parsed("daily", backups)?,
+        monthly: node.parsed("monthly", backups)?,
+    })
+}
+
+fn offsite(node: &Node) -> Result<Offsite> {
+    let target = node.get("target").map(|_| node.required("target")).transpose()?;
+    let target = target.map(|name| name.text().trim().to_ascii_lowercase());
+    let schedule = retention(node)?;
+    if target.as_deref() == Some("none") && schedule != Retention::default() {
+        return Err(node.error("with `none`, nothing is copied; remove the other keys"));
+    }
+    Ok(Offsite { target, schedule })
+}
+
+/// When the containers without data leave a silent host.
+pub(crate) fn failover_without_data(model: &Node) -> Result<Failover> {
+    let plain = model.find("x-longshore.failover").filter(|node| node.is_text());
+    let node = plain.or(model.find("x-longshore.failover.without_data"));
+    Ok(node.map(|node| node.parse(failover)).transpose()?.unwrap_or_default())
+}
+
+pub(crate) fn protection(model: &Node) -> Result<Protection> {
+    let absent = Node::default();
+    let all = model.get("x-longshore").unwrap_or(&absent);
+    let backup = all.get("backup").unwrap_or(&absent);
+    let failover = all.get("failover").unwrap_or(&absent);
+    let protection = Protection {
+        backup: backup.is_text().then(|| backup.parse(wants_backups)).transpose()?,
+        schedule: retention(backup)?,
+        keep_ms: backup.parsed("keep", milliseconds)?,
+        pause_ms: backup.parsed("pause", milliseconds)?,
+        consistency: backup.parsed("consistency", consistency)?,
+        quota_bytes: backup.parsed("quota", bytes)?,
+        offsite: backup.get("offsite").map(offsite).transpose()?,
+        drill_ms: backup.parsed("drill", milliseconds)?,
+        max_loss_ms: failover.parsed("max_loss", milliseconds)?,
+        wait_ms: failover.parsed("wait", milliseconds)?,
+        is_warm: failover.parsed("standby", is_warm)?,
+        has_plain_failover: failover.is_text(),
+        ttl_ms: all.parsed("ttl", milliseconds)?,
+        labels: all.pairs("labels"),
+        state: all.pairs("state"),
+    };
+
+    let needs_backups = protection.max_loss_ms.is_some() || protection.is_warm == Some(true);
+    if protection.backup == Some(false) && needs_backups {
+        return Err(failover.error("another host needs a backup to start on; remove `backup: false`"));
+    }
+    if protection.wait_ms.is_some() && protection.max_loss_ms.is_none() {
+        return Err(failover.error("`wait` is for an automatic failover; add `max_loss: 20m` beside it"));
+    }
+    Ok(protection)
+}

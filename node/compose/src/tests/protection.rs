@@ -1,0 +1,95 @@
+//! The top-level `x-longshore`, and its misspellings.
+
+use proptest::prelude::*;
+
+use super::{Folder, map};
+use crate::{Consistency, Failover, Offsite, Protection, Retention};
+
+fn with(extension: &str) -> Folder {
+    Folder::with_web("init: true", &format!("x-longshore: {extension}\n"))
+}
+
+#[test]
+fn file_says_all_that_project_set_can() {
+    let project = with(
+        "{backup: {every: 5m, keep: 2d, daily: 7, pause: 2s, consistency: Stop, quota: 1g, drill: 0, \
+         offsite: {target: Vault, monthly: 3}}, \
+         failover: {max_loss: 20m, wait: 10s, standby: warm, without_data: manual}, \
+         ttl: 1h, labels: [team=web], state: {schema: 42}}",
+    )
+    .load()
+    .unwrap();
+    let offsite = Retention { monthly: Some(3), ..Retention::default() };
+    let expected = Protection {
+        backup: None,
+        schedule: Retention { every_ms: Some(300_000), daily: Some(7), ..Retention::default() },
+        keep_ms: Some(172_800_000),
+        pause_ms: Some(2_000),
+        consistency: Some(Consistency::Stop),
+        quota_bytes: Some(1 << 30),
+        offsite: Some(Offsite { target: Some("vault".to_owned()), schedule: offsite }),
+        drill_ms: Some(0),
+        max_loss_ms: Some(1_200_000),
+        wait_ms: Some(10_000),
+        is_warm: Some(true),
+        has_plain_failover: false,
+        ttl_ms: Some(3_600_000),
+        labels: map(&[("team", "web")]),
+        state: map(&[("schema", "42")]),
+    };
+    assert_eq!((project.protection, project.failover), (expected, Failover::Manual));
+}
+
+#[test]
+fn plain_failover_accepts_no_loss_of_writes() {
+    let protection = with("{failover: auto, backup: false}").load().unwrap().protection;
+    assert_eq!(
+        protection,
+        Protection { backup: Some(false), has_plain_failover: true, ..Protection::default() }
+    );
+}
+
+#[test]
+fn mistakes_are_refused_with_their_line() {
+    let cases = [
+        ("{backup: {every: 15M}}", "compose.yaml:3: x-longshore.backup.every: \"15M\" is not a duration"),
+        ("{backup: 5m}", "write `backup: {every: 10m}`"),
+        ("{backups: true}", "did you mean \"backup\"?"),
+        ("{failover: {maxloss: 5m}}", "did you mean \"max_loss\"?"),
+        ("{failover: {wait: 10s}}", "add `max_loss: 20m`"),
+        ("{backup: false, failover: {max_loss: 20m}}", "remove `backup: false`"),
+        ("{backup: {offsite: {target: none, daily: 3}}}", "nothing is copied"),
+        ("{backup: {offsite: $EMPTY}}", "`target` is missing or empty"),
+    ];
+    for (extension, text) in cases {
+        with(extension).fails_with(text);
+    }
+    Folder::with_web("x-longshore: {backup: {every: 5m}}", "").fails_with("at the top level");
+}
+
+#[test]
+fn near_misses_of_the_extension_are_named() {
+    let notes = |key: &str| Folder::with_web(&format!("{key}: a"), "").load().unwrap().notes.concat();
+    for key in ["x-Longshore", "x-longhsore", "x-longshor", "x-long-shore"] {
+        assert!(notes(key).contains("did you mean `x-longshore`?"), "{key}");
+    }
+    assert!(notes("x-longshore.domain").contains("write `x-longshore:`, and \"domain\" below it"));
+    for key in ["x-longshore-defaults", "x-logging", "x-common"] {
+        assert_eq!(notes(key), "", "{key}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn any_value_is_read_or_refused_in_one_line(
+        path in "backup|backup: \\{(every|daily|quota|offsite|consistency)|failover: \\{(max_loss|standby)|ttl",
+        value in "([0-9]{1,22}|[smhdMg.-]|true|\\PC){0,5}",
+    ) {
+        let end = if path.contains('{') { "}" } else { "" };
+        if let Err(error) = with(&format!("{{{path}: {value:?}{end}}}")).load() {
+            prop_assert!(!error.to_string().contains('\n'));
+        }
+    }
+}
