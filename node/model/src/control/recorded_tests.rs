@@ -143,6 +143,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             }))
         ),
         ("command.owner", Command::Owner(Box::new(OwnerCommand::ReleaseName { project: "shop".into() }))),
+        ("command.set-default-backups", Command::SetDefaultBackups(true)),
         ("command.target", Command::Target(Box::new(crate::offsite::TargetCommand::Remove("vault".into())))),
         ("command.notify", Command::Notify(Box::new(super::NotifyCommand::Remove("team".into())))),
     ]
@@ -286,6 +287,7 @@ fn state() -> ControlState {
         images: Default::default(),
         wholes: Default::default(),
         owners: Default::default(),
+        default_backups: false,
         targets: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,
@@ -473,6 +475,8 @@ fn control_formats_match_the_records() {
     records.check_stored(vec![("notifications", notifications())]);
     records.check_standard(owner_commands());
     records.check_stored(vec![("owners", owners())]);
+    let protecting = vec![("state-0.29", ControlState { default_backups: true, ..ControlState::default() })];
+    records.check(protecting, |state| state.snapshot(FormatLevel::V0_29), ControlState::restore);
     records.finish();
 }
 

@@ -88,6 +88,8 @@ pub struct ControlState {
     pub wholes: WholeNamespaces,
     /// Encoded since release 0.28.0. Older releases leave it empty.
     pub owners: Owners,
+    /// Encoded since release 0.29.0. A fleet of an older release has it off.
+    pub default_backups: bool,
 }
 
 /// The encoded fields of a state of this level.
@@ -297,6 +299,10 @@ impl ControlState {
                 self.owners.apply(*command, &self.images, now);
                 Ok(Reply::Done)
             }
+            Command::SetDefaultBackups(is_on) => {
+                self.default_backups = is_on;
+                Ok(Reply::Done)
+            }
             Command::Namespace(command) => {
                 self.wholes.check_free(command.name())?;
                 self.namespaces.apply(*command, self.group_count())?;
@@ -435,6 +441,9 @@ impl StateMachine for ControlState {
         if level >= FormatLevel::V0_28 {
             codec::encode_into(&self.owners, &mut bytes);
         }
+        if level >= FormatLevel::V0_29 {
+            codec::encode_into(&self.default_backups, &mut bytes);
+        }
         bytes
     }
 
@@ -471,6 +480,7 @@ impl StateMachine for ControlState {
             targets: fields.since(FormatLevel::V0_21)?,
             wholes: fields.since(FormatLevel::V0_22)?,
             owners: fields.since(FormatLevel::V0_28)?,
+            default_backups: fields.since(FormatLevel::V0_29)?,
         };
         match fields.rest.len() {
             0 => Ok(state),
@@ -500,6 +510,7 @@ impl StateMachine for ControlState {
             Command::Target(_) => FormatLevel::V0_21,
             Command::Reserve(_) => FormatLevel::V0_22,
             Command::Owner(_) => FormatLevel::V0_28,
+            Command::SetDefaultBackups(_) => FormatLevel::V0_29,
             _ => FormatLevel::V0_1,
         }
     }

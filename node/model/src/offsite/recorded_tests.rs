@@ -115,6 +115,7 @@ fn check_backups(records: &mut Records) {
         settings: BackupSettings {
             pause_ms: 1028,
             retention: RETENTION,
+            origins: Default::default(),
             offsite,
             drill_ms: None,
             is_warm: true,

@@ -12,6 +12,7 @@ use longshore_core::machine::LogTime;
 use super::job::{JobId, JobProgress};
 use super::last_point::{LastPoint, VolumeFate};
 use super::point::{Point, PointId};
+use super::protection::Origins;
 use crate::added::Added;
 use crate::offsite::{Retention, Writer};
 
@@ -50,6 +51,8 @@ pub struct BackupSettings {
     pub pause_ms: u64,
     /// The points that stay in the fleet beyond the schedule's `keep`.
     pub retention: Retention,
+    /// Since release 0.29.0.
+    pub origins: Added<Origins, 2>,
     /// `None`: it has opted out.
     pub offsite: Option<OffsitePolicy>,
     pub drill_ms: Option<u64>,
@@ -61,6 +64,7 @@ impl Default for BackupSettings {
         Self {
             pause_ms: PAUSE_USUAL_MS,
             retention: Retention::default(),
+            origins: Added::default(),
             offsite: Some(OffsitePolicy::default()),
             drill_ms: Some(DRILL_USUAL_MS),
             is_warm: false,
@@ -216,6 +220,12 @@ pub enum BackupChange {
 }
 
 impl BackupSettings {
+    /// Whether this setting would change nothing.
+    pub fn has(&self, setting: &BackupSetting) -> bool {
+        let mut changed = self.clone();
+        changed.set(setting.clone()).is_ok() && changed == *self
+    }
+
     /// # Errors
     /// A sentence that says what is wrong.
     pub(super) fn set(&mut self, setting: BackupSetting) -> Result<(), &'static str> {

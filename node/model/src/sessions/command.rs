@@ -11,6 +11,7 @@ use super::failover::FailoverChange;
 use super::folder::FolderChange;
 use super::job::{JobId, JobProgress, Task};
 use super::point::{Point, PointChange, PointId};
+use super::protection::Declaration;
 use super::record::{Consistency, PointPolicy, Session, Values};
 use crate::added::Added;
 use crate::operations::{Kept, OperationId, RunPlan, SessionId};
@@ -95,6 +96,12 @@ pub enum SessionChange {
         change: FolderChange,
     },
     Failover(FailoverChange),
+    /// Gives the session the fleet's default schedule, or ends that. The leader proposes it.
+    FollowDefault {
+        is_on: bool,
+    },
+    /// Applies the settings of a compose file.
+    Declare(Box<Declaration>),
 }
 
 impl SessionChange {
@@ -103,6 +110,7 @@ impl SessionChange {
         let clones =
             |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
+            Self::FollowDefault { .. } | Self::Declare(_) => FormatLevel::V0_29,
             Self::Backup(BackupChange::Assign { new: Some((_, ChoreKind::Prune)), .. }) => FormatLevel::V0_28,
             Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. })
                 if *copy.lost_packs > 0 || copy.failed_prune.is_some() =>

@@ -26,6 +26,7 @@ mod limits;
 mod mounts;
 mod names;
 mod point;
+mod protection;
 mod record;
 #[cfg(test)]
 pub(crate) mod recorded_tests;
@@ -54,6 +55,9 @@ pub use mounts::{rename_volume, volume_with, without_copying};
 pub use names::explicit_names;
 pub(crate) use names::generation_name;
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason, is_far_smaller};
+pub use protection::{
+    DEFAULT_PAUSE_MS, DEFAULT_POLICY, Declaration, Origins, ScheduleOrigin, default_budget,
+};
 pub use record::*;
 pub use set_aside::SetAside;
 pub use table::Sessions;

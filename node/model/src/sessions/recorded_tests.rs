@@ -158,6 +158,8 @@ fn check_commands(records: &mut Records) {
         ),
         ("forget", SessionChange::Forget { node: NODE, volume: "data".into() }),
         ("failover-change", SessionChange::Failover(FailoverChange::SetWait { wait_ms: 501 })),
+        ("follow-default", SessionChange::FollowDefault { is_on: true }),
+        ("declare-nothing", SessionChange::Declare(Box::default())),
     ]);
     records.check_standard(each![
         ("progress", Report::Progress(progress())),
@@ -279,6 +281,25 @@ fn check_failover(records: &mut Records) {
     records.check_stored(vec![("covered", Session { covered, job, ..session() })]);
 }
 
+fn check_protection(records: &mut Records) {
+    let file_keys = vec!["backup.every".to_owned()];
+    let declaration = Declaration {
+        ends_decline: true,
+        takes_default: false,
+        update: SessionUpdate::default(),
+        failover: Some(Some(470)),
+        settings: vec![BackupSetting::Warm(true)],
+        wait_ms: Some(471),
+        file_keys: file_keys.clone(),
+    };
+    records.check_standard(vec![("declare", SessionChange::Declare(Box::new(declaration)))]);
+    let origins = [ScheduleOrigin::User, ScheduleOrigin::Fleet, ScheduleOrigin::Declined];
+    records.check_standard(vec![("schedule-origins", origins)]);
+    let mut declined = session();
+    *declined.backup.settings.origins = Origins { schedule: ScheduleOrigin::Declined, file_keys };
+    records.check_stored(vec![("with-origins", declined)]);
+}
+
 #[test]
 fn formats_of_sessions_match_the_records() {
     use SessionError::*;
@@ -288,6 +309,7 @@ fn formats_of_sessions_match_the_records() {
     check_last_points_and_folders(&mut records);
     check_failover(&mut records);
     check_generations(&mut records);
+    check_protection(&mut records);
     let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };
     records.check_stored(vec![("info", info)]);
     let taken = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };

@@ -109,6 +109,8 @@ impl Sessions {
             SessionChange::Update(_)
                 | SessionChange::UpdateWithFailover { .. }
                 | SessionChange::Configure { .. }
+                | SessionChange::FollowDefault { .. }
+                | SessionChange::Declare(_)
                 | SessionChange::Begin(_)
         );
         let mut stored = match self.0.remove(&name) {
@@ -173,6 +175,11 @@ impl Sessions {
                     .and_then(|done| failover.map_or(Ok(done), |it| changed.set_failover(context, it)))
                     .and_then(|_| changed.session.configure(settings));
                 replied.inspect(|_| stored = changed)
+            }
+            SessionChange::FollowDefault { is_on } => stored.session.follow_default(context, is_on),
+            SessionChange::Declare(declaration) => {
+                let mut changed = stored.clone();
+                changed.declare(context, others(), *declaration).inspect(|_| stored = changed)
             }
             SessionChange::Folder { on_engine, change } => {
                 stored.session.change_folder(context, on_engine, change)
@@ -365,7 +372,7 @@ impl Stored {
     }
 
     /// `others`: bytes of the states of the group's other sessions.
-    fn update(&mut self, update: SessionUpdate, others: usize, context: &Context<'_>) -> Replied {
+    pub(super) fn update(&mut self, update: SessionUpdate, others: usize, context: &Context<'_>) -> Replied {
         let now = context.now;
         let session = &mut self.session;
         if update.if_version.is_some_and(|version| version != session.version) {
@@ -394,6 +401,9 @@ impl Stored {
         (self.values, session.labels, session.changed) = (values, labels, now);
         if !(update.keeps_policy && session.policy.is_some()) {
             session.policy = update.policy.unwrap_or(session.policy);
+            if update.policy.is_some() && context.level >= FormatLevel::V0_29 {
+                session.note_users_choice();
+            }
         }
         session.failover.take_if(|_| session.policy.is_none());
         session.backup.settings.is_warm &= session.policy.is_some();

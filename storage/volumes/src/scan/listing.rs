@@ -107,11 +107,7 @@ impl Scanner {
         for volume in &self.volumes {
             let compared = self.compare(volume, volume.list()?);
             for Compared { entry, .. } in compared.into_iter().filter(|file| file.must_be_read) {
-                let bytes = match entry.stat.size {
-                    size if size < self.limits.large_bytes => size,
-                    // The round reports a file that cannot be read.
-                    size => without_holes(&*volume.files, &entry).unwrap_or(size),
-                };
+                let bytes = self.bytes_of(volume, &entry);
                 pending.bytes += bytes;
                 if bytes > pending.largest.as_ref().map_or(0, |(_, _, most)| *most) {
                     pending.largest = Some((volume.name.clone(), shown(&entry.path), bytes));
@@ -119,6 +115,28 @@ impl Scanner {
             }
         }
         Ok(pending)
+    }
+
+    /// About how many bytes a point of the volumes would have. Reads no file.
+    ///
+    /// # Errors
+    /// If a volume cannot be listed.
+    pub fn total_bytes(&self) -> Result<u64, PointError> {
+        let mut total = 0;
+        for volume in &self.volumes {
+            let compared = self.compare(volume, volume.list()?);
+            let files = compared.iter().map(|file| &file.entry).filter(|entry| entry.stat.kind == Kind::File);
+            total += files.map(|entry| self.bytes_of(volume, entry)).sum::<u64>();
+        }
+        Ok(total)
+    }
+
+    fn bytes_of(&self, volume: &Volume, entry: &Entry) -> u64 {
+        match entry.stat.size {
+            size if size < self.limits.large_bytes => size,
+            // The round reports a file that cannot be read.
+            size => without_holes(&*volume.files, entry).unwrap_or(size),
+        }
     }
 
     /// Whether any volume has a regular file on disk that no tar replaces.

@@ -1,0 +1,248 @@
+//! Protection that nobody has typed a command for: the fleet's default backups, and the settings
+//! of a compose file. Since release 0.29.0.
+
+use bincode::{Decode, Encode};
+use longshore_core::NodeId;
+
+use super::backup::BackupSetting;
+use super::command::{SessionError, SessionReply, SessionUpdate, invalid};
+use super::failover::FailoverChange;
+use super::point::{Point, PointReason};
+use super::record::{Consistency, PointPolicy, Session};
+use super::table::{Context, Replied, Stored};
+
+/// It leaves five minutes for taking a point, so that no data is older than a quarter of an hour.
+pub const DEFAULT_POLICY: PointPolicy =
+    PointPolicy { every_ms: 10 * 60_000, keep_ms: 24 * 3_600_000, consistency: Consistency::Pause };
+/// The longest pause for a point that nobody has asked for.
+pub const DEFAULT_PAUSE_MS: u64 = 1_000;
+/// The older points of a default schedule may take one part in this many of a holder's free space.
+const HISTORY_PART: u64 = 4;
+/// Limits of [`Origins::file_keys`]. A file has about 25 keys.
+const FILE_KEYS_MAX: usize = 64;
+const FILE_KEY_BYTES_MAX: usize = 64;
+
+/// Who has decided about a session's schedule.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub enum ScheduleOrigin {
+    /// A user has set it. Without a schedule: nobody has said anything.
+    #[default]
+    User,
+    /// The fleet has set it. Without a schedule: the default was turned off since.
+    Fleet,
+    /// A user wants none.
+    Declined,
+}
+
+/// Where the settings of a session come from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Origins {
+    pub schedule: ScheduleOrigin,
+    /// What the file of the last deploy has set, such as `backup.every`.
+    pub file_keys: Vec<String>,
+}
+
+/// What a compose file changes. All of it is applied, or nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Declaration {
+    /// The file no longer declines backups.
+    pub ends_decline: bool,
+    /// The rest needs a schedule, and the file names none.
+    pub takes_default: bool,
+    pub update: SessionUpdate,
+    /// As in [`SessionChange::Configure`](super::SessionChange::Configure).
+    pub failover: Option<Option<u64>>,
+    pub settings: Vec<BackupSetting>,
+    pub wait_ms: Option<u64>,
+    pub file_keys: Vec<String>,
+}
+
+/// The most bytes of volumes whose default backup a holder takes. `room`: its free space, and
+/// `held`: what it has of them already. The other half stays free for a restore.
+pub fn default_budget(room: u64, held: u64) -> u64 {
+    room.saturating_add(held) / 2
+}
+
+impl Session {
+    pub fn origins(&self) -> &Origins {
+        &self.backup.settings.origins
+    }
+
+    pub fn has_default_schedule(&self) -> bool {
+        self.policy.is_some() && self.origins().schedule == ScheduleOrigin::Fleet
+    }
+
+    /// Whether a user has turned its backups off.
+    pub fn has_declined_backups(&self) -> bool {
+        match self.origins().schedule {
+            ScheduleOrigin::Declined => true,
+            ScheduleOrigin::Fleet => false,
+            // Before release 0.29.0, only its points tell that a schedule was ended.
+            ScheduleOrigin::User => {
+                self.policy.is_none() && self.points.iter().any(|point| point.reason == PointReason::Policy)
+            }
+        }
+    }
+
+    /// Whether it has no schedule because nobody has said anything.
+    pub fn is_open_to_default(&self) -> bool {
+        longshore_core::mutant!("default-overrides-the-user" => return !self.has_default_schedule());
+        self.policy.is_none() && !self.has_declined_backups()
+    }
+
+    /// Whether it has the default schedule, and nothing that a user has set needs it.
+    pub fn has_only_default(&self) -> bool {
+        self.has_default_schedule() && self.failover.is_none() && !self.backup.settings.is_warm
+    }
+
+    /// The longest pause of its scheduled points.
+    pub fn scheduled_pause_ms(&self) -> u64 {
+        if self.has_default_schedule() { DEFAULT_PAUSE_MS } else { self.backup.settings.pause_ms }
+    }
+
+    /// Whether the data of `home` has a copy that would outlast that host.
+    pub fn has_copy_beside(&self, home: NodeId, is_member: impl Fn(NodeId) -> bool) -> bool {
+        let is_offsite = self.backup.copy.as_ref().is_some_and(|copy| copy.has_data);
+        is_offsite || self.point_on(|node| node != home && is_member(node)).is_some()
+    }
+
+    /// The oldest point of a default schedule, if the older points take more than their share of a
+    /// holder's disk. `free_bytes`: `None` if that is unknown.
+    pub fn point_over_budget(&self, free_bytes: impl Fn(NodeId) -> Option<u64>) -> Option<&Point> {
+        if !self.has_default_schedule() {
+            return None;
+        }
+        let newest = self.newest()?;
+        let least_free = newest.complete().filter_map(free_bytes).min()?;
+
+        // What a point has added is about what only its predecessor has.
+        let is_scheduled = |point: &&Point| point.reason == PointReason::Policy && !point.is_pinned;
+        let points = Vec::from_iter(self.own_points().filter(is_scheduled));
+        let (oldest, later) = points.split_last()?;
+        let history_bytes: u64 = later.iter().map(|point| point.new_bytes).sum();
+        (oldest.id < newest.id && history_bytes > least_free / HISTORY_PART).then_some(*oldest)
+    }
+
+    /// Notes that a user has set the schedule, or has ended it.
+    pub(super) fn note_users_choice(&mut self) {
+        self.backup.settings.origins.schedule =
+            if self.policy.is_some() { ScheduleOrigin::User } else { ScheduleOrigin::Declined };
+    }
+
+    /// Fails if a user has decided otherwise since the leader has looked.
+    pub(super) fn follow_default(&mut self, context: &Context<'_>, is_on: bool) -> Replied {
+        let applies = if is_on { self.is_open_to_default() } else { self.has_only_default() };
+        if !applies {
+            return Err(SessionError::Changed);
+        }
+        self.policy = is_on.then_some(DEFAULT_POLICY);
+        self.backup.settings.origins.schedule = ScheduleOrigin::Fleet;
+        self.changed = context.now;
+        Ok(SessionReply::Done)
+    }
+}
+
+impl Stored {
+    /// Leaves a part of the change behind if it fails. `others`: as for `update`.
+    pub(super) fn declare(&mut self, context: &Context<'_>, others: usize, new: Declaration) -> Replied {
+        let Declaration { ends_decline, takes_default, update, failover, settings, wait_ms, file_keys } = new;
+        if file_keys.len() > FILE_KEYS_MAX || file_keys.iter().any(|key| key.len() > FILE_KEY_BYTES_MAX) {
+            return Err(invalid("the file has too many settings"));
+        }
+        if ends_decline && self.session.policy.is_none() {
+            self.session.backup.settings.origins.schedule = ScheduleOrigin::Fleet;
+        }
+        if takes_default && self.session.policy.is_none() {
+            self.session.follow_default(context, true)?;
+        }
+
+        if update.policy.is_some() || !settings.is_empty() {
+            // The file may have the line that the error has named.
+            self.session.last_attempt.take_if(|attempt| attempt.error.is_some());
+        }
+        self.update(update, others, context)?;
+        longshore_core::mutant!("drop-the-failover-of-a-file" => return self.session.configure(settings));
+        if let Some(max_loss_ms) = failover {
+            self.set_failover(context, max_loss_ms)?;
+        }
+        if let Some(wait_ms) = wait_ms {
+            self.change_failover(context, FailoverChange::SetWait { wait_ms })?;
+        }
+        self.session.backup.settings.origins.file_keys = file_keys;
+        self.session.configure(settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_core::machine::LogTime;
+
+    use super::*;
+    use crate::rehearsal::Rehearsal;
+    use crate::sessions::recorded_tests::point;
+    use crate::sessions::{PointId, SessionChange};
+
+    fn after(changes: Vec<SessionChange>) -> (Session, Vec<bool>) {
+        let mut copy = Rehearsal::new(Session::named("shop".parse().unwrap()), None, Vec::new(), LogTime(0));
+        let accepted = changes.into_iter().map(|change| copy.change_session(change).is_ok()).collect();
+        (copy.session().unwrap().clone(), accepted)
+    }
+
+    fn set(policy: Option<PointPolicy>) -> SessionChange {
+        SessionChange::Update(SessionUpdate { policy: Some(policy), ..SessionUpdate::default() })
+    }
+
+    const ON: SessionChange = SessionChange::FollowDefault { is_on: true };
+    const OFF: SessionChange = SessionChange::FollowDefault { is_on: false };
+
+    #[test]
+    fn default_yields_to_whatever_a_user_has_said() {
+        let (session, accepted) = after(vec![ON, OFF, ON]);
+        assert_eq!((session.scheduled_pause_ms(), accepted), (1_000, vec![true; 3]));
+
+        let (session, accepted) = after(vec![ON, set(None), ON]);
+        assert_eq!((session.policy, accepted), (None, vec![true, true, false]));
+
+        let (session, accepted) = after(vec![ON, set(Some(DEFAULT_POLICY)), OFF]);
+        assert_eq!((session.scheduled_pause_ms(), accepted), (5_000, vec![true, true, false]));
+
+        let failover = SessionChange::SetFailover { max_loss_ms: Some(1_200_000) };
+        assert_eq!(after(vec![ON, failover, OFF]).1, [true, true, false]);
+    }
+
+    #[test]
+    fn declaration_is_applied_whole_or_not_at_all() {
+        let declare = |wait_ms| {
+            SessionChange::Declare(Box::new(Declaration {
+                ends_decline: true,
+                takes_default: true,
+                failover: Some(Some(1_200_000)),
+                wait_ms: Some(wait_ms),
+                ..Declaration::default()
+            }))
+        };
+        let (refused, _) = after(vec![set(None), declare(1)]);
+        assert!(refused.has_declined_backups() && refused.failover.is_none());
+        let (accepted, _) = after(vec![set(None), declare(10_000)]);
+        assert!(accepted.has_default_schedule() && accepted.failover.is_some());
+    }
+
+    #[test]
+    fn old_default_points_go_when_they_outgrow_their_share() {
+        let (mut session, _) = after(vec![ON]);
+        let numbered = |index| {
+            let mut point = Point { reason: PointReason::Policy, new_bytes: 100, ..point() };
+            point.id = PointId(crate::sessions::JobId { index, ..point.id.0 });
+            (point.is_pinned, point.is_damaged) = (false, false);
+            point.holders.iter_mut().for_each(|holder| holder.state = crate::sessions::HolderState::Complete);
+            point
+        };
+        session.points = Vec::from([1, 2, 3].map(numbered));
+        let dropped =
+            |session: &Session, free| session.point_over_budget(|_| Some(free)).map(|it| it.id.0.index);
+        assert_eq!([dropped(&session, 800), dropped(&session, 790)], [None, Some(1)]);
+
+        session.points.truncate(1);
+        assert_eq!(dropped(&session, 0), None, "the newest point stays");
+    }
+}
