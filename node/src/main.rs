@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use longshore_api::command::{Operator, RebuildRequest, RebuildSurvey, TargetReader};
-use longshore_api::config::{JoinConfig, NodeConfig};
+use longshore_api::config::{FleetConfig, InitConfig, JoinConfig, NodeConfig};
 use longshore_api::snapshot::OnStep;
 use longshore_client::cli::{
     CliError, Exit, RestoreSource, RestoredFleet, ServerCommands, UserKey, main_with,
@@ -27,19 +27,23 @@ struct Server;
 
 impl ServerCommands for Server {
     fn init(&self, config: NodeConfig) -> Result<(), CliError> {
-        run(config, Start::Init)
+        run(config, None, Start::Init)
+    }
+
+    fn init_with(&self, config: InitConfig) -> Result<(), CliError> {
+        run(config.node, Some(config.fleet), Start::Init)
     }
 
     fn join(&self, config: NodeConfig, join: JoinConfig) -> Result<(), CliError> {
         let token =
             JoinToken::parse(join.token.expose()).map_err(|e| CliError::new(Exit::Usage, e.to_string()))?;
         let seeds = join.peers.iter().map(ToString::to_string).collect();
-        run(config, Start::Join { token, seeds, patience: join.timeout })
+        run(config, None, Start::Join { token, seeds, patience: join.timeout })
     }
 
     fn run(&self, config: NodeConfig) -> Result<(), CliError> {
         let seeds = config.peers.iter().map(ToString::to_string).collect();
-        run(config, Start::Run { seeds })
+        run(config, None, Start::Run { seeds })
     }
 
     fn restore(
@@ -90,7 +94,7 @@ impl ServerCommands for Server {
     }
 }
 
-fn run(config: NodeConfig, start: Start) -> Result<(), CliError> {
+fn run(config: NodeConfig, fleet: Option<FleetConfig>, start: Start) -> Result<(), CliError> {
     let failed = |message: String| CliError::new(Exit::Failed, message);
     // `run` takes the name from the data folder.
     let stored = matches!(start, Start::Run { .. }).then(|| stored_name(&config.host.data_dir)).flatten();
@@ -98,7 +102,7 @@ fn run(config: NodeConfig, start: Start) -> Result<(), CliError> {
     let data_dir = config.host.data_dir.clone();
     let log = logging::start(&config.log, stored.as_ref().unwrap_or(&config.profile.name)).map_err(failed)?;
     let runtime = runtime()?;
-    let ended = runtime.block_on(serve(config, start, log));
+    let ended = runtime.block_on(serve(config, fleet, start, log));
     // Blocking calls that hang (a dead disk) must not keep the process from ending.
     runtime.shutdown_background();
     match ended.map_err(cli_error)? {

@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 SUBNET = 71
 
@@ -33,9 +33,11 @@ def until(what, condition):
 
 class Fleet:
     closed: tuple[str, ...] = ("--api", "none", "--api-tls", "none")
+    # Most checks take their own backups, and count them. A variable, since older releases lack the flag.
+    founding: ClassVar[dict[str, str]] = {"LONGSHORE_DEFAULT_BACKUPS": "off"}
 
     def __init__(self, longshore, folder, engines, subnet, variables):
-        self.addresses, self.variables = addresses(subnet), {**os.environ, **(variables or {})}
+        self.addresses, self.variables = addresses(subnet), {**os.environ, **self.founding, **(variables or {})}
         self.engines = [f"unix://{socket}" for socket in engines] or ["none"] * 3
         self.longshore, self.folder, self.processes = longshore, folder, []
 

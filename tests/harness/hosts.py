@@ -91,11 +91,12 @@ class Hosts(Fleet):
     def start_unit(self, number: int, unit: str, *command: str | Path) -> subprocess.Popen[bytes]:
         places = [f"/var/lib/longshore={self.folder / str(number)}", f"/var/lib/docker={self.host_folder(number)}/data"]
         limited = [sys.executable, "-S", f"{HARNESS}/unit.py", f"{SCRIPTS.parent}/packaging/{unit}", *places, "--"]
+        variables = os.environ | self.founding | self.settings
         with open(self.folder / f"{number}.log", "a") as log:
             entered = [*self.within(number), *limited, *command]
             # A session of its own, as a service has: Linux shares the processors between sessions first.
             process = subprocess.Popen(
-                entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, env=os.environ | self.settings
+                entered, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, env=variables
             )
         self.processes.append(process)
         return process

@@ -158,6 +158,8 @@ pub fn clean_environment(command: &mut Command) {
         }
     }
     command.env("RUST_BACKTRACE", "1");
+    // Tests take their own backups, and count them.
+    command.env("LONGSHORE_DEFAULT_BACKUPS", "off");
 }
 
 fn create(path: &Path) -> File {

@@ -21,6 +21,7 @@ pub mod listener;
 mod middleware;
 pub mod overview;
 pub mod run_options;
+pub mod schedule;
 pub mod server;
 #[cfg(test)]
 mod server_tests;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_api::types::*;
+use longshore_api::what_if::host_loss;
 use longshore_api::what_if::words::summary;
 use longshore_core::NodeId;
 use longshore_model::projects::Project;
@@ -47,6 +48,29 @@ pub fn answer_for_each(fleet: &Fleet, limits: &Limits, with_fixes: bool) -> What
         (Reverse(it.verdict), it.findings.first().map(|it| it.kind), Reverse((it.findings.len(), stopped)))
     });
     report(fleet, all)
+}
+
+/// What the death of its host would do to each project, or to `only` one.
+pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
+    let mut by_host: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
+    for application in fleet.applications.iter().filter(|it| only.is_none_or(|name| name == it.name())) {
+        let Some(project) = application.copy.project().filter(|it| !it.services.is_empty()) else { continue };
+        let host = application.home().or(project.home).or_else(|| application.nodes().next());
+        if let Some(host) = host.filter(|host| fleet.hosts.states.contains_key(host)) {
+            by_host.entry(host).or_default().push(application.name());
+        }
+    }
+
+    let depth = if only.is_some() { Depth::Fixes } else { Depth::Findings };
+    let mut all = Vec::new();
+    for (host, projects) in by_host {
+        let event = Event { kind: WhatIfEvent::Dies, nodes: [host].into(), zone: None };
+        let mut forecast = forecast(fleet, &event, &Limits::default(), depth);
+        // Hosts that are silent already count as dead too, but the sentence is about this one.
+        forecast.hosts = fleet.names([host]);
+        all.extend(projects.into_iter().map(|project| host_loss(&forecast, project)));
+    }
+    all
 }
 
 pub(crate) fn report(fleet: &Fleet, forecasts: Vec<Forecast>) -> WhatIfReport {

@@ -176,7 +176,9 @@ impl<'a> Course<'a> {
     }
 
     fn due_job(&self) -> Option<JobRequest> {
-        let (session, runs, now) = (self.copy.session()?, self.copy.stateful(), self.copy.at.time);
+        let unrecorded = Session::named(self.copy.name.clone());
+        let session = self.copy.session().unwrap_or(&unrecorded);
+        let (runs, now) = (self.copy.stateful(), self.copy.at.time);
         if self.hosts.state(common_home(&runs)?) == HostState::Leaving {
             return Some(self.move_to(session.drain_target(self, &runs, now)?));
         }

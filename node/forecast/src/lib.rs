@@ -19,7 +19,7 @@ mod situation;
 mod tests;
 mod timing;
 
-pub use self::answer::{answer, answer_for_each};
+pub use self::answer::{answer, answer_for_each, host_losses};
 pub use self::deploy::answer_for_deploy;
 pub use self::findings::Limits;
 pub use self::fleet::{Application, Fleet, Front, Group, Source, Supply, service_of};

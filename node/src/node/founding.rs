@@ -1,12 +1,13 @@
 //! The first command of a fleet.
 
-use longshore_core::Runtime;
+use longshore_core::{FormatLevel, Runtime};
 use longshore_model::control::{AuthorityRecord, Command, Reply};
 use longshore_raft::transport::pki::{Authority, NodeKey};
 
 use super::error::NodeError;
 use crate::core::Core;
 use crate::core::node_store::NodeStore;
+use crate::fleet::membership::formats::known_by_all;
 use crate::ports::NodeOptions;
 
 /// Commits the fleet's first command, unless this was done before a crash.
@@ -44,5 +45,24 @@ pub(super) async fn found(
             }
         }
     }
+    if options.default_backups {
+        turn_on_default_backups(core, store).await?;
+    }
     Ok(store.forget_founding()?)
+}
+
+/// It cannot wait until the fleet raises its format level by itself: `init --service` stops the node
+/// as soon as it is ready, and nothing else tells a new fleet from an upgraded one.
+async fn turn_on_default_backups(core: &Core, store: &NodeStore) -> Result<(), NodeError> {
+    let level = core.group.with_state(known_by_all);
+    if level < FormatLevel::V0_29 {
+        return Ok(());
+    }
+    if core.group.level() < level {
+        core.group.raise(level).await?;
+    }
+    store.raise_level(level)?;
+    core.formats.agree(level);
+    core.group.propose(Command::SetDefaultBackups(true)).await?;
+    Ok(())
 }

@@ -71,6 +71,8 @@ pub(crate) enum Call {
     /// `()`: no lease of the receiver needs the vote of this node, which is about to stop. Since
     /// release 0.27.0.
     Stopping(NodeId),
+    /// `Vec<OneCopy>`, as with `Gaps`. Since release 0.29.0.
+    OneCopies { groups: Vec<GroupId> },
 }
 
 impl Message for Call {
@@ -92,7 +94,9 @@ impl Message for Call {
                 wire::at_most(from.len(), SOURCES_MAX, "nodes")
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
-            Self::Gaps { groups } | Self::Copies { groups } => wire::at_most(groups.len(), 256, "groups"),
+            Self::Gaps { groups } | Self::Copies { groups } | Self::OneCopies { groups } => {
+                wire::at_most(groups.len(), 256, "groups")
+            }
             Self::Catalog { .. } | Self::HasOffered(_) | Self::Stopping(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }

@@ -39,6 +39,8 @@ const ESTIMATE_MAX_AFTER_A_FAILURE: f64 = 0.8;
 const ATTEMPTS_PER_CHANCE: u64 = 8;
 const OTHER_METHODS: &str = "use `x-longshore: {point: {tar: COMMAND, path: FOLDER}}`, which needs no pause; or \
     `--consistency clone` on XFS or btrfs; or a longer pause, as in `--points every=15m,pause=30s`; or `--consistency stop`";
+const OTHER_METHODS_THAN_DEFAULT: &str = "to allow a longer pause, add `x-longshore: {backup: {pause: 10s}}` at the \
+    top of the file; a service's `x-longshore: {point: {tar: COMMAND, path: FOLDER}}` needs none";
 
 /// A point in the making.
 struct Capture<'a> {
@@ -82,6 +84,9 @@ impl Attempt {
             self.points.lifecycle.hosting.check_gone(&names).await?;
         }
         let mut capture = Capture::new(self, &self.info, volumes.clone()).await?;
+        if self.is_default_backup() {
+            Box::pin(capture.keep_within_budget()).await?;
+        }
         let is_draft = (&self.job.task, self.job.step) == (&Task::Move, Step::Capture);
         let mut moment = match consistency {
             _ if self.is_handover() => {
@@ -136,6 +141,12 @@ impl Attempt {
             self.announce(&point).await?;
         }
         Ok(Report::Captured(Box::new(point)))
+    }
+
+    /// Whether it takes a point that nobody has asked for.
+    fn is_default_backup(&self) -> bool {
+        let is_scheduled = matches!(self.job.task, Task::Point { reason: PointReason::Policy, .. });
+        is_scheduled && self.info.session.has_default_schedule() && !self.is_handover()
     }
 
     /// Reads volumes that the session has left. `info` and `unix_ms`: as it was then.
@@ -335,7 +346,17 @@ impl<'a> Capture<'a> {
     }
 
     fn pause_max(&self) -> Duration {
-        Duration::from_millis(self.attempt.info.session.backup.settings.pause_ms)
+        let own_ms = self.attempt.info.session.backup.settings.pause_ms;
+        Duration::from_millis(if self.attempt.is_default_backup() { DEFAULT_PAUSE_MS } else { own_ms })
+    }
+
+    fn other_methods(&self) -> &'static str {
+        if self.attempt.is_default_backup() { OTHER_METHODS_THAN_DEFAULT } else { OTHER_METHODS }
+    }
+
+    async fn keep_within_budget(&mut self) -> Result<(), Failure> {
+        let bytes = self.reading.scan(AHEAD, |scanner| scanner.total_bytes()).await?;
+        self.reading.uploader.keep_within_budget(bytes, self.base).await
     }
 
     /// Runs the hooks of the services that run. Returns whether any file is left to read.
@@ -411,14 +432,15 @@ impl<'a> Capture<'a> {
         let Some(rate) = self.bytes_per_s else { return Ok(None) };
         let Pending { bytes, largest } = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
         let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|it| it.error.as_ref());
-        let has_failed = last_error.is_some_and(|why| why.contains(OTHER_METHODS))
+        let methods = self.other_methods();
+        let has_failed = last_error.is_some_and(|why| why.contains(methods))
             && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
         let (needed, limit) = (bytes as f64 / rate, self.pause_max().as_secs_f64());
         let is_too_long =
             needed > limit * if has_failed { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
         let (changes, largest) = (mib(bytes), named(largest));
         Ok(is_too_long.then(|| format!(
-            "nothing was paused: {changes} of busy files need about {needed:.1} s, and the pause may take {limit} s; {OTHER_METHODS}{largest}"
+            "nothing was paused: {changes} of busy files need about {needed:.1} s, and the pause may take {limit} s; {methods}{largest}"
         )))
     }
 
@@ -450,6 +472,7 @@ impl<'a> Capture<'a> {
     async fn while_paused(&mut self, clones: bool) -> Result<Moment, Failure> {
         let (attempt, writers, limit) = (self.attempt, self.writers().await?, self.pause_max());
         let caches = self.caches.clone();
+        let methods = self.other_methods();
         let pause = attempt.points.host()?.0.pause(&writers, limit).await?;
         let (began, round) = (Instant::now(), Round::AtRest { mapped: pause.mapped() });
         let read = async {
@@ -464,7 +487,7 @@ impl<'a> Capture<'a> {
             let (seconds, largest) = (limit.as_secs(), named(largest));
             is_in_time.then_some(()).ok_or_else(|| {
                 Failure::lasting(format!(
-                    "the changes could not be read within a pause of {seconds} s; {OTHER_METHODS}{largest}"
+                    "the changes could not be read within a pause of {seconds} s; {methods}{largest}"
                 ))
             })
         };

@@ -44,12 +44,14 @@ impl Points {
     ) -> Option<Gap> {
         let home = runs.first()?.copies[0].node;
         let names: Vec<String> = runs.iter().map(|run| run.spec.container_name(run.run, 0)).collect();
-        let gap = |what: String, hint: String, is_failure| {
+        // `status` fails only for protection that a user has asked for.
+        let is_asked_for = !session.is_some_and(Session::has_only_default);
+        let gap = |what: String, hint: String, is_failure: bool| {
             Some(Gap {
                 session: name.to_string(),
                 what: format!("{}: {what}", names.join(", ")),
                 hint,
-                is_failure,
+                is_failure: is_failure && is_asked_for,
             })
         };
         let newest = session.and_then(Session::newest);
@@ -94,7 +96,8 @@ impl Points {
         };
         let Some((session, policy)) = session.zip(policy) else {
             let hint = format!("longshore project set {name} --points every=15m,keep=24h");
-            return gap(format!("{state}, and none is planned"), hint, false)
+            let is_project = runs.iter().any(|run| run.service().is_some());
+            return gap(format!("{state}, and {}", self.why_no_schedule(session, is_project)), hint, false)
                 .filter(|_| session.is_none_or(|s| s.ttl_ms.is_none()));
         };
         let is_scattered = runs.iter().any(|run| run.copies.len() > 1 || run.copies[0].node != home);
@@ -105,7 +108,9 @@ impl Points {
         {
             let why = error.map_or_else(String::new, |error| format!(": {error}"));
             let what = format!("{state} (policy: {}){why}", in_words(policy.every_ms));
-            return gap(what, format!("longshore point create {name}"), true);
+            // A point by hand would not keep the limits of the default.
+            let verb = if session.has_default_schedule() { "project inspect" } else { "point create" };
+            return gap(what, format!("longshore {verb} {name}"), true);
         }
         if damaged > 0 {
             let what = format!("{damaged} of {} recovery points are damaged", session.points.len());
@@ -164,6 +169,19 @@ impl Points {
                 let hint = format!("longshore project inspect {name}");
                 gap(format!("it would not fail over by itself: {why}"), hint, false)
             }),
+        }
+    }
+
+    /// The end of a sentence about a session without a schedule.
+    fn why_no_schedule(&self, session: Option<&Session>, is_project: bool) -> &'static str {
+        if session.is_some_and(Session::has_declined_backups) {
+            "none is planned, since its backups were turned off"
+        } else if !is_project {
+            "none is planned"
+        } else if self.has_default_backups() {
+            "its default backups begin once it is deployed"
+        } else {
+            "none is planned; `longshore project defaults --backups on` backs up all projects"
         }
     }
 
@@ -286,7 +304,7 @@ impl Points {
     }
 
     /// Asks about the groups without a replica here. Leaves out those that do not answer at once.
-    async fn ask_far_groups<T: Decode<()>>(
+    pub(super) async fn ask_far_groups<T: Decode<()>>(
         self: &Arc<Self>,
         since: FormatLevel,
         call: fn(Vec<GroupId>) -> Call,

@@ -14,19 +14,23 @@ use longshore_core::runtime::JoinHandle;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{
-    HOLDERS, JobId, Point, PointChange, PointId, Session, SessionChange, Shelf, rank_holders,
+    HOLDERS, JobId, Point, PointChange, PointId, Session, SessionChange, Shelf, default_budget, rank_holders,
 };
 use longshore_volumes::{Pack, PackInfo};
 
 use super::Points;
 use super::calls::{Duty, PACKS_MAX};
 use super::failure::Failure;
+use super::gaps::mib;
 
 /// Packs in memory that wait for their holders; and the same while containers are paused.
 pub(super) const AHEAD: usize = 3;
 pub(super) const AHEAD_AT_REST: usize = 12;
 /// Packs that a holder copies at the same time.
 const COPIES_AT_ONCE: usize = 2;
+const OVER_BUDGET: &str = "to leave a large folder out, mount it by its absolute path with \
+    `x-longshore: {backup: false}`; or add `x-longshore: {backup: {every: 10m}}` at the top of the file, which may \
+    take all free space";
 
 type Sent = (Arc<Pack>, Vec<(NodeId, Result<(), Failure>)>);
 
@@ -165,6 +169,43 @@ impl Uploader {
         };
         while this.holders.len() < HOLDERS && this.add_holder().await {}
         if this.holders.is_empty() { Err(this.no_holder()) } else { Ok(this) }
+    }
+
+    /// Leaves out the nodes on which a default backup of `bytes` would exceed its budget. Call it
+    /// before anything is sent. `base`: the point whose packs the new one shares.
+    pub(super) async fn keep_within_budget(
+        &mut self,
+        bytes: u64,
+        base: Option<&Point>,
+    ) -> Result<(), Failure> {
+        let me = self.points.core.me;
+        let mut fitting = VecDeque::new();
+        let mut largest: Option<(u64, NodeId)> = None;
+        for node in self.holders.iter().chain(&self.candidates).copied() {
+            let Ok(room) = self.points.room_at(node).await else { continue };
+            let held = base.filter(|base| base.holder(node).is_some()).map_or(0, |base| base.bytes);
+            let budget = default_budget(room, held);
+            // Its own disk is no way out: that would fill, and protect nothing.
+            let is_last_resort = node == me && fitting.is_empty() && largest.is_some();
+            if bytes > budget {
+                largest = largest.max(Some((budget, node)).filter(|_| !is_last_resort));
+            } else if !is_last_resort {
+                fitting.push_back(node);
+            }
+        }
+        if let Some((budget, node)) = largest.filter(|_| fitting.is_empty()) {
+            return Err(Failure::lasting(format!(
+                "the data has {}, and default backups may take only {} on {}, half of its free space; {OVER_BUDGET}",
+                mib(bytes),
+                mib(budget),
+                self.points.name(node)
+            )));
+        }
+
+        self.candidates = fitting;
+        self.holders.clear();
+        while self.holders.len() < HOLDERS && self.add_holder().await {}
+        if self.holders.is_empty() { Err(self.no_holder()) } else { Ok(()) }
     }
 
     /// Returns false if no candidate is left.

@@ -60,6 +60,7 @@ impl Points {
             | Call::Look { .. }
             | Call::Room
             | Call::Gaps { .. }
+            | Call::OneCopies { .. }
             | Call::Copies { .. } => (Lane::Control, SHORT_TIMEOUT),
         };
         let has_died = async {
@@ -187,6 +188,9 @@ impl Points {
                 }
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
                 Call::Copies { groups } => wire::encode_reply(&Ok::<_, Failure>(self.copies_of(&groups))),
+                Call::OneCopies { groups } => {
+                    wire::encode_reply(&Ok::<_, Failure>(self.one_copies_of(&groups)))
+                }
                 Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
             }
         })

@@ -60,11 +60,13 @@ fn formats_of_points_match_the_records() {
     records.check_stored(vec![("catalog.copy", copy)]);
     records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry.clone()))]);
     records.check_stored(vec![("application", application(entry))]);
+    records.check_standard(vec![("one-copy", super::OneCopy { session: "shop".into(), is_chosen: true })]);
     let calls = each![
         ("catalog", Call::Catalog { generation: 512, news: Box::new(only) }),
         ("has-offered", Call::HasOffered(513)),
         ("look", Call::Look { session, duty: Duty::Keep }),
         ("room", Call::Room),
+        ("one-copies", Call::OneCopies { groups: vec![GroupId(8)] }),
         ("stopping", Call::Stopping(NodeId(516))),
         ("cover", Call::Cover(Some(payload().session))),
         ("read", Call::Read { pack: pack.digest, ranges: vec![(505, 506)] }),

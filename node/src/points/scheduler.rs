@@ -68,8 +68,9 @@ impl Scheduler {
             self.points.note_sightings(&self.replicas);
             let mut led = self.replicas.led();
             let has_target = self.points.core.group.with_state(|state| !state.targets.all.is_empty());
+            let tends_projects = has_target || self.points.has_default_backups() || self.has_drain();
             let has_work = |state: &PartitionState| {
-                state.sessions().all().next().is_some() || has_target && state.projects().was_used()
+                state.sessions().all().next().is_some() || tends_projects && state.projects().was_used()
             };
             led.retain(|(_, replica)| replica.with_state(has_work));
             if led.is_empty() {
@@ -92,22 +93,23 @@ impl Scheduler {
                         let others = self.tend(session, state, now);
                         self.propose(&session.name, change.into_iter().chain(kept).chain(others).collect());
                     }
-                    for project in state
-                        .projects()
-                        .all()
-                        .filter(|it| has_target && state.sessions().get(&it.name).is_none())
-                    {
-                        self.propose(
-                            &project.name,
-                            self.tend(&Session::named(project.name.clone()), state, now),
-                        );
+                    let projects = state.projects().all().filter(|_| tends_projects);
+                    for project in projects.filter(|it| state.sessions().get(&it.name).is_none()) {
+                        let unrecorded = Session::named(project.name.clone());
+                        let mut changes = self.tend(&unrecorded, state, now);
+                        changes.extend(self.due(&unrecorded, state, &nodes, now));
+                        self.propose(&project.name, changes);
                     }
                 });
             }
         }
     }
 
-    /// What is due besides jobs: chores, a warm standby, and the points of deploys.
+    fn has_drain(&self) -> bool {
+        self.points.core.group.with_state(|state| state.membership.members().any(|node| node.is_draining()))
+    }
+
+    /// What is due besides jobs: the default, chores, a warm standby, and the points of deploys.
     fn tend(&self, session: &Session, state: &PartitionState, now: LogTime) -> Vec<SessionChange> {
         let (points, backup) = (&self.points, &session.backup);
         if !points.router.knows(FormatLevel::V0_21) {
@@ -118,6 +120,7 @@ impl Scheduler {
         let is_away = |node| !points.is_member(node) || points.presence.is_silent_for(node, STEP_ENDS_AFTER);
         let is_stale = backup.draft.as_ref().is_some_and(|draft| now.0 > draft.taken.0 + DRAFT_KEPT_MS);
         let changes = [
+            points.tend_default(session, project, &runs),
             points.tend_chores((session, project.is_some()), is_away, now),
             points.tend_deploys(session, (project, &runs), now),
             points.tend_standby(session, project, &runs),
@@ -253,7 +256,21 @@ impl Scheduler {
         Some(SessionChange::BeginWith { generation, request: Box::new(request) })
     }
 
-    /// The job that a session's policy asks for, if any.
+    fn is_point_due(&self, session: &Session, stateful: &[&Kept], now: LogTime) -> bool {
+        let Some(policy) = session.policy else { return false };
+        let Some(last) = &session.last_attempt else { return true };
+        let needs_images =
+            |point: &Point| !*point.has_images && self.points.target_of(session, false).is_some();
+        let is_incomplete =
+            session.newest().is_some_and(|it| session.uncovered(it, stateful).is_some() || needs_images(it));
+        let pause_ms =
+            if last.error.is_some() { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms };
+        (is_incomplete && last.error.is_none())
+            || now.0 >= last.began.0 + pause_ms
+            || self.points.is_overdue(session, policy.every_ms, now)
+    }
+
+    /// The job that a session's policy or a drain asks for, if any.
     fn due(
         &self,
         session: &Session,
@@ -261,27 +278,15 @@ impl Scheduler {
         nodes: &Nodes,
         now: LogTime,
     ) -> Option<SessionChange> {
-        if session.has_expired(now) {
+        if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
         }
-        let policy = session.policy?;
+        if session.policy.is_none() && nodes.draining.is_empty() {
+            return None;
+        }
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
-        let needs_images =
-            |point: &Point| !*point.has_images && self.points.target_of(session, false).is_some();
-        let is_incomplete =
-            session.newest().is_some_and(|it| session.uncovered(it, &stateful).is_some() || needs_images(it));
-        let is_due = session.last_attempt.as_ref().is_none_or(|last| {
-            is_incomplete && last.error.is_none()
-                || now.0
-                    >= last.began.0
-                        + if last.error.is_some() {
-                            policy.every_ms.min(POINT_RETRY_MS)
-                        } else {
-                            policy.every_ms
-                        }
-        });
         let is_last = session.awaits_last_point();
-        let is_due = is_due || is_last || self.points.is_overdue(session, policy.every_ms, now);
+        let is_due = is_last || self.is_point_due(session, &stateful, now);
         if !is_due && nodes.draining.is_empty() {
             return None;
         }
@@ -298,7 +303,8 @@ impl Scheduler {
         let vantage = self.points.vantage(state.projects().get(&session.name));
         let target = (nodes.draining.contains(&home) && !is_last)
             .then(|| session.drain_target(&vantage, &stateful, now));
-        let (target, label, consistency) = (target.flatten(), None, policy.consistency);
+        let (target, label) = (target.flatten(), None);
+        let consistency = session.policy.map(|policy| policy.consistency).unwrap_or_default();
         let task = match target {
             Some(_) => Task::Move,
             None => is_due.then_some(Task::Point { reason: PointReason::Policy, label, consistency })?,
@@ -360,11 +366,13 @@ impl Scheduler {
             return Some(PointChange::Dismiss(holder.node));
         }
         let is_full = |node: &NodeId| {
-            self.points
-                .core
-                .loads
-                .of(*node)
-                .is_some_and(|seen| seen.load.disk_bytes > 0 && seen.load.disk_free_bytes < point.bytes)
+            let Some(load) = self.points.core.loads.of(*node).map(|seen| seen.load) else { return false };
+            let is_limited = session.has_default_schedule() && point.holder(*node).is_none();
+            let has_newest = session.newest().filter(|newest| newest.holder(*node).is_some());
+            let held = has_newest.map_or(0, |newest| newest.bytes);
+            let room =
+                if is_limited { default_budget(load.disk_free_bytes, held) } else { load.disk_free_bytes };
+            load.disk_bytes > 0 && room < point.bytes
         };
         let counts = |holder: &&Holder| {
             is_good(&holder.node) && !(holder.state == HolderState::Copying && is_full(&holder.node))

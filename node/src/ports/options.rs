@@ -36,6 +36,8 @@ pub struct NodeOptions {
     pub image_bytes: Option<u64>,
     /// Whether the node deletes unneeded images that it has brought to its engine.
     pub prunes_images: bool,
+    /// Whether a fleet that this node founds backs up its projects by default.
+    pub default_backups: bool,
     /// Raft timings of the control group.
     pub timings: Timings,
     /// Raft timings of groups with partitions.

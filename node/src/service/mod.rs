@@ -229,6 +229,7 @@ impl Service {
                 _ => return None,
             },
             Command::Rotation(_) => change("rotation"),
+            Command::SetDefaultBackups(_) => change("defaults"),
             _ => return None,
         };
         Some(self.event(kind).about(subject))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use longshore_api::command::{Announcer, signals};
-use longshore_api::config::{FILE_NAME, GatewaySockets, NodeConfig, settings_file};
+use longshore_api::config::{FILE_NAME, FleetConfig, GatewaySockets, NodeConfig, settings_file};
 use longshore_api::listener::{BindError, TcpApiListener, UnixApiListener};
 use longshore_api::server::Access;
 use longshore_core::neighbours::SMALL_FLEET;
@@ -93,7 +93,12 @@ pub fn stored_name(data_dir: &Path) -> Option<String> {
 
 /// Runs a node until it is stopped, leaves the fleet, or fails. Prints messages for the user to
 /// standard output.
-pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<Exit, ServeError> {
+pub async fn serve(
+    config: NodeConfig,
+    fleet: Option<FleetConfig>,
+    start: Start,
+    log: LogHandle,
+) -> Result<Exit, ServeError> {
     let _lock = DataDirLock::acquire(&config.host.data_dir)?;
     let system = |action| move |source| ServeError::System { action, source };
     let shutdown = CancellationToken::new();
@@ -168,7 +173,8 @@ pub async fn serve(config: NodeConfig, start: Start, log: LogHandle) -> Result<E
         collector: config.traces.endpoint.clone().map(|endpoint| Arc::new(HttpCollector::new(endpoint)) as _),
         observer: None,
     };
-    let options = node_options(&config, advertised(config.advertise, bound));
+    let mut options = node_options(&config, advertised(config.advertise, bound));
+    options.default_backups = fleet.is_none_or(|fleet| fleet.default_backups);
     let first_start = !matches!(start, Start::Run { .. });
     let on_event = Arc::new(move |event| {
         if first_start && matches!(event, Event::Listening { .. }) {
@@ -218,6 +224,7 @@ pub(super) fn node_options(config: &NodeConfig, advertise: SocketAddr) -> NodeOp
         work_limits: config.work_limits.clone(),
         image_bytes: config.images.bytes,
         prunes_images: config.images.prunes,
+        default_backups: false,
         timings: Timings::control(),
         partition_timings: Timings {
             snapshot_bytes_per_s: NonZeroU64::new(

@@ -103,6 +103,7 @@ async fn with_node(disk: &HostDisk, number: u64, work: impl AsyncFnOnce(Client, 
     let options = NodeOptions {
         image_bytes: None,
         prunes_images: true,
+        default_backups: false,
         version: VERSION.to_owned(),
         advertise: ([10, 0, 0, 1], 7400).into(),
         listen: ([10, 0, 0, 1], 7400).into(),

@@ -186,6 +186,7 @@ impl World {
         };
         NodeOptions {
             version: host.version.clone(),
+            default_backups: false,
             advertise: self.fabric.address_of(host.id),
             listen: self.fabric.address_of(host.id),
             profile: ProfileConfig {

@@ -134,6 +134,16 @@ settings! {
             .flag("--label", "KEY=VALUE"),
     }
 
+    /// What a new fleet does unless its users say otherwise.
+    pub struct FleetConfig {
+        /// on: each project with data gets scheduled backups. Later, `longshore project defaults`
+        /// changes it.
+        default_backups: bool = required("default_backups", parse_switch)
+            .default("on")
+            .flag("--default-backups", "on|off")
+            .of(Commands::Only("init")),
+    }
+
     /// Format and level of the log on standard error.
     pub struct LogConfig {
         /// Log format: text or json. Logs go to standard error.

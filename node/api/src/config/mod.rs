@@ -30,12 +30,12 @@ pub use error::{ConfigError, Problem};
 pub use gateway::{DOCKER_SOCKET, ENGINE_SOCKET, GATEWAY_SOCKETS_MAX, GatewaySocket, GatewaySockets};
 pub use host::{Host, SystemHost};
 pub use keys::{
-    ApiLimits, FailoverConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig, JoinConfig, LogConfig,
-    MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
+    ApiLimits, FailoverConfig, FleetConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig,
+    JoinConfig, LogConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
 };
 pub use layers::{FILE_NAME, Flags, Settings, Source, Value, Variables};
 pub use log::{LogFilter, LogFormat};
 pub use monitoring::{ContainerMetrics, Share, TraceEndpoint};
-pub use node::{NodeConfig, PeerAddress, SOCKET_NAME, Secret};
+pub use node::{InitConfig, NodeConfig, PeerAddress, SOCKET_NAME, Secret};
 pub use saved_settings::settings_file;
 pub use template::template;

@@ -11,8 +11,9 @@ use super::defaults::SYSTEM_DATA_DIR;
 use super::error::{ConfigError, Problem, Problems};
 use super::host::Host;
 use super::keys::{
-    self, ApiLimits, FailoverConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig, JoinConfig,
-    KEYS, LogConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig, WorkLimits,
+    self, ApiLimits, FailoverConfig, FleetConfig, HistoryConfig, HostConfig, ImagesConfig, IngressConfig,
+    JoinConfig, KEYS, LogConfig, MetricsConfig, ProfileConfig, ProxyConfig, RingConfig, TracesConfig,
+    WorkLimits,
 };
 use super::layers::{Settings, Source};
 use super::setting::Section;
@@ -95,6 +96,22 @@ impl NodeConfig {
             false => self.host.data_dir.join("run"),
         };
         folder.join(SHARED_SOCKET_NAME)
+    }
+}
+
+/// The configuration of `init`.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct InitConfig {
+    pub node: NodeConfig,
+    pub fleet: FleetConfig,
+}
+
+impl InitConfig {
+    /// Returns all mistakes in the settings.
+    pub fn read(settings: &Settings, host: &dyn Host) -> Result<Self, ConfigError> {
+        let node = settings.node_config(host)?;
+        Problems::default().finish(settings.section().map(|fleet| Self { node, fleet }))
     }
 }
 

@@ -109,6 +109,18 @@ impl SessionService for FakeFleet {
         Ok(FailoverDetails { wait_ms: edit.wait_ms, ..FailoverDetails::default() })
     }
 
+    async fn inspect_protection(&self, name: String) -> Result<SessionProtection, ApiError> {
+        self.enter("inspect_protection", &name).await.map(|_| SessionProtection::default())
+    }
+
+    async fn fleet_defaults(&self) -> Result<FleetDefaults, ApiError> {
+        self.enter("fleet_defaults", "").await.map(|_| FleetDefaults::default())
+    }
+
+    async fn edit_defaults(&self, edit: DefaultsEdit) -> Result<FleetDefaults, ApiError> {
+        self.enter("edit_defaults", "").await.map(|_| FleetDefaults { backups: edit.backups == Some(true) })
+    }
+
     async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
         self.enter("cancel_job", &name).await.map(|()| self.session())
     }

@@ -16,6 +16,10 @@ impl WhatIfService for FakeFleet {
         Ok(WhatIfReport { verdict, forecasts: vec![forecast], ..WhatIfReport::default() })
     }
 
+    async fn host_losses(&self, query: HostLossQuery) -> Result<Vec<HostLoss>, ApiError> {
+        self.enter("host_losses", &query.project.unwrap_or_default()).await.map(|_| Vec::new())
+    }
+
     async fn fleet_scenario(&self) -> Result<FleetScenario, ApiError> {
         self.enter("fleet_scenario", "").await.map(|_| FleetScenario::default())
     }

@@ -17,7 +17,7 @@ use longshore_api::command::{
 };
 use longshore_api::config::keys::KEYS;
 use longshore_api::config::setting::{Commands, Flag, Key, Kind};
-use longshore_api::config::{Flags, JoinConfig, NodeConfig, Settings, SystemHost};
+use longshore_api::config::{Flags, InitConfig, JoinConfig, NodeConfig, Settings, SystemHost};
 use longshore_api::snapshot::OnStep;
 
 /// A new private key of a user, and a signing request for it (PKCS #10). Both are PEM.
@@ -41,6 +41,10 @@ pub trait ServerCommands {
     }
     /// Creates a fleet in an empty data folder, and runs its first node.
     fn init(&self, config: NodeConfig) -> Result<(), CliError>;
+    /// Replaces [`Self::init`]: it also gets the settings of the fleet.
+    fn init_with(&self, config: InitConfig) -> Result<(), CliError> {
+        self.init(config.node)
+    }
     /// Joins a fleet with an empty data folder, and runs the node.
     fn join(&self, config: NodeConfig, join: JoinConfig) -> Result<(), CliError>;
     /// Runs the node that the data folder belongs to.
@@ -190,7 +194,7 @@ pub(super) fn init(
     if args.service {
         return service::start(&settings, terminal);
     }
-    server.init(settings.node_config(&SystemHost)?)
+    server.init_with(InitConfig::read(&settings, &SystemHost)?)
 }
 
 pub(super) fn join(

@@ -5,10 +5,14 @@ use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::partition::CatalogEntry;
 use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
+use longshore_model::projects::{Project, ProjectInfo};
 use longshore_model::sessions::*;
 
 use super::partition_router::{GROUPS_LISTED_AT_ONCE, first_of_each};
 use super::{PartitionRouter, PartitionRouterError};
+
+/// Tells whether another host could take a session with its data.
+pub(crate) type CouldLeave<'a> = &'a (dyn Fn(&SessionInfo, Option<&Project>) -> bool + Sync);
 
 impl PartitionRouter {
     pub(crate) async fn change_session(
@@ -74,27 +78,27 @@ impl PartitionRouter {
         }
     }
 
-    /// The sessions with a policy in the partition's group. They move when their node is drained.
+    /// The sessions of the partition's group that move when their node is drained.
     pub(super) async fn movable_at(
         &self,
         partition: PartitionId,
+        projects: &[ProjectInfo],
+        could_leave: CouldLeave<'_>,
     ) -> Result<Vec<SessionId>, PartitionRouterError> {
         if !self.knows(FormatLevel::V0_10) {
             return Ok(Vec::new());
         }
+        let level = if self.knows(FormatLevel::V0_29) { FormatLevel::V0_29 } else { FormatLevel::V0_10 };
         let has_failed = |ended: &EndedJob| ended.task == Task::Move && ended.error.is_some();
         let moves = |info: &SessionInfo| {
-            info.session.policy.is_some()
+            let project = projects.iter().find(|it| it.project.name == info.session.name);
+            info.session.moves_in_a_drain(&Vec::from_iter(&info.runs), level)
                 && info.home().is_ok()
                 && !info.session.ended.last().is_some_and(has_failed)
+                && could_leave(info, project.map(|it| &*it.project))
         };
-        Ok(self
-            .sessions_at(partition, None)
-            .await?
-            .into_iter()
-            .filter(moves)
-            .map(|info| info.session.name)
-            .collect())
+        let all = self.sessions_at(partition, None).await?;
+        Ok(all.into_iter().filter(moves).map(|info| info.session.name).collect())
     }
 
     /// All sessions, or those that concern a node. Each group answers linearizably.

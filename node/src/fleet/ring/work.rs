@@ -18,6 +18,7 @@ use longshore_model::projects::{Departure, Pin, ProjectInfo};
 
 use super::PartitionRouter;
 use super::partition_router::{PartitionRouterError, first_of_each};
+use super::sessions::CouldLeave;
 
 /// Number of groups that are asked at the same time.
 const GROUPS_AT_ONCE: usize = 4;
@@ -112,6 +113,18 @@ impl PartitionRouter {
     /// # Errors
     /// If a group does not answer.
     pub(crate) async fn work_of(&self, node: NodeId) -> Result<NodeWork, PartitionRouterError> {
+        self.work_in_a_drain(node, &|_, _| true).await
+    }
+
+    /// As [`Self::work_of`]. A session that could not leave counts as staying, so no drain waits for it.
+    ///
+    /// # Errors
+    /// If a group does not answer.
+    pub(crate) async fn work_in_a_drain(
+        &self,
+        node: NodeId,
+        could_leave: CouldLeave<'_>,
+    ) -> Result<NodeWork, PartitionRouterError> {
         // Ask only a few groups at a time, and keep only what is needed: a group can hold many
         // operations, and large ones.
         let groups = first_of_each(self.groups()?).into_iter();
@@ -120,14 +133,17 @@ impl PartitionRouter {
             let kept = self.kept_at(partition).await?;
             let has_volumes =
                 |kept: &Kept| !kept.volumes().is_empty() && kept.copies.iter().any(|copy| copy.node == node);
-            let movable =
-                if kept.iter().any(has_volumes) { self.movable_at(partition).await? } else { Vec::new() };
-            let (moving, kept): (Vec<_>, Vec<_>) =
-                kept.into_iter().partition(|kept| has_volumes(kept) && movable.contains(&kept.session));
             // Between an old container and its successor, a project may have no run.
             let may_have_projects =
                 self.knows(FormatLevel::V0_26) || kept.iter().any(|kept| kept.service().is_some());
             let projects = if may_have_projects { self.projects_at(partition).await? } else { Vec::new() };
+            let movable = if kept.iter().any(has_volumes) {
+                self.movable_at(partition, &projects, could_leave).await?
+            } else {
+                Vec::new()
+            };
+            let (moving, kept): (Vec<_>, Vec<_>) =
+                kept.into_iter().partition(|kept| has_volumes(kept) && movable.contains(&kept.session));
             let pins =
                 |kept: &Kept| pins_of(kept, &projects, node).filter(|_| !movable.contains(&kept.session));
             let free = kept.iter().filter(|kept| pins(kept).is_none()).flat_map(|kept| up_on(kept, node));

@@ -34,7 +34,13 @@ pub(super) struct Member {
 /// The score of each component that has a problem which is not muted.
 pub(crate) fn scores<'a>(problems: impl Iterator<Item = &'a Problem>) -> BTreeMap<Component, u8> {
     let (mut scores, mut has_counted_one) = (BTreeMap::new(), false);
-    for problem in problems.filter(|problem| !problem.is_muted) {
+    let mut one_copy = None;
+    for problem in problems.filter(|problem| !problem.is_muted && problem.code != problems::Code::BackupsOff)
+    {
+        if problem.code == problems::Code::OneCopy {
+            one_copy = Some(problem.code);
+            continue;
+        }
         // Three failed jobs of three teams do not make the fleet unhealthy.
         let is_of_an_application =
             problem.code.is_of_a_project() || problem.code == problems::Code::ServiceRestarts;
@@ -43,6 +49,10 @@ pub(crate) fn scores<'a>(problems: impl Iterator<Item = &'a Problem>) -> BTreeMa
         }
         let score = scores.entry(problem.code.component()).or_insert(100_u8);
         *score = score.saturating_sub(problem.code.severity().cost());
+    }
+    // Nothing is broken, so it must not add up with other problems to an unhealthy fleet.
+    if let Some(code) = one_copy {
+        scores.entry(code.component()).or_insert(100 - code.severity().cost());
     }
     scores
 }
@@ -158,6 +168,16 @@ mod tests {
         assert_eq!((fleet.score, fleet.nodes[0].score), (85, Some(100)));
         let shown: Vec<(&str, bool)> = fleet.problems.iter().map(|p| (p.code.as_str(), p.muted)).collect();
         assert_eq!(shown, [("disk-low", false), ("engine-away", true)], "muted ones come last");
+    }
+
+    #[test]
+    fn data_with_one_copy_degrades_a_fleet_but_never_makes_it_unhealthy() {
+        let score = |codes: &[Code]| {
+            let problems = codes.iter().map(|code| problem(*code, &[])).collect();
+            rate(&members(&[PeerState::Alive]), problems, vec![]).score
+        };
+        assert_eq!([score(&[Code::OneCopy]), score(&[Code::BackupsOff])], [85, 100]);
+        assert_eq!(score(&[Code::OneCopy, Code::ImageAtRisk, Code::ServicesShort]), 70);
     }
 
     #[test]

@@ -161,7 +161,9 @@ impl Service {
             }
         });
         let volumes = self.refresh(|this, known| async move {
-            let (problems, offsite) = tokio::join!(this.volume_problems(), this.offsite_status());
+            let (mut problems, one_copies, offsite) =
+                tokio::join!(this.volume_problems(), this.one_copy_problems(), this.offsite_status());
+            problems.extend(one_copies);
             let mut known = known.lock();
             (known.volumes, known.offsite) = (problems, offsite);
         });

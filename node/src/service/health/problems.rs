@@ -88,6 +88,8 @@ codes! {
     FailoverUnguarded "failover-unguarded" Work Warning "A project would not fail over, since no guard watches it.";
     StandbyCold "standby-cold" Work Warning "A warm standby does not get the newest recovery point.";
     BackupIncomplete "backup-incomplete" Work Warning "A recovery point, or a copy outside the fleet, lacks a part.";
+    OneCopy "one-copy" Work Warning "No other host and no target has a copy of some data.";
+    BackupsOff "backups-off" Work Warning "The same, since a user has turned the backups off. It costs no points.";
 }
 
 impl Code {
@@ -100,6 +102,8 @@ impl Code {
                 | Self::GroupsFew
                 | Self::AllPeersAway
                 | Self::NotProtected
+                | Self::OneCopy
+                | Self::BackupsOff
                 | Self::ImageAtRisk
                 | Self::ServicesShort
                 | Self::ProjectsApart

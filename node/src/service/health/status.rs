@@ -155,9 +155,10 @@ impl Service {
 
     /// Everything that an operator must know about, as far as this node knows.
     pub(in crate::service) async fn problems(&self) -> Vec<Problem> {
-        let (mut problems, gaps) =
-            (self.problems_without_far_gaps().await, self.work.points.gaps_afar().await);
+        let mut problems = self.problems_without_far_gaps().await;
+        let (gaps, one_copies) = join(self.work.points.gaps_afar(), self.one_copy_problems()).await;
         problems.extend(self.with_mutes(point_problems(&gaps).collect()));
+        problems.extend(one_copies);
         problems
     }
 
@@ -234,6 +235,7 @@ impl Service {
             Code::EngineAway | Code::MemoryLow => problem.nodes.contains(&self.core.me),
             // These have a place of their own.
             Code::NotProtected | Code::FailoverUnguarded | Code::BackupIncomplete => false,
+            Code::OneCopy | Code::BackupsOff => false,
             _ => true,
         }
     }

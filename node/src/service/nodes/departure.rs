@@ -172,7 +172,10 @@ impl Service {
     /// The work of a node. It includes the replaced containers of projects until they have stopped,
     /// which takes their hooks and their grace time.
     async fn remaining_work(&self, node: NodeId) -> Result<NodeWork, ApiError> {
-        let mut work = self.router.work_of(node).await.map_err(operation_error)?;
+        let points = &self.work.points;
+        let found =
+            self.router.work_in_a_drain(node, &|info, project| points.could_leave(info, project)).await;
+        let mut work = found.map_err(operation_error)?;
         if !work.open.is_empty() || self.core.peer_state(node) != PeerState::Alive {
             return Ok(work);
         }

@@ -1,6 +1,8 @@
 //! Recovery points that exist: listings, changes, exports and imports.
 
 mod comeback;
+pub(super) mod declared;
+mod defaults;
 mod failover;
 mod generations;
 mod imports;

@@ -38,20 +38,11 @@ impl SessionService for Service {
         }
         let name = parse_session(&name)?;
         self.permit_in(Permission::Run, &name).await?;
-        // A shorter `keep` deletes points, so it is not for everyone who may run containers.
         let before = self.session(&name, false).await?;
-        let may_delete = before.as_ref().is_some_and(|info| match info.session.policy {
-            Some(_) => !edit.keep_schedule,
-            None => !info.session.points.is_empty(),
-        });
-        let stops = edit.points.is_some_and(|schedule| schedule.consistency == PointConsistency::Stop);
-        let failover = failover_change(&edit, before.as_ref().map(|info| &info.session))?;
+        let session = before.as_ref().map(|info| &info.session);
+        let failover = failover_change(&edit, session)?;
         let settings = self.backup_settings(&edit, before.as_ref()).await?;
-        let loses = !settings.is_empty()
-            || (edit.points.is_some() && may_delete)
-            || edit.no_points
-            || edit.quota_bytes.is_some();
-        if stops || loses || failover.is_some() {
+        if needs_restore(&edit, session) || !settings.is_empty() || failover.is_some() {
             self.permit_in(Permission::Restore, &name).await?;
         }
         if let Some(Some(_)) = failover {
@@ -129,6 +120,19 @@ impl SessionService for Service {
         }
     }
 
+    async fn inspect_protection(&self, name: String) -> Result<SessionProtection, ApiError> {
+        Ok(self.protection_of(&self.known_session(&parse_session(&name)?, false).await?))
+    }
+
+    async fn fleet_defaults(&self) -> Result<FleetDefaults, ApiError> {
+        self.linearize().await?;
+        Ok(self.present_defaults())
+    }
+
+    async fn edit_defaults(&self, edit: DefaultsEdit) -> Result<FleetDefaults, ApiError> {
+        self.change_defaults(edit).await
+    }
+
     async fn cancel_job(&self, name: String) -> Result<SessionView, ApiError> {
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.cancel_job(name).await;
@@ -149,7 +153,28 @@ pub(in crate::service) fn parse_session(name: &str) -> Result<SessionId, ApiErro
     SessionId::existing(name).map_err(invalid_session)
 }
 
-fn update_of(edit: SessionEdit) -> Result<SessionUpdate, ApiError> {
+/// A session without a record and without runs.
+fn blank(name: &SessionId) -> SessionInfo {
+    SessionInfo {
+        session: Session::named(name.clone()),
+        runs: Vec::new(),
+        values: Values::new(),
+        now: Default::default(),
+    }
+}
+
+/// Whether an edit needs more than the permission `run`, apart from its failover and its `backup`.
+pub(super) fn needs_restore(edit: &SessionEdit, before: Option<&Session>) -> bool {
+    // A shorter `keep` deletes points.
+    let may_delete = before.is_some_and(|session| match session.policy {
+        Some(_) => !edit.keep_schedule,
+        None => !session.points.is_empty(),
+    });
+    let stops = edit.points.is_some_and(|schedule| schedule.consistency == PointConsistency::Stop);
+    stops || (edit.points.is_some() && may_delete) || edit.no_points || edit.quota_bytes.is_some()
+}
+
+pub(super) fn update_of(edit: SessionEdit) -> Result<SessionUpdate, ApiError> {
     let policy = |PointSchedule { every_ms, keep_ms, consistency }| PointPolicy {
         every_ms,
         keep_ms,
@@ -213,6 +238,14 @@ impl Service {
         Ok(self.router.sessions(name.partition(), read).await.map_err(router_error)?.pop())
     }
 
+    pub(in crate::service) async fn session_or_blank(
+        &self,
+        name: &SessionId,
+        with_values: bool,
+    ) -> Result<SessionInfo, ApiError> {
+        Ok(self.session(name, with_values).await?.unwrap_or_else(|| blank(name)))
+    }
+
     pub(super) async fn known_session(
         &self,
         name: &SessionId,
@@ -220,15 +253,9 @@ impl Service {
     ) -> Result<SessionInfo, ApiError> {
         let found = self.session(name, with_values).await?;
         // A project whose only data is in a cache has no record before its first point.
-        let unrecorded = || SessionInfo {
-            session: Session::named(name.clone()),
-            runs: Vec::new(),
-            values: Values::new(),
-            now: Default::default(),
-        };
         let has_cache = || !self.work.projects.hosting().caches_of(name.as_str()).is_empty();
         found
-            .or_else(|| has_cache().then(unrecorded))
+            .or_else(|| has_cache().then(|| blank(name)))
             .ok_or_else(|| session_error(name, SessionError::Unknown))
     }
 

@@ -195,7 +195,7 @@ impl Service {
             jobs: self.job_views(info),
             unprotected: gaps.into_iter().flatten().min_by_key(|gap| !gap.is_failure).map(unprotected),
             backup: BackupView {
-                pause_ms: settings.pause_ms,
+                pause_ms: session.scheduled_pause_ms(),
                 retention: Points::retention_view(settings.retention),
                 offsite: points.offsite_view(session, info.is_project(), info.now),
                 warm: settings.is_warm.then(|| WarmView {

@@ -3,8 +3,8 @@
 use longshore_api::types::{ApiError, DeployRequest};
 use longshore_core::machine::LogTime;
 use longshore_model::comeback::{Lack, Subject};
+use longshore_model::operations::RunPlan;
 use longshore_model::operations::placement::Candidate;
-use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::projects::{Deployment, Project, ProjectChange, ProjectInfo};
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::Session;
@@ -55,14 +55,12 @@ impl Service {
     /// Adds the answers of the hosts to a deploy, and returns notes for its user.
     pub(super) async fn check_comeback(
         &self,
-        name: &SessionId,
+        session: &Session,
         request: &DeployRequest,
         deployment: &mut Deployment,
         known: Option<&ProjectInfo>,
     ) -> Result<Vec<String>, ApiError> {
-        let session =
-            self.session(name, false).await?.map_or_else(|| Session::named(name.clone()), |it| it.session);
-        let Some(mut info) = after(deployment, &session, known) else { return Ok(Vec::new()) };
+        let Some(mut info) = after(deployment, session, known) else { return Ok(Vec::new()) };
         let recorded = info.project.survey.0.clone();
         if request.move_without_data {
             info.project.survey.paths.clear();
@@ -74,7 +72,7 @@ impl Service {
         let fleet = self.work.points.fleet_at_its_best();
         check_paths(&info, &fleet, request.on.is_some())?;
         let runs = Vec::from_iter(info.runs.iter().filter(|run| !run.volumes().is_empty()).map(RunPlan::of));
-        let subject = Subject { session: &session, project: Some(&info.project), runs: &runs };
+        let subject = Subject { session, project: Some(&info.project), runs: &runs };
         let note = |lack: &Lack| format!("{lack}; {}", lack.advice());
         Ok(self.work.points.warnings(subject, &fleet).iter().map(note).collect())
     }

@@ -280,10 +280,14 @@ impl Service {
         )?;
         let notes = notes.chain(Box::pin(self.check_caches((name, request), &deployment, known)).await?);
         model::keep_replicas(known, &mut deployment.services);
-        let of_comeback = Box::pin(self.check_comeback(name, request, &mut deployment, info)).await?;
+        let session = self.session_or_blank(name, !order.settings.state.is_empty()).await?;
+        let of_comeback =
+            Box::pin(self.check_comeback(&session.session, request, &mut deployment, info)).await?;
+        let declared = Box::pin(self.plan_settings(order, &session)).await?;
         let beginnings =
             Box::pin(self.beginnings_of_deploy(name, known, &deployment, &request.folders)).await?;
-        let data_notes = self.data_notes(known, &deployment, &beginnings);
+        let mut data_notes = self.data_notes(known, &deployment, &beginnings);
+        data_notes.extend(declared.data_note.clone());
 
         // Nothing is changed before this line.
         let may_change = !request.dry_run && (data_notes.is_empty() || !order.stops_at_data_notes);
@@ -292,9 +296,10 @@ impl Service {
         if goes_on_record {
             Box::pin(self.claim_images_of(name, &deployment.services, known)).await?;
             self.pin_last_points(name, beginnings).await?;
+            Box::pin(self.apply_settings(&declared, &session)).await?;
         }
 
-        let mut notes = Vec::from_iter(notes.chain(of_names));
+        let mut notes = Vec::from_iter(notes.chain(of_names).chain(declared.notes));
         if self.core.formats.agreed() >= FormatLevel::V0_17 {
             let open = walls::still_open(name, &deployment.services, &all);
             notes.extend(open.into_iter().map(|(what, remedy)| format!("{what}; {remedy}")));

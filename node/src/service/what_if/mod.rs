@@ -14,13 +14,14 @@ use longshore_api::what_if::words::listed;
 use longshore_core::machine::LogTime;
 use longshore_core::{NodeId, Runtime};
 use longshore_forecast::{
-    Application, Event, Fleet, Limits, answer, answer_for_deploy, answer_for_each, scenario,
+    Application, Event, Fleet, Limits, answer, answer_for_deploy, answer_for_each, host_losses, scenario,
 };
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::Session;
 
+use self::survey::Detail;
 use super::Service;
 use super::keys::router_error;
 use super::projects::{invalid, project_error};
@@ -38,11 +39,15 @@ fn limits_of(query: &WhatIfQuery) -> Limits {
 impl WhatIfService for Service {
     async fn what_if(&self, query: WhatIfQuery) -> Result<WhatIfReport, ApiError> {
         let (event, limits) = (self.foreseen_event(&query)?, limits_of(&query));
-        self.foresee(move |fleet| match &event {
+        self.foresee(Detail::Full, move |fleet| match &event {
             Some(event) => answer(fleet, event, &limits),
             None => answer_for_each(fleet, &limits, !query.brief),
         })
         .await
+    }
+
+    async fn host_losses(&self, query: HostLossQuery) -> Result<Vec<HostLoss>, ApiError> {
+        self.foresee(Detail::Projects, move |fleet| host_losses(fleet, query.project.as_deref())).await
     }
 
     async fn fleet_scenario(&self) -> Result<FleetScenario, ApiError> {
@@ -54,7 +59,7 @@ impl WhatIfService for Service {
             )
             .hint("see `longshore status`"));
         }
-        Ok(FleetScenario { toml: self.foresee(scenario).await? })
+        Ok(FleetScenario { toml: self.foresee(Detail::Full, scenario).await? })
     }
 
     async fn what_if_deploy(
@@ -72,7 +77,9 @@ impl WhatIfService for Service {
             group,
         );
         let answered = self
-            .foresee(move |fleet| answer_for_deploy(fleet, &blank, deployment, &limits_of(&query)))
+            .foresee(Detail::Full, move |fleet| {
+                answer_for_deploy(fleet, &blank, deployment, &limits_of(&query))
+            })
             .await?;
         answered.map_err(|error| project_error(&name, error))
     }
@@ -81,10 +88,11 @@ impl WhatIfService for Service {
 impl Service {
     async fn foresee<T: Send + 'static>(
         &self,
+        detail: Detail,
         work: impl FnOnce(&Fleet) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let turn = Arc::clone(&self.forecasts).acquire_owned().await;
-        let fleet = Box::pin(self.survey_fleet()).await?;
+        let fleet = Box::pin(self.survey_fleet(detail)).await?;
         let done = Runtime::blocking(move || (work(&fleet), turn).0).await;
         done.map_err(|_| ApiError::new(ErrorCode::Internal, "the forecast has failed; see the node's log"))
     }

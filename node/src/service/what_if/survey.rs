@@ -26,6 +26,14 @@ const ASKED_AT_ONCE: usize = 32;
 /// For all groups, and again for all hosts.
 const PATIENCE: Duration = Duration::from_secs(4);
 
+/// How much a survey asks the hosts.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Detail {
+    /// Enough to tell what stops and what is lost. It does not measure memory, or ask guards.
+    Projects,
+    Full,
+}
+
 /// The answers that arrive in time.
 pub(super) async fn answers<T>(questions: Vec<BoxFuture<'_, Option<T>>>) -> Vec<T> {
     let all = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE).take_until(Runtime::sleep(PATIENCE));
@@ -33,7 +41,7 @@ pub(super) async fn answers<T>(questions: Vec<BoxFuture<'_, Option<T>>>) -> Vec<
 }
 
 impl Service {
-    pub(super) async fn survey_fleet(&self) -> Result<Fleet, ApiError> {
+    pub(super) async fn survey_fleet(&self, detail: Detail) -> Result<Fleet, ApiError> {
         let is_current = self.linearize_briefly().await;
         let (mut fleet, mut all) = (self.known_here()?, Vec::new());
         let mut unread =
@@ -47,9 +55,10 @@ impl Service {
             fleet.groups.entry(group).or_default().keys = keys;
             all.extend(applications);
         }
+        let measured = if detail == Detail::Full { &all[..] } else { &[] };
         let (memory, unguarded, front, supplies) = join4(
-            self.memory_in(&all),
-            self.unguarded(&all),
+            self.memory_in(measured),
+            self.unguarded(measured),
             self.survey_front(&fleet.hosts),
             self.supplies_of(&all),
         )

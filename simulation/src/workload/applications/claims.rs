@@ -26,7 +26,10 @@ impl Operator<'_> {
     async fn ask_node(&self, by: HostId, client: &Client) {
         let tell = |asked_ms, claim| self.tell(AppEvent::Claimed { by, asked_ms, claim });
         let asked_ms = now_ms();
-        if client.fleet_health().await.is_ok_and(|health| health.problems.is_empty()) {
+        // These say nothing about whether applications run.
+        let is_precaution = |code: &str| ["one-copy", "backups-off"].contains(&code);
+        let health = client.fleet_health().await;
+        if health.is_ok_and(|health| health.problems.iter().all(|problem| is_precaution(&problem.code))) {
             tell(asked_ms, Claim::NoProblem);
         }
         let asked_ms = now_ms();

@@ -18,8 +18,9 @@ const LOOKS: [&str; 3] = ["longshore status", "longshore health", "longshore ls"
 const READING: [&str; 10] =
     ["logs", "history", "jobs", "status", "health", "ls", "inspect", "plan", "runs", "show"];
 /// Hints about protection. They bring nothing back.
-const PRECAUTIONS: [&str; 5] = [
+const PRECAUTIONS: [&str; 6] = [
     "longshore target add ",
+    "longshore project defaults ",
     "longshore project set ",
     "longshore project accept ",
     "longshore point pin ",

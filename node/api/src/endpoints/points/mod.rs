@@ -52,6 +52,18 @@ endpoints! {
         PATCH "/v1/sessions/{session}/failover", RESTORE;
         fn edit_failover(name: Path, edit: Json<FailoverEdit>) -> Json<FailoverDetails>;
 
+        /// Tells where the schedule and the other settings of a session come from.
+        GET "/v1/sessions/{session}/protection", READ;
+        fn inspect_protection(name: Path) -> Json<SessionProtection>;
+
+        /// Returns what the fleet does for projects that say nothing.
+        GET "/v1/defaults", READ;
+        fn fleet_defaults() -> Json<FleetDefaults>;
+
+        /// Changes that, also for the projects that run already.
+        PATCH "/v1/defaults", ADMIN;
+        fn edit_defaults(edit: Json<DefaultsEdit>) -> Json<FleetDefaults>;
+
         /// Ends the job of a session where it is.
         DELETE "/v1/sessions/{session}/job", RESTORE;
         fn cancel_job(name: Path) -> Json<SessionView>;

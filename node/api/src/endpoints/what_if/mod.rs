@@ -13,6 +13,10 @@ endpoints! {
         GET "/v1/what-if", READ;
         fn what_if(query: Query<WhatIfQuery>) -> Json<WhatIfReport>;
 
+        /// Tells for each project, in a line, what the death of its host would do to it.
+        GET "/v1/what-if/projects", READ;
+        fn host_losses(query: Query<HostLossQuery>) -> Vec<HostLoss>;
+
         /// Returns the fleet's shape as a scenario for the simulator, without any of its names.
         GET "/v1/what-if/scenario", READ;
         fn fleet_scenario() -> Json<FleetScenario>;

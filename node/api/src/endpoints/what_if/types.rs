@@ -167,3 +167,25 @@ pub struct ForecastFinding {
 pub struct FleetScenario {
     pub toml: String,
 }
+
+/// Which projects to answer for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+#[non_exhaustive]
+pub struct HostLossQuery {
+    /// Only this one. Its line then has the command that brings it back.
+    pub project: Option<String>,
+}
+
+/// What the death of a project's host would do to that project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct HostLoss {
+    pub project: String,
+    pub host: String,
+    /// A sentence that begins with `If HOST dies:`.
+    pub line: String,
+    /// A few words, for a table.
+    pub brief: String,
+}

@@ -19,6 +19,7 @@ mod mounts;
 mod one_off;
 mod placeholders;
 mod progress;
+mod protection;
 mod remove;
 mod request;
 mod secrets;
@@ -293,6 +294,8 @@ async fn last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, Cl
 pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<(), CliError> {
     let project = load(session, &mut args)?;
     let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
+    protection::check_node(&session.client, &project.protection).await?;
+    let has_plain_failover = project.protection.has_plain_failover;
     let mut local = LocalBuilds::new(&project, dry_run);
     let mut data_notes = DataNotes::new(args.yes);
     let begun = Box::pin(begin(session, project, args, &mut local, &mut data_notes)).await;
@@ -300,7 +303,11 @@ pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<()
 
     let mut begun = begun?;
     data_notes.remove_printed(&mut begun, format, detach);
-    conclude(session, &begun, format, (dry_run, detach)).await
+    conclude(session, &begun, format, (dry_run, detach)).await?;
+    if !dry_run && !detach {
+        protection::report(session, &begun.project, has_plain_failover).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn what_if(
@@ -337,6 +344,7 @@ async fn begin(
     }
     let mut order = DeployOrder::new(request);
     order.routes = web::route_options(&project);
+    order.settings = protection::settings(&project.protection);
     order.point_first = takes_a_point;
     let mut begun = data_notes
         .deploy(session, &project.name, order)

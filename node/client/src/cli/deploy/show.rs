@@ -1,5 +1,7 @@
 //! Projects, their changes and their containers as text.
 
+use std::collections::BTreeMap;
+
 use comfy_table::Color;
 use longshore_core::Runtime;
 
@@ -197,7 +199,8 @@ pub(in crate::cli) fn published_ports(view: &ProjectView) -> Text {
     or_none(Vec::from_iter(ports).join(", "))
 }
 
-fn projects(views: &[ProjectView], colour: bool) -> String {
+/// `losses`: by project, what the death of its host would do.
+fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bool) -> String {
     let row = |view: &ProjectView| {
         let known = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
@@ -206,12 +209,13 @@ fn projects(views: &[ProjectView], colour: bool) -> String {
             state(view),
             ready_containers(view).into(),
             or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
+            or_none(losses.get(&view.name).cloned().unwrap_or_default()),
             published_ports(view),
             known(view.revision.to_string()),
             known(output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms))),
         ]
     };
-    let head = ["PROJECT", "STATE", "READY", "HOST", "PORTS", "DEPLOY", "WHEN"];
+    let head = ["PROJECT", "STATE", "READY", "HOST", "IF IT DIES", "PORTS", "DEPLOY", "WHEN"];
     output::table(&head, views.iter().map(row).collect(), colour)
         + &views.iter().map(remarks).collect::<String>()
 }
@@ -301,9 +305,12 @@ pub(in crate::cli) async fn ls(
         return check_current(&[view]);
     }
     let views = session.client.list_projects().await?;
+    let has_table = !list.quiet && !output::is_json(list.format) && !views.is_empty();
+    let losses =
+        if has_table { super::protection::host_losses(&session.client).await } else { BTreeMap::new() };
     match list.quiet {
         true => session.print(&lines(&mut views.iter().map(|view| &view.name)))?,
-        false => session.show(list.format, &views, |views, colour| projects(views, colour))?,
+        false => session.show(list.format, &views, |views, colour| projects(views, &losses, colour))?,
     }
     check_current(&views)
 }

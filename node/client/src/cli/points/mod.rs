@@ -1,6 +1,7 @@
 //! `longshore point`: recovery points of named volumes. Also `session`, `volume` and `node fence`.
 
 mod at_url;
+mod defaults;
 mod failover;
 mod files;
 mod generations;

@@ -8,13 +8,8 @@ use clap::{Args, ValueEnum};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::span;
 use longshore_api::config::units::{parse_duration, parse_interval};
+use longshore_api::schedule::{KEPT_MAX, ScheduleEdit, room_beside};
 use longshore_api::types::*;
-
-const KEEP_DEFAULT_MS: u64 = 24 * 3_600_000;
-/// Without `keep`, at least so many points stay.
-const KEPT_BY_DEFAULT_MIN: u64 = 7;
-/// The most points that a schedule keeps.
-const KEPT_MAX: u64 = 900;
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(in crate::cli) struct ScheduleArgs {
@@ -24,7 +19,7 @@ pub(in crate::cli) struct ScheduleArgs {
     /// months. pause=TIME is the longest pause of the containers, up to 60s [default: 5s].
     /// What you leave out stays as it is.
     #[arg(long, value_name = "every=TIME[,keep=TIME]", value_parser = parse)]
-    points: Option<Points>,
+    points: Option<ScheduleEdit>,
     /// How the containers are kept from writing while a backup ends [default: pause]
     #[arg(long, value_enum)]
     consistency: Option<PointConsistency>,
@@ -39,50 +34,6 @@ pub(in crate::cli) struct ScheduleArgs {
     /// A shorter trouble loses no write. After a real power cut, the project is down for this long.
     #[arg(long, value_name = "DURATION", value_parser = super::waits::parse_wait)]
     pub(in crate::cli) wait: Option<Duration>,
-}
-
-/// The value of `--points`.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct Points {
-    every_ms: Option<u64>,
-    keep_ms: Option<u64>,
-    pause_ms: Option<u64>,
-    hourly: Option<u16>,
-    daily: Option<u16>,
-    monthly: Option<u16>,
-}
-
-impl Points {
-    fn retention(self, present: PointRetention) -> PointRetention {
-        PointRetention {
-            hourly: self.hourly.unwrap_or(present.hourly),
-            daily: self.daily.unwrap_or(present.daily),
-            monthly: self.monthly.unwrap_or(present.monthly),
-        }
-    }
-
-    /// The value of `keep` if the user gives none. It never falls.
-    fn implied_keep_ms(self, every_ms: u64, present: &SessionView) -> u64 {
-        let usual_ms = usual_keep_ms(every_ms, self.retention(present.backup.retention));
-        let Some(old) = present.schedule else { return usual_ms };
-        let was_usual = old.keep_ms == usual_keep_ms(old.every_ms, present.backup.retention);
-        let leaves_one_point = old.keep_ms <= every_ms;
-        if every_ms > old.every_ms && (was_usual || leaves_one_point) {
-            return usual_ms.max(old.keep_ms);
-        }
-        old.keep_ms
-    }
-}
-
-/// The most points that `keep` can have beside these periodic ones.
-fn room_beside(PointRetention { hourly, daily, monthly }: PointRetention) -> u64 {
-    let periodic = u64::from(hourly) + u64::from(daily) + u64::from(monthly);
-    KEPT_MAX.saturating_sub(periodic).max(KEPT_BY_DEFAULT_MIN)
-}
-
-fn usual_keep_ms(every_ms: u64, retention: PointRetention) -> u64 {
-    KEEP_DEFAULT_MS
-        .clamp(every_ms.saturating_mul(KEPT_BY_DEFAULT_MIN), every_ms.saturating_mul(room_beside(retention)))
 }
 
 /// A warning if the limit of points will end them before `keep` does.
@@ -186,18 +137,12 @@ impl ScheduleArgs {
             let error = CliError::new(Exit::Usage, "there is no schedule of recovery points yet");
             return Err(error.hint("say how often, such as --points every=15m"));
         };
-        let keep_ms = points.keep_ms.unwrap_or_else(|| points.implied_keep_ms(every_ms, present));
-        let consistency =
-            self.consistency.or(present.schedule.map(|old| old.consistency)).unwrap_or_default();
-        Ok(Some(PointSchedule { every_ms, keep_ms, consistency }))
+        Ok(Some(points.schedule(every_ms, self.consistency, present)))
     }
 
     /// The rest of `--points`.
     pub(in crate::cli) fn backup(self, present: &SessionView) -> BackupEdit {
-        let points = self.points.unwrap_or_default();
-        let retention = points.retention(present.backup.retention);
-        let retention = (retention != present.backup.retention).then_some(retention);
-        BackupEdit { pause_ms: points.pause_ms, retention, ..BackupEdit::default() }
+        self.points.unwrap_or_default().backup(present)
     }
 }
 
@@ -240,7 +185,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn parse(text: &str) -> Result<Points, String> {
+fn parse(text: &str) -> Result<ScheduleEdit, String> {
     if ["off", "none"].contains(&text) {
         return Err("to end the schedule, use --no-points".to_owned());
     }
@@ -249,7 +194,7 @@ fn parse(text: &str) -> Result<Points, String> {
         return Err("say how often, such as every=15m".to_owned());
     }
     let [hourly, daily, monthly] = fields.counts()?;
-    Ok(Points {
+    Ok(ScheduleEdit {
         every_ms: fields.ms("every")?,
         keep_ms: fields.ms("keep")?,
         pause_ms: fields.ms("pause")?,
@@ -300,7 +245,7 @@ mod tests {
         assert!(shortfall(&changed(&present, "every=30m").unwrap()).unwrap().contains("only 840"));
 
         let usual = changed(&SessionView::default(), "every=15m").unwrap();
-        let days = |text| changed(&usual, text).unwrap().schedule.unwrap().keep_ms / KEEP_DEFAULT_MS;
+        let days = |text| changed(&usual, text).unwrap().schedule.unwrap().keep_ms / 86_400_000;
         assert_eq!([days("every=1m"), days("every=24h")], [1, 7]);
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::defaults::{self, DefaultsArgs};
 use super::failover::{FailoverArgs, failover};
 use super::generations::{self, UndoArgs};
 use super::jobs::{self, JobArgs};
@@ -77,6 +78,8 @@ Examples:
     Inspect(NameArgs),
     /// Change a project's backup schedule, failover, state or labels
     #[command(after_help = "\
+The top-level `x-longshore` of a compose file can say the same, and wins at each deploy.
+
 Examples:
   longshore project set shop --points every=15m,keep=24h
   longshore project set shop --failover auto --max-loss 20m --standby warm
@@ -84,6 +87,14 @@ Examples:
   longshore project set shop --offsite vault,every=1h,daily=30 --drill 7d
   longshore project set shop schema=42 --unset draft --if-version 7")]
     Set(Box<EditArgs>),
+    /// Show or change what the fleet does for projects that say nothing
+    #[command(after_help = "\
+A new fleet backs up each project with data. In an upgraded one, this turns that on.
+
+Examples:
+  longshore project defaults
+  longshore project defaults --backups on")]
+    Defaults(DefaultsArgs),
     /// Move a project and its volumes to another node; nothing is lost
     #[command(after_help = "\
 The volumes are copied while the containers run. These stop only for the last changes.
@@ -187,7 +198,7 @@ pub(in crate::cli) struct EditArgs {
     schedule: ScheduleArgs,
     #[command(flatten)]
     backup: BackupArgs,
-    /// Take no more recovery points; those that exist stay
+    /// Take no more recovery points, not even the fleet's default ones; those that exist stay
     #[arg(long, conflicts_with = "points")]
     no_points: bool,
     /// Most data in the volumes of a recovery point; 0 for no limit
@@ -268,6 +279,7 @@ pub(in crate::cli) async fn project(
         ProjectCommand::Accept(name) => {
             return waits::accept(session, &name.session, name.format.format).await;
         }
+        ProjectCommand::Defaults(args) => return defaults::defaults(session, args).await,
         ProjectCommand::Undo(args) => return generations::undo(session, args).await,
         ProjectCommand::Failover(args) => return failover(session, args).await,
         ProjectCommand::Set(args) => (set(session, &args).await?, args.name.format),
@@ -275,7 +287,9 @@ pub(in crate::cli) async fn project(
         ProjectCommand::Cancel(name) => (jobs::cancel(session, &name.session).await?, name.format),
     };
     let wait = waits::describe_wait(session, &view).await;
-    session.show(format.format, &view, |view, _| render::session(noun, view, &wait))
+    session.show(format.format, &view, |view, _| render::session(noun, view, &wait))?;
+    defaults::note_origins(session, &view.name).await;
+    Ok(())
 }
 
 async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {

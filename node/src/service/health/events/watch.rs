@@ -91,7 +91,11 @@ fn changes(before: &Seen, now: &Seen, me: &str) -> Vec<String> {
         news.push(format!("{me} leads the control group"));
     }
     if now.is_settled != before.is_settled {
-        let how = if now.is_settled { "all data is on its hosts" } else { "data moves to other hosts" };
+        let how = if now.is_settled {
+            "the fleet's own records are on their hosts"
+        } else {
+            "the fleet's own records move to other hosts; no volume does"
+        };
         news.push(how.to_owned());
     }
     news
@@ -289,7 +293,7 @@ mod tests {
             "birch responds again",
             "cedar was removed from the fleet",
             "ash leads the control group",
-            "data moves to other hosts",
+            "the fleet's own records move to other hosts; no volume does",
         ];
         assert_eq!(changes(&dead, &later, "ash"), expected);
     }

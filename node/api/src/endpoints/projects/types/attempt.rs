@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::projects::{DeployRequest, DeployView};
+use super::settings::ProjectSettings;
 use super::web::RouteOptions;
 
 /// A request, with what its own fields cannot say.
@@ -20,6 +21,8 @@ pub struct DeployOrder {
     pub stops_at_data_notes: bool,
     /// If a service with data would get a newer image of its tag, only a recovery point begins.
     pub point_first: bool,
+    #[serde(skip_serializing_if = "ProjectSettings::is_empty")]
+    pub settings: ProjectSettings,
 }
 
 impl DeployOrder {

@@ -6,6 +6,7 @@ mod detached;
 mod project_data;
 mod projects;
 mod rights;
+mod settings;
 mod usage;
 mod web;
 
@@ -15,5 +16,6 @@ pub use detached::*;
 pub use project_data::*;
 pub use projects::*;
 pub use rights::*;
+pub use settings::*;
 pub use usage::*;
 pub use web::*;

@@ -1,0 +1,270 @@
+//! Turns the top-level `x-longshore` of a compose file into a change of its project's session.
+//!
+//! The file wins for the keys that it has. A key that leaves the file keeps its value, so no deploy
+//! deletes backups by an omission. Only the two that accept a loss of data end with their key.
+
+use longshore_api::overview::words::in_words;
+use longshore_api::schedule::ScheduleEdit;
+use longshore_api::types::*;
+use longshore_api::what_if::words::listed;
+use longshore_core::FormatLevel;
+use longshore_model::access::Permission;
+use longshore_model::offsite::Retention;
+use longshore_model::rehearsal::Rehearsal;
+use longshore_model::sessions::*;
+
+use super::failover::failover_change;
+use super::sessions::{needs_restore, update_of};
+use crate::fleet::membership::formats::until_agreed;
+use crate::service::{Service, group_error};
+
+const NO_BACKUP: &str = "backup: false";
+const MAX_LOSS: &str = "failover.max_loss";
+const WAIT: &str = "failover.wait";
+
+/// What the settings of a file would do.
+#[derive(Default)]
+pub(in crate::service) struct Declared {
+    /// `None`: the session has them already.
+    change: Option<SessionChange>,
+    pub(in crate::service) notes: Vec<String>,
+    /// It deletes backups.
+    pub(in crate::service) data_note: Option<String>,
+}
+
+fn invalid(why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(ErrorCode::Invalid, format!("x-longshore: {why}"))
+}
+
+fn keys_of(file: &ProjectSettings) -> Vec<String> {
+    let all = [
+        (NO_BACKUP, file.backup == Some(false)),
+        ("backup", file.backup == Some(true)),
+        ("backup.every", file.every_ms.is_some()),
+        ("backup.keep", file.keep_ms.is_some()),
+        ("backup.pause", file.pause_ms.is_some()),
+        ("backup.hourly", file.hourly.is_some()),
+        ("backup.daily", file.daily.is_some()),
+        ("backup.monthly", file.monthly.is_some()),
+        ("backup.consistency", file.consistency.is_some()),
+        ("backup.quota", file.quota_bytes.is_some()),
+        ("backup.offsite", file.offsite.is_some()),
+        ("backup.drill", file.drill_ms.is_some()),
+        (MAX_LOSS, file.max_loss_ms.is_some()),
+        (WAIT, file.wait_ms.is_some()),
+        ("failover.standby", file.warm.is_some()),
+        ("ttl", file.ttl_ms.is_some()),
+        ("labels", !file.labels.is_empty()),
+        ("state", !file.state.is_empty()),
+    ];
+    all.into_iter().filter(|(_, is_given)| *is_given).map(|(key, _)| key.to_owned()).collect()
+}
+
+fn schedule_edit(file: &ProjectSettings) -> ScheduleEdit {
+    let &ProjectSettings { every_ms, keep_ms, pause_ms, hourly, daily, monthly, .. } = file;
+    ScheduleEdit { every_ms, keep_ms, pause_ms, hourly, daily, monthly }
+}
+
+fn names_a_schedule(file: &ProjectSettings) -> bool {
+    file.backup == Some(true) || file.consistency.is_some() || schedule_edit(file) != ScheduleEdit::default()
+}
+
+fn needs_a_schedule(file: &ProjectSettings) -> bool {
+    file.max_loss_ms.is_some() || file.warm == Some(true)
+}
+
+/// What `project set` would be told. It has only what differs, so that a user without the
+/// permission `restore` can deploy an unchanged file.
+fn edit_of(file: &ProjectSettings, info: &SessionInfo, present: &SessionView) -> SessionEdit {
+    let session = &info.session;
+    let schedule = schedule_edit(file);
+    let every_ms = file.every_ms.or(session.policy.map(|it| it.every_ms)).unwrap_or(DEFAULT_POLICY.every_ms);
+    let wants_schedule = names_a_schedule(file) || (needs_a_schedule(file) && session.policy.is_none());
+    let points = wants_schedule.then(|| schedule.schedule(every_ms, file.consistency, present));
+
+    let had_failover = session.origins().file_keys.iter().any(|key| key == MAX_LOSS);
+    let failover = file.max_loss_ms.map(|max_loss_ms| FailoverMode::Auto { max_loss_ms });
+    let no_offsite = file.offsite.as_ref().is_some_and(|it| it.target.as_deref() == Some("none"));
+    let labels = file.labels.iter().filter(|(key, text)| session.labels.get(*key) != Some(*text));
+    let state = file
+        .state
+        .iter()
+        .filter(|(key, text)| info.values.get(*key).is_none_or(|value| value[..] != *text.as_bytes()));
+    let entry = |(key, text): (&String, &String)| (key.clone(), Some(text.clone()));
+    SessionEdit {
+        state: state.map(entry).collect(),
+        labels: labels.map(entry).collect(),
+        points: points.filter(|new| present.schedule != Some(*new) || session.has_default_schedule()),
+        failover: failover.or(had_failover.then_some(FailoverMode::Manual)),
+        no_points: file.backup == Some(false) && session.origins().schedule != ScheduleOrigin::Declined,
+        quota_bytes: file.quota_bytes.filter(|bytes| *bytes != session.quota_bytes.unwrap_or(0)),
+        ttl_ms: file.ttl_ms.filter(|ms| *ms != session.ttl_ms.unwrap_or(0)),
+        backup: BackupEdit {
+            offsite: file.offsite.clone().filter(|_| !no_offsite),
+            no_offsite,
+            drill_ms: file.drill_ms,
+            warm: file.warm,
+            ..schedule.backup(present)
+        },
+        ..SessionEdit::default()
+    }
+}
+
+/// Refuses in the file's words what `project set` refuses in those of its options.
+fn check(file: &ProjectSettings, edit: &SessionEdit, session: &Session) -> Result<(), ApiError> {
+    if file.backup == Some(false) && (names_a_schedule(file) || needs_a_schedule(file)) {
+        return Err(invalid("`failover` needs backups").hint("remove `backup: false`"));
+    }
+    if file.wait_ms.is_some() && file.max_loss_ms.is_none() {
+        return Err(invalid("`failover.wait` needs automatic failover").hint("add `max_loss: 20m` beside it"));
+    }
+    let kept_loss = session.failover.as_ref().filter(|_| edit.failover.is_none()).map(|it| it.max_loss_ms);
+    let every_ms = edit.points.map(|it| it.every_ms).or(session.policy.map(|it| it.every_ms));
+    match file.max_loss_ms.or(kept_loss).zip(every_ms) {
+        Some((loss_ms, every_ms)) if loss_ms <= every_ms => {
+            let [loss, every] = [loss_ms, every_ms].map(in_words);
+            Err(invalid(format!("a failover may lose {loss}, but backups are {every} apart"))
+                .hint("raise `failover.max_loss`, or lower `backup.every`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn keeps_fewer(new: Retention, old: Retention) -> bool {
+    new.hourly < old.hourly || new.daily < old.daily || new.monthly < old.monthly
+}
+
+/// Whether the next backups delete points that would have stayed.
+fn deletes_backups(info: &SessionInfo, after: &Session) -> bool {
+    let before = &info.session;
+    let is_expired = |new: PointPolicy| {
+        let is_shorter =
+            before.has_default_schedule() || before.policy.is_none_or(|old| new.keep_ms < old.keep_ms);
+        let mut unpinned = before.own_points().filter(|point| !point.is_pinned);
+        is_shorter
+            && unpinned.any(|point| info.now.0.saturating_sub(point.taken.0) > new.keep_ms + new.every_ms)
+    };
+    let (old, new) = (&before.backup.settings, &after.backup.settings);
+    let offsite = new.offsite.as_ref().zip(old.offsite.as_ref()).filter(|_| before.backup.copy.is_some());
+    after.policy.filter(|_| !after.has_default_schedule()).is_some_and(is_expired)
+        || (!before.points.is_empty() && keeps_fewer(new.retention, old.retention))
+        || offsite.is_some_and(|(new, old)| keeps_fewer(new.retention, old.retention))
+}
+
+/// What the user should know about the keys that have left the file.
+fn notes_on_removed_keys(session: &Session, keys: &[String]) -> Vec<String> {
+    let name = &session.name;
+    let mut notes = Vec::new();
+    let mut staying = Vec::new();
+    for key in session.origins().file_keys.iter().filter(|key| !keys.contains(key)) {
+        match key.as_str() {
+            MAX_LOSS => {
+                notes.push(format!("the file no longer has `{key}`, so {name} waits for a dead host"))
+            }
+            NO_BACKUP | WAIT => {}
+            _ => staying.push(format!("`{key}`")),
+        }
+    }
+    if !staying.is_empty() {
+        let keys = listed(&staying);
+        notes.push(format!(
+            "the file no longer has {keys}, and {name} keeps what it said; `project set` changes that"
+        ));
+    }
+    notes
+}
+
+impl Service {
+    /// Checks the settings and the client's rights for them. Changes nothing.
+    pub(in crate::service) async fn plan_settings(
+        &self,
+        order: &DeployOrder,
+        before: &SessionInfo,
+    ) -> Result<Declared, ApiError> {
+        let (file, session) = (&order.settings, &before.session);
+        // Clients also make dry runs for other ends, without the settings.
+        if file.is_empty() && (session.origins().file_keys.is_empty() || order.request.dry_run) {
+            return Ok(Declared::default());
+        }
+        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+
+        let declaration = self.declaration_of(file, before).await?;
+        let mut notes = notes_on_removed_keys(session, &declaration.file_keys);
+        if file.max_loss_ms.is_some() && !self.work.points.can_fail_over() {
+            notes.push(format!("`{MAX_LOSS}` takes effect once the fleet has three hosts"));
+        }
+        let unchanged =
+            Declaration { file_keys: session.origins().file_keys.clone(), ..Declaration::default() };
+        if declaration == unchanged {
+            return Ok(Declared { notes, ..Declared::default() });
+        }
+
+        let change = SessionChange::Declare(Box::new(declaration));
+        let mut copy = Rehearsal::new(session.clone(), None, Vec::new(), before.now);
+        copy.change_session(change.clone()).map_err(invalid)?;
+        let data_note = copy.session().filter(|after| deletes_backups(before, after)).map(|_| {
+            format!(
+                "the file keeps fewer backups than {} has, so its next backups delete older ones",
+                session.name
+            )
+        });
+        Ok(Declared { change: Some(change), notes, data_note })
+    }
+
+    async fn declaration_of(
+        &self,
+        file: &ProjectSettings,
+        before: &SessionInfo,
+    ) -> Result<Declaration, ApiError> {
+        let lacks_schedule =
+            needs_a_schedule(file) && !names_a_schedule(file) && before.session.policy.is_none();
+        let takes_default = lacks_schedule && self.work.points.has_default_backups();
+        let mut info = before.clone();
+        if takes_default {
+            info.session.policy = Some(DEFAULT_POLICY);
+        }
+        let session = &info.session;
+
+        let edit = edit_of(file, &info, &self.session_view(&info));
+        check(file, &edit, session)?;
+        let failover = failover_change(&edit, Some(session))?;
+        let mut settings = self.backup_settings(&edit, Some(&info)).await?;
+        settings.retain(|setting| !session.backup.settings.has(setting));
+        let has_wait =
+            |ms: &u64| session.failover.as_ref().is_some_and(|auto| *auto.wait == Wait::Chosen(*ms));
+        let wait_ms = file.wait_ms.filter(|ms| !has_wait(ms));
+        if needs_restore(&edit, Some(session))
+            || !settings.is_empty()
+            || failover.is_some()
+            || wait_ms.is_some()
+        {
+            let permitted = self.permit_in(Permission::Restore, &session.name).await;
+            permitted
+                .map_err(|error| ApiError { message: format!("x-longshore: {}", error.message), ..error })?;
+        }
+
+        let had_declined = session.origins().file_keys.iter().any(|key| key == NO_BACKUP);
+        Ok(Declaration {
+            ends_decline: takes_default || (had_declined && file.backup != Some(false)),
+            takes_default,
+            update: update_of(edit)?,
+            failover,
+            settings,
+            wait_ms,
+            file_keys: keys_of(file),
+        })
+    }
+
+    /// Comes before the deploy, which may be ordered again: so no container runs without them.
+    pub(in crate::service) async fn apply_settings(
+        &self,
+        declared: &Declared,
+        before: &SessionInfo,
+    ) -> Result<(), ApiError> {
+        let Some(change @ SessionChange::Declare(new)) = &declared.change else { return Ok(()) };
+        self.change_session(&before.session.name, "change", change.clone()).await?;
+        let concerns_guard = new.failover.is_some() || before.session.failover.is_some();
+        self.tell_guard(Some(before).filter(|_| concerns_guard)).await;
+        Ok(())
+    }
+}
