@@ -14,6 +14,7 @@
 //! | [`access`] | users do only what their roles allow, and nothing once access is revoked |
 //! | [`policy`] | a policy decides about every request that begins after it was set |
 //! | [`mutes`] | a muted problem is not forgotten before its time |
+//! | [`protection`] | a project has the backups and the failover that its user has last asked for |
 //! | [`owners`] | a project's name and its built images stay with its owner |
 //! | [`pins`] | all nodes use the same digest of an image that the policy pins |
 //! | [`limits`] | sessions never exceed their limit, and are not refused below it |
@@ -63,6 +64,7 @@ pub mod pins;
 pub mod points;
 pub mod policy;
 pub mod projects;
+pub mod protection;
 pub mod raft;
 pub mod restores;
 pub mod ring;
@@ -144,6 +146,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     all.extend(plan.load.deploys.then(|| Box::new(projects::Projects::default()) as _));
     all.extend(plan.load.rotates.then(|| Box::new(rotation::Rotations::default()) as _));
     all.extend(plan.load.has_owners.then(|| Box::new(owners::Owners::default()) as _));
+    all.extend(plan.load.protects.then(|| Box::new(protection::Protection::default()) as _));
     all.extend(plan.load.transactions.map(|_| Box::new(transactions::Transactions::default()) as _));
     all.extend(ring::all(plan));
     all.extend(cache::all(plan));

@@ -1,7 +1,8 @@
 //! The list of mutants.
 
 use super::{
-    BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, restores, rotation,
+    BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, protection, restores,
+    rotation,
 };
 use super::{applications, images, ingress, offsite, points, transactions};
 use crate::disk::DiskMutant;
@@ -572,4 +573,6 @@ pub const MUTANTS: &[Mutant] = &[
     noisy::THAW_REPLACED_CONTAINERS,
     noisy::SET_WRITES_ASIDE_IN_SILENCE,
     noisy::DROP_THE_CONTAINER_OF_A_PAUSED_HOST,
+    protection::DEFAULT_OVERRIDES_THE_USER,
+    protection::DROP_THE_FAILOVER_OF_A_FILE,
 ];

@@ -18,6 +18,7 @@ mod offsite;
 mod owners;
 mod points;
 mod projects;
+mod protection;
 mod restores;
 mod rotation;
 mod transactions;

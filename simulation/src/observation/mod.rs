@@ -12,6 +12,7 @@ pub mod images;
 pub mod owners;
 pub mod points;
 pub mod projects;
+pub mod protection;
 pub mod restores;
 pub mod rotation;
 pub mod scaling;
@@ -392,6 +393,7 @@ pub enum Seen {
     Validation(validation::ValidationEvent),
     Rotation(rotation::RotationEvent),
     Owner(owners::OwnerEvent),
+    Protection(protection::ProtectionEvent),
     Project(projects::ProjectEvent),
     Image(images::ImageEvent),
     Restore(restores::RestoreEvent),

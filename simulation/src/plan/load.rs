@@ -59,6 +59,9 @@ pub struct Load {
     /// Whether one developer removes projects, and another asks for what they leave.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_owners: bool,
+    /// Whether the fleet has default backups, and a user changes the protection of projects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protects: bool,
     /// Projects whose operator follows the plan. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applications: Option<ApplicationLoad>,
@@ -82,7 +85,7 @@ impl Load {
 
     /// Whether there are runs or operations that the usual clients have not submitted.
     pub fn has_own_runs(&self) -> bool {
-        let has_projects = self.deploys || self.rotates || self.has_owners;
+        let has_projects = self.deploys || self.rotates || self.has_owners || self.protects;
         self.points.is_some() || !self.demands.is_empty() || self.validates || has_projects
     }
 }

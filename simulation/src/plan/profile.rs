@@ -67,10 +67,12 @@ pub enum Profile {
     Noisy,
     /// A developer asks for the names and images of another's projects, while hosts fail
     Owners,
+    /// Projects get default backups, and files and commands change them, while hosts fail
+    Protection,
 }
 
 impl Profile {
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -99,6 +101,7 @@ impl Profile {
         Self::Restores,
         Self::Noisy,
         Self::Owners,
+        Self::Protection,
     ];
 
     pub fn name(self) -> &'static str {

@@ -420,6 +420,15 @@ impl Profile {
                 },
                 ..FEATURE
             },
+            Self::Protection => Recipe {
+                name: "protection",
+                hosts: |dice| dice.pick(&[2, 3, 3, 4]),
+                finish: |plan, _| {
+                    validation::draw(plan);
+                    plan.load.protects = true;
+                },
+                ..Self::Owners.recipe()
+            },
             Self::Offsite => Recipe {
                 name: "offsite",
                 fault_ms: 2 * points::FAULT_MS,

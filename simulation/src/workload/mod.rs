@@ -14,6 +14,7 @@ mod mutes;
 mod owners;
 mod points;
 mod projects;
+mod protection;
 mod resp;
 pub(crate) mod restores;
 mod rotation;
@@ -122,6 +123,9 @@ impl Workload {
         }
         if world.plan.load.has_owners {
             workload.add(world, 0, "w1".to_owned(), |_, stop| owners::run(Arc::clone(world), stop));
+        }
+        if world.plan.load.protects {
+            workload.add(world, 0, "b1".to_owned(), |_, stop| protection::run(Arc::clone(world), stop));
         }
         if world.plan.load.deploys {
             workload.add(world, 0, "d1".to_owned(), |_, stop| projects::run(Arc::clone(world), stop));

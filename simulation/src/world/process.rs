@@ -186,7 +186,7 @@ impl World {
         };
         NodeOptions {
             version: host.version.clone(),
-            default_backups: false,
+            default_backups: self.plan.load.protects,
             advertise: self.fabric.address_of(host.id),
             listen: self.fabric.address_of(host.id),
             profile: ProfileConfig {
