@@ -124,6 +124,20 @@ class ImageHosts(Hosts):
         """The same for the API of the first node that is alive."""
         return get_json(self.folder / str(self.alive()[0]) / "longshore.sock", path)
 
+    def serve_git(self) -> str:
+        """Serves the first host's folders over ssh until that host ends, to the key in the secret `git-key`. Returns their URL."""
+        home, url = self.folder, f"ssh://root@{self.addresses[0]}"
+        if (home / "git-key").exists():
+            return url
+        for key in ("git-key", "host-key"):
+            self.run("ssh-keygen", "-qt", "ed25519", "-N", "", "-f", home / key)
+        settings = [f"ListenAddress {self.addresses[0]}", f"HostKey {home}/host-key", f"AuthorizedKeysFile {home}/git-key.pub"]
+        (home / "sshd").write_text("\n".join([*settings, "StrictModes no", "PidFile none", "AuthenticationMethods publickey"]))
+        self.run("mkdir", "-p", "/run/sshd")
+        self.run(*self.within(1), "/usr/sbin/sshd", "-f", home / "sshd")
+        self.run("sh", "-c", f"{self.longshore} --data-dir {home}/1 secret set git-key <{home}/git-key")
+        return url
+
     # Images.
 
     def image(self, name: str, version: str, *layers: Layer) -> Image:

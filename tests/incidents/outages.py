@@ -29,7 +29,7 @@ class MixedHosts(ImageHosts):
     def start(self, name, *command):
         if name != 2:
             return super().start(name, *command)
-        settings = [f"{key}={value}" for key, value in self.settings.items()]
+        settings = [f"{key}={value}" for key, value in (self.founding | self.settings).items()]
         self.nodes[name] = self.spawn("2", *self.within(name), "env", *settings, *command)
         return None
 

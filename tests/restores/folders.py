@@ -14,23 +14,8 @@ def containers(hosts, project):
     return hosts.running(hosts.home(project), project, "app")
 
 
-def start_git_server(hosts):
-    """Serves the first host's folders over ssh until that host ends, to the key in the secret `git-key`."""
-    home = hosts.folder
-    for key in ("git-key", "host-key"):
-        hosts.run("ssh-keygen", "-qt", "ed25519", "-N", "", "-f", home / key)
-    settings = [f"ListenAddress {hosts.addresses[0]}", f"HostKey {home}/host-key", f"AuthorizedKeysFile {home}/git-key.pub"]
-    (home / "sshd").write_text("\n".join([*settings, "StrictModes no", "PidFile none", "AuthenticationMethods publickey"]))
-    hosts.run("mkdir", "-p", "/run/sshd")
-    hosts.run(*hosts.within(1), "/usr/sbin/sshd", "-f", home / "sshd")
-    hosts.run("sh", "-c", f"{hosts.longshore} --data-dir {home}/1 secret set git-key <{home}/git-key")
-
-
 def follow(hosts, repository, project):
-    if not (hosts.folder / "git-key").exists():
-        start_git_server(hosts)
-    url = f"ssh://root@{hosts.addresses[0]}{hosts.files}/{repository}"
-    return hosts.type(f"follow {url} -p {project} --key-secret git-key --take-over")
+    return hosts.type(f"follow {hosts.serve_git()}{hosts.files}/{repository} -p {project} --key-secret git-key --take-over")
 
 
 def commit(hosts, repository, texts):
