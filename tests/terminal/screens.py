@@ -16,7 +16,7 @@ COLOURS = re.compile(r"\x1b\[[\d;]*m")
 ERASE = re.compile(r"\r\x1b\[(\d+)A\x1b\[J")
 SERVICES = ("database", "background-worker", "web")
 TABLES = ["ls", "ls bookshop", "ps --all", "node ls", "history bookshop", "images", "stats --no-stream", "op ls", "op runs"]
-TABLES += ["point ls bookshop", "project ls", "audit ls", "group ls", "access role ls", "jobs bookshop"]
+TABLES += ["point ls bookshop", "session ls", "audit ls", "group ls", "access role ls", "jobs bookshop"]
 
 
 def on_terminal(hosts, line, term="xterm"):
