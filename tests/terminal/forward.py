@@ -196,6 +196,7 @@ def check_rights_are_those_of_exec_over_tls(hosts):
 
     with forwarding(hosts, f"shop db :{ECHO}", None, **as_user("ada")) as command, connect(command.addresses[0]) as connection:
         assert echoes(connection)
+        eventually(lambda: "keepalive" in hosts.run(*hosts.within(1), "ss", "-Htno", "sport = 7443").stdout)
         eventually(lambda: f"ada ran forward:{ECHO} in container shop-db" in hosts.type("audit ls"))
         [token] = [line.split()[0] for line in hosts.type("access token ls").splitlines() if " ada " in line]
         hosts.type(f"access token revoke {token}")

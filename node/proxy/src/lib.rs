@@ -70,5 +70,6 @@ pub use http::{LogLine, LogQuery, ask_up, read_access_log};
 pub use routes::*;
 pub use sender::RouteSender;
 pub use server::{Options, serve};
+pub use sockets::keep_alive;
 pub use table::DNS_ADDRESS;
 pub use web::*;

@@ -49,14 +49,19 @@ fn socket(ip: IpAddr, kind: SocketType) -> Result<OwnedFd, Errno> {
     rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)
 }
 
+/// Lets the kernel end an idle TCP connection whose other end has vanished.
+pub fn keep_alive(socket: &impl std::os::fd::AsFd) -> Result<(), Errno> {
+    sockopt::set_socket_keepalive(socket, true)?;
+    sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)
+}
+
 /// Accepted sockets inherit these options from their listener.
 fn tcp_socket(ip: IpAddr) -> Result<OwnedFd, Errno> {
     let socket = socket(ip, SocketType::STREAM)?;
     sockopt::set_tcp_nodelay(&socket, true)?;
-    sockopt::set_socket_keepalive(&socket, true)?;
-    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
+    keep_alive(&socket)?;
     // Closing resets the connection, so that not even a crash looks like the end of the data.
     sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
     Ok(socket)

@@ -50,6 +50,8 @@ impl Listener for TlsListener {
             let (stream, client) = self.listener.accept().await?;
             // Replies are small and written at once. Nagle's algorithm would only delay them.
             stream.set_nodelay(true)?;
+            // A laptop that vanishes would hold its idle `forward` and `exec` streams for ever.
+            longshore_proxy::keep_alive(&stream)?;
             let signer =
                 Signer { authority: self.acceptor.authority(), acceptor: Arc::clone(&self.acceptor) };
             let handshake = self.acceptor.accept(stream);
