@@ -89,7 +89,7 @@ impl NodeError {
             }
             Self::NoFleet => "found a fleet with `longshore init`, or join one with `longshore join`",
             Self::Gone { .. } => {
-                "to add this host as a new node, empty the data folder and run `longshore join`"
+                "to add this host as a new node, rename the data folder, which may have data of projects, and run `longshore join`"
             }
             Self::Denied(_) => "create a new token with `longshore token create` on a node of the fleet",
             Self::Clock(_) => "set this host's clock, on most hosts with `timedatectl set-ntp true`",
@@ -107,7 +107,7 @@ impl NodeError {
                 "choose another port with --listen IP:PORT, or stop the program that uses it"
             }
             Self::Damaged(_) => {
-                "run `longshore node rm` on another node, empty this data folder, and run `longshore join`"
+                "run `longshore node rm` on another node, rename this data folder, which may have data of projects, and run `longshore join`"
             }
             Self::Refused(_)
             | Self::Store(_)

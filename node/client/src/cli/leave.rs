@@ -28,7 +28,7 @@ pub(super) struct LeaveArgs {
 
 pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<(), CliError> {
     let question = format!(
-        "Remove the node at {} from its fleet for good and stop it? Its data folder cannot be used again.",
+        "Remove the node at {} from its fleet for good and stop it? Its data folder stays, but no node can start on it again.",
         session.client.place()
     );
     session.terminal.confirm(&question, args.yes)?;

@@ -62,7 +62,7 @@ impl Refused {
 
     /// What is wrong with the data folder of `node`, and what to do.
     pub(crate) fn describe(&self, node: &str) -> String {
-        let advice = "to add this host to the fleet, empty the folder and run `longshore join`";
+        let advice = "to add this host to the fleet, rename the folder, which may have data of projects, and run `longshore join`";
         let at = |text: &str| self.seen_at.map(|at| format!("{text}{at}")).unwrap_or_default();
         match self.why {
             Refusal::Runs => {

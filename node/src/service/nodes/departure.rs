@@ -211,8 +211,10 @@ impl Service {
         let name = self.core.group.with_state(|s| name_of(s, leaver));
         if dead.is_empty() {
             let message = format!("{name} is the last node of the fleet, and cannot be removed");
-            return Err(ApiError::new(ErrorCode::Conflict, message)
-                .hint("to end the fleet, stop the process and delete its data folder"));
+            return Err(ApiError::new(ErrorCode::Conflict, message).hint(
+                "to end the fleet, run `longshore hand-back` in the folder of each project, and then stop \
+                       the node; keep its data folder, which has the backups",
+            ));
         }
         let dead: Vec<String> =
             self.core.group.with_state(|s| dead.iter().map(|id| name_of(s, *id)).collect());

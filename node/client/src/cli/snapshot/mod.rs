@@ -48,7 +48,7 @@ Examples:
     /// Restore a snapshot as a new fleet of one node, in an empty data folder
     ///
     /// Start the node with `longshore serve`, then let other hosts join. The new fleet refuses
-    /// nodes of the old one: empty their data folders and let them join, too.
+    /// nodes of the old one: rename their data folders and let them join, too.
     #[command(after_help = "\
 Examples:
   longshore snapshot restore fleet.age
