@@ -10,6 +10,7 @@
 
 pub mod archive;
 mod chunk;
+mod copy;
 mod cutter;
 mod files;
 mod fill;
@@ -31,6 +32,7 @@ mod untar;
 use std::io;
 
 pub use chunk::Chunk;
+pub use copy::{ASIDE_PREFIX, Summary, copy_volume, is_of_the_disk, written_after};
 pub use files::{Details, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles};
 pub use fill::{Filler, Piece};
 #[cfg(any(test, feature = "testing"))]
