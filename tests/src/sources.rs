@@ -147,7 +147,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("macros", &[]),
     ("api", &["core", "model"]),
     ("forecast", &["core", "model", "api"]),
-    ("client", &["core", "model", "compose", "api"]),
+    ("client", &["volumes", "core", "model", "compose", "api"]),
     ("certificates", &["core", "outgoing"]),
     ("proxy", &["core", "raft", "certificates"]),
     ("docker", &["core", "model", "api", "proxy"]),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use longshore_core::{Blob, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::operations::placement::lot;
-use longshore_model::projects::cache_name;
+use longshore_model::projects::{ProjectInfo, cache_name};
 use longshore_model::sessions::{PAUSE_USUAL_MS, Point, Task};
 
 use super::Points;
@@ -45,6 +45,12 @@ pub(super) fn unrestored_caches(lacks: &[String]) -> Vec<String> {
     caches
         .map(|cache| format!("the restore of {cache}, which the point lacks; its keys stay as they are"))
         .collect()
+}
+
+/// Those that answer for the services of a project.
+pub(super) fn namespaces_of(ProjectInfo { project, .. }: &ProjectInfo) -> Vec<String> {
+    let cached = project.services.iter().filter(|service| service.cache.is_some());
+    cached.map(|service| cache_name(project.name.as_str(), &service.name)).collect()
 }
 
 impl Attempt {
@@ -171,9 +177,7 @@ impl Points {
         if self.kept_caches(name).is_empty() {
             return Ok(Vec::new());
         }
-        let services =
-            self.router.project(name).await?.into_iter().flat_map(|it| it.project.services.clone());
-        Ok(services.filter(|it| it.cache.is_some()).map(|it| cache_name(name.as_str(), &it.name)).collect())
+        Ok(self.router.project(name).await?.as_ref().map(namespaces_of).unwrap_or_default())
     }
 
     async fn change_cache(&self, namespace: &str, request: WholeRequest) -> Result<(), Failure> {

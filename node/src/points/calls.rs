@@ -9,6 +9,7 @@ use longshore_model::sessions::JobId;
 use longshore_volumes::{PACK_BYTES_MAX, PackInfo};
 
 use super::catalog::CatalogNews;
+use super::deletion::Deletion;
 use super::validate::Restoration;
 use crate::wire::{self, Kind, Message};
 
@@ -73,6 +74,10 @@ pub(crate) enum Call {
     Stopping(NodeId),
     /// `Vec<OneCopy>`, as with `Gaps`. Since release 0.29.0.
     OneCopies { groups: Vec<GroupId> },
+    /// `Option<Summary>`; none if the volume is missing. Since release 0.29.0, like the next.
+    Summarize { project: SessionId, volume: String },
+    /// `Fate`.
+    Delete(Deletion),
 }
 
 impl Message for Call {
@@ -98,6 +103,7 @@ impl Message for Call {
                 wire::at_most(groups.len(), 256, "groups")
             }
             Self::Catalog { .. } | Self::HasOffered(_) | Self::Stopping(_) => Ok(()),
+            Self::Summarize { .. } | Self::Delete(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }
     }

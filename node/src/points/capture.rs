@@ -13,13 +13,13 @@ use longshore_model::sessions::*;
 use longshore_volumes::{PackInfo, Pending, Round, SETTLED_AFTER, Scanner};
 
 use super::blobs::Scope;
-use super::caches::SavedCache;
+use super::caches::{SavedCache, namespaces_of};
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
 use super::gaps::mib;
 use super::holders::{AHEAD, Uploader};
 use super::last_points::{omission, with_missing_caches};
-use super::payload::{Payload, SavedRun, plans_of};
+use super::payload::Payload;
 use super::reading::{Pace, Reading};
 use super::runner::Attempt;
 use super::source::root_of;
@@ -74,7 +74,10 @@ struct Moment {
 
 impl Attempt {
     pub(super) async fn capture(&self) -> Result<Report, Failure> {
-        let ((host, _), volumes) = (self.points.host()?, self.info.volumes());
+        let (host, _) = self.points.host()?;
+        let removed = Box::pin(self.before_removal()).await?;
+        let info = removed.as_ref().map_or(&self.info, |(_, info)| info);
+        let volumes = info.volumes();
         let (reason, label, consistency) = match &self.job.task {
             Task::Point { reason, label, consistency } => (*reason, label.clone(), *consistency),
             _ => (PointReason::Move, None, Consistency::Stop),
@@ -83,12 +86,13 @@ impl Attempt {
         if !self.is_handover() {
             self.points.lifecycle.hosting.check_gone(&names).await?;
         }
-        let mut capture = Capture::new(self, &self.info, volumes.clone()).await?;
+        let mut capture = Capture::new(self, info, volumes.clone()).await?;
         if self.is_default_backup() {
             Box::pin(capture.keep_within_budget()).await?;
         }
         let is_draft = (&self.job.task, self.job.step) == (&Task::Move, Step::Capture);
         let mut moment = match consistency {
+            _ if let Some((project, info)) = &removed => Box::pin(capture.while_down(project, info)).await?,
             _ if self.is_handover() => {
                 capture.while_running(1).await?;
                 let caches = self.fetch_caches(self.freeze(&capture.caches).await).await;
@@ -248,35 +252,6 @@ impl Attempt {
         let mut entry = CatalogEntry::of_session(session, (0, info.now));
         entry.session.points.clear();
         Ok(CatalogEntry { project: project.map(|it| it.project.into_inner()), runs, ..entry })
-    }
-
-    /// The runs, each with the image that its container has.
-    async fn saved_runs(&self, info: &SessionInfo) -> Result<Vec<SavedRun>, Failure> {
-        if self.is_handover() {
-            return self.runs_as_in(info.session.newest(), info).await;
-        }
-        let (host, engine) = self.points.host()?;
-        let (users, mut runs) = (host.users(&info.volumes()).await?, Vec::new());
-        for plan in plans_of(info) {
-            let image_id =
-                users.iter().find(|user| user.name == plan.name()).map(|user| user.image_id.clone());
-            let names = match &image_id {
-                Some(id) => engine.find_image(id).await?.map(|image| image.tags).unwrap_or_default(),
-                None => Vec::new(),
-            };
-            let names =
-                names.iter().filter_map(|name| name.parse::<longshore_model::image::ImageReference>().ok());
-            let mut same = names.filter(|name| name.name() == plan.spec.container.image.name());
-            let digest = same.find_map(|name| name.digest().map(str::to_owned));
-            let mut image_content = None;
-            if digest.is_none() && self.points.core.formats.agreed() >= longshore_core::FormatLevel::V0_16 {
-                let local = engine.inspect_image(&plan.spec.container.image).await?;
-                image_content =
-                    local.filter(|it| image_id.as_ref() == Some(&it.id)).and_then(|it| it.content);
-            }
-            runs.push(SavedRun { plan, image_content: image_content.into(), image_id, digest });
-        }
-        Ok(runs)
     }
 }
 
@@ -507,6 +482,19 @@ impl<'a> Capture<'a> {
         self.check_writers(&writers).await?;
         let moment = Moment { caches: attempt.fetch_caches(caches).await, ..moment };
         self.reading.read(Pace { hurries: false, deadline: None }).await.map(|_| moment)
+    }
+
+    /// `project` and `info`: as they were before `down`.
+    async fn while_down(&mut self, project: &ProjectInfo, info: &SessionInfo) -> Result<Moment, Failure> {
+        self.project = Some(project.clone());
+        self.caches = namespaces_of(project);
+        self.while_running(1).await?;
+        // Compose, or other projects, may use the volumes.
+        if !self.writers().await?.is_empty() {
+            return Ok(Moment { info: info.clone(), ..self.while_paused(false).await? });
+        }
+        let caches = self.attempt.fetch_caches(self.attempt.freeze(&self.caches).await).await;
+        Ok(Moment { caches, ..Moment::of(info.clone(), Instant::now()) })
     }
 
     async fn while_stopped(&mut self) -> Result<Moment, Failure> {

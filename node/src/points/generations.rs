@@ -1,6 +1,7 @@
 //! Reads retained generations: the runs to which an undo returns, and their volumes as a point.
 
 use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::projects::ProjectInfo;
 use longshore_model::sessions::*;
 
 use super::Points;
@@ -31,6 +32,19 @@ impl Points {
 }
 
 impl Attempt {
+    /// For a point that a user takes after `down`: the project and its session as they were before.
+    pub(super) async fn before_removal(&self) -> Result<Option<(ProjectInfo, SessionInfo)>, Failure> {
+        let is_by_user = matches!(self.job.task, Task::Point { reason: PointReason::Manual, .. });
+        if !is_by_user || !self.info.runs.is_empty() {
+            return Ok(None);
+        }
+        let Some(present) = self.points.router.project(&self.info.session.name).await? else {
+            return Ok(None);
+        };
+        let before = present.project.before_removal(&self.info);
+        Ok(before.map(|(project, info)| (ProjectInfo { project: project.into(), ..present }, info)))
+    }
+
     /// Makes a point of the job's generation. As an import, it never counts as the newest point.
     pub(super) async fn save_generation(&self) -> Result<Report, Failure> {
         let Session { name, generations, .. } = &self.info.session;

@@ -142,8 +142,9 @@ impl Points {
 
         let projects = self.router.projects().await?;
         for old in expired {
-            let is_external = projects.iter().any(|it| it.project.needs_external(session, old));
-            if is_external || self.remove_volume(info, old).await? {
+            let mut all = projects.iter().map(|info| &info.project);
+            let is_needed = all.any(|it| it.needs_external(session, old) || it.has_taken(session, old));
+            if is_needed || self.remove_volume(info, old).await? {
                 self.change(&session.name, SessionChange::Forget { node: me, volume: old.volume.clone() })
                     .await?;
             }

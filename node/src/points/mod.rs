@@ -24,12 +24,14 @@ mod chores;
 mod collector;
 mod contents;
 mod defaults;
+mod deletion;
 mod failover;
 mod failure;
 mod faults;
 mod filling;
 mod gaps;
 mod generations;
+mod hand_back;
 mod handover;
 mod holders;
 mod keeper;
@@ -45,6 +47,7 @@ mod reading;
 mod recorded_tests;
 mod restore;
 mod runner;
+mod saved_runs;
 mod scheduler;
 mod source;
 mod stopping;
@@ -79,8 +82,10 @@ pub(crate) use catalog::CatalogPublisher;
 pub(crate) use chores::test_session;
 pub(crate) use contents::Preview;
 pub(crate) use defaults::OneCopy;
+pub(crate) use deletion::{Deletion, Fate};
 pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
+pub(crate) use hand_back::{Order, Parcel, Plan, Stage};
 pub(crate) use last_points::lacking_data;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use stored::TargetSource;
@@ -156,6 +161,8 @@ pub(crate) struct Points {
     naming: Turns,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
+    /// By project: the last one that has not been finished.
+    hand_backs: Mutex<BTreeMap<SessionId, Arc<hand_back::Transfer>>>,
     sightings: Mutex<loss::Sightings>,
     catalog: catalog::Catalog,
     /// The last recovery after which all nodes are known to have offered their copies.
@@ -205,6 +212,7 @@ impl Points {
             warming: Turns::default(),
             naming: Turns::default(),
             checking: Default::default(),
+            hand_backs: Mutex::default(),
             sightings: Mutex::default(),
         })
     }

@@ -23,6 +23,8 @@ use crate::wire::{self, Answer, Responder};
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// To list or delete millions of files.
+const VOLUME_TIMEOUT: Duration = Duration::from_mins(10);
 /// Attempts at one piece.
 const READ_ATTEMPTS: u32 = 3;
 /// Pieces of one pack that are under way.
@@ -55,6 +57,7 @@ impl Points {
             Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
                 (Lane::Control, LONG_TIMEOUT)
             }
+            Call::Summarize { .. } | Call::Delete(_) => (Lane::Control, VOLUME_TIMEOUT),
             Call::HasOffered(_)
             | Call::Stopping(_)
             | Call::Look { .. }
@@ -73,7 +76,7 @@ impl Points {
         } else {
             let request = async {
                 // A user's command fails without this answer. A job repeats its own steps.
-                if matches!(call, Call::Validate(_)) {
+                if matches!(call, Call::Validate(_) | Call::Summarize { .. } | Call::Delete(_)) {
                     wire::send_until_answered(&self.transport, node, lane, wire::encode(&call), timeout).await
                 } else {
                     self.transport.request(node, lane, wire::encode(&call), timeout).await
@@ -186,6 +189,10 @@ impl Points {
                 Call::HasOffered(generation) => {
                     wire::encode_reply(&Ok::<_, Failure>(self.has_offered(generation).await))
                 }
+                Call::Summarize { project, volume } => {
+                    wire::encode_reply(&self.summarize(&project, &volume).await)
+                }
+                Call::Delete(deletion) => wire::encode_reply(&self.delete_here(deletion).await),
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
                 Call::Copies { groups } => wire::encode_reply(&Ok::<_, Failure>(self.copies_of(&groups))),
                 Call::OneCopies { groups } => {

@@ -61,12 +61,28 @@ fn formats_of_points_match_the_records() {
     records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry.clone()))]);
     records.check_stored(vec![("application", application(entry))]);
     records.check_standard(vec![("one-copy", super::OneCopy { session: "shop".into(), is_chosen: true })]);
+    let deletion = super::Deletion {
+        project: session.clone(),
+        removed: Some(LogTime(517)),
+        volume: "v".into(),
+        has_common_name: true,
+    };
+    let kept = super::Fate::Kept { location: "v".into(), why: "why".into() };
+    records.check_standard(vec![(
+        "fates",
+        [super::Fate::Missing, super::Fate::Deleted { location: "v".into() }, kept],
+    )]);
+    let summary =
+        longshore_volumes::Summary { bytes: 518, digest: [7; 32], is_empty: false, is_single_file: true };
+    records.check_standard(vec![("summary", summary)]);
     let calls = each![
         ("catalog", Call::Catalog { generation: 512, news: Box::new(only) }),
         ("has-offered", Call::HasOffered(513)),
         ("look", Call::Look { session, duty: Duty::Keep }),
         ("room", Call::Room),
         ("one-copies", Call::OneCopies { groups: vec![GroupId(8)] }),
+        ("summarize", Call::Summarize { project: payload().session, volume: "v".into() }),
+        ("delete", Call::Delete(deletion)),
         ("stopping", Call::Stopping(NodeId(516))),
         ("cover", Call::Cover(Some(payload().session))),
         ("read", Call::Read { pack: pack.digest, ranges: vec![(505, 506)] }),

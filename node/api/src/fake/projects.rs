@@ -58,6 +58,18 @@ impl ProjectService for FakeFleet {
         })
     }
 
+    async fn project_data(&self, name: String) -> Result<ProjectData, ApiError> {
+        self.lacks("project_data", "project", &name).await
+    }
+
+    async fn delete_project_data(&self, name: String, _: DataDeletion) -> Result<ProjectData, ApiError> {
+        self.lacks("delete_project_data", "project", &name).await
+    }
+
+    async fn hand_back(&self, name: String, _: HandBackRequest) -> Result<HandBackView, ApiError> {
+        self.lacks("hand_back", "project", &name).await
+    }
+
     async fn share_secret(&self, name: String, _: SecretSharing) -> Result<SecretView, ApiError> {
         self.enter("share_secret", &name).await?;
         Err(missing("secret", &name))

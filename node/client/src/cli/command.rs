@@ -184,8 +184,18 @@ Exit codes: 0 done; 1 failed and rolled back; 2 a mistake in the file; 5 only so
     #[command(after_help = "\
 Examples:
   longshore down
-  longshore down shop")]
+  longshore down shop
+  longshore down --volumes")]
     Down(DownArgs),
+    /// Remove a project, and put its data where Docker Compose expects it on this host
+    ///
+    /// It is the reverse of `up --take-over`. Run it as root, in the folder of the compose file.
+    /// The files that it replaces stay beside the new ones. After an interruption, repeat it.
+    #[command(after_help = "\
+Examples:
+  longshore hand-back --dry-run
+  longshore hand-back")]
+    HandBack(super::deploy::HandBackArgs),
     /// List the projects, or the containers of one
     #[command(after_help = "\
 Examples:

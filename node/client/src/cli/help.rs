@@ -60,7 +60,7 @@ pub(super) const GROUPS: &[Group] = &[
     explained("Images", "pull build push tag images image login logout"),
     explained("Fleet", "init join leave node status health ui"),
     named("Deploys", "history rollback jobs outdated update follow sync unfollow resume"),
-    named("Data", "project point target rebuild session volume snapshot cache"),
+    named("Data", "hand-back project point target rebuild session volume snapshot cache"),
     named("Watch", "events top stats metrics doctor what-if validate notify"),
     named("Access", "access policy audit gateway token rotate context"),
     named("More", "op deploy cp serve launch recover config api debug completions man version help"),

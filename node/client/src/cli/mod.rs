@@ -241,6 +241,7 @@ async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), Cl
         Command::Target(command) => offsite::target(session, command).await,
         Command::Up(args) => deploy::up(session, *args).await,
         Command::Down(args) => deploy::down(session, args).await,
+        Command::HandBack(args) => Box::pin(deploy::hand_back(session, args)).await,
         Command::Ls(args) => deploy::ls(session, args).await,
         Command::Logs(args) => deploy::logs(session, args).await,
         Command::Forward(args) => Box::pin(deploy::forward(session, args)).await,

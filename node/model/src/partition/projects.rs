@@ -13,7 +13,7 @@ use crate::projects::{Cause, DailyChange, Phase};
 use crate::projects::{
     Project, ProjectChange, ProjectCommand, ProjectInfo, ProjectRead, ProjectReply, Projects, Surroundings,
 };
-use crate::sessions::{SessionChange, SessionCommand, SessionError, SessionReply, Task};
+use crate::sessions::{Parting, SessionChange, SessionCommand, SessionError, SessionReply, Task};
 
 /// Follows the name of a project in its audit event.
 fn action_of(change: &ProjectChange) -> &'static str {
@@ -31,6 +31,11 @@ fn action_of(change: &ProjectChange) -> &'static str {
             DailyChange::Run { .. } => "/run",
             DailyChange::Cancel(_) => "/cancel",
             DailyChange::Automation(_) => "/automation",
+        },
+        ProjectChange::Part { parting, .. } => match **parting {
+            Parting::Begin { .. } => "/copy-for-compose",
+            Parting::HandedBack { .. } => "/hand-back",
+            Parting::Deleted { .. } => "/delete-data",
         },
         _ => "",
     }
@@ -122,6 +127,8 @@ impl PartitionState {
         let occasion = Occasion { id, now: at.time, unix_ms, by: by.node };
 
         let was_deploying = self.projects.get(&project).is_some_and(|it| it.phase == Phase::Deploying);
+        let parting =
+            if let ProjectChange::Part { parting, .. } = &change { Some(parting.clone()) } else { None };
         let (operations, sessions) = (&mut self.operations, &self.sessions);
         let around = &mut Surroundings { occasion, level: at.level, operations, sessions };
         let replied = self.projects.apply(around, project.clone(), change);
@@ -131,6 +138,10 @@ impl PartitionState {
         }
         self.record_ended(at.time, unix_ms);
         let revision = replied?;
+        if let Some(parting) = parting {
+            self.sessions.give_up_data(&project, &parting, id, at);
+            self.projects.forget_saved(&project, self.sessions.get(&project));
+        }
         counted.into_iter().for_each(|operation| self.limits.count(at.time, operation));
         self.record(at.time, unix_ms, event);
         Ok(revision)

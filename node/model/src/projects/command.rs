@@ -17,7 +17,7 @@ use super::stores::SpotReport;
 use super::survey::HostSurvey;
 use crate::added::Added;
 use crate::operations::{CopyId, Kept, Requester, SessionId, SubOperationId, SubmitError};
-use crate::sessions::JobId;
+use crate::sessions::{JobId, Parting};
 
 /// Most steps of one command. The operations that they create differ in eight bits of their ids.
 pub const STEPS_MAX: usize = 128;
@@ -67,6 +67,11 @@ pub enum ProjectChange {
     LeavePaths,
     /// Its services may run on hosts that lack these read-only paths.
     ForgetPaths(Vec<String>),
+    /// The fleet gives up the data that the removal of this time has left. Since release 0.29.0.
+    Part {
+        removed: LogTime,
+        parting: Box<Parting>,
+    },
 }
 
 /// What a project should become.
@@ -171,6 +176,7 @@ impl ProjectChange {
         match self {
             Self::Deploy(new) if new.services.iter().any(is_of_0_28) => FormatLevel::V0_28,
             Self::Deploy(new) if new.services.iter().any(exceeds_old_limits) => FormatLevel::V0_26,
+            Self::Part { .. } => FormatLevel::V0_29,
             Self::Survey { .. } | Self::LeavePaths | Self::ForgetPaths(_) => FormatLevel::V0_26,
             Self::Deploy(new) if new.survey.is_some() => FormatLevel::V0_26,
             Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,

@@ -21,6 +21,7 @@ mod plan;
 mod record;
 #[cfg(test)]
 mod recorded_tests;
+mod removal;
 mod restoring;
 mod routes;
 mod saved;
@@ -57,6 +58,7 @@ pub use plan::{
     handover_key, judge_run, plan,
 };
 pub use record::*;
+pub use removal::{DataItem, DataKind, Removal};
 pub use routes::{CacheRoute, ProjectRoutes, ServiceRoutes};
 pub use schedule::*;
 pub use service::*;

@@ -163,6 +163,8 @@ pub struct Project {
     pub survey: Added<super::HostSurvey, 14>,
     /// At most one for each service and drained host. Since release 0.26.0.
     pub departures: Added<Vec<Departure>, 27>,
+    /// Since release 0.29.0.
+    pub removal: Added<Box<super::Removal>, 36>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
     pub home: Option<NodeId>,
@@ -206,6 +208,7 @@ impl Project {
             listened: Added::default(),
             survey: Added::default(),
             departures: Added::default(),
+            removal: Added::default(),
             refusal: None,
             home: None,
             standby: None,

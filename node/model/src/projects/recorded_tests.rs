@@ -11,6 +11,7 @@ use super::*;
 use crate::container::*;
 use crate::operations::{BuildContext, CopyId, OperationId, SubOperationId, SubmitError};
 use crate::recorded::{Records, each};
+use crate::sessions::Parting;
 
 const NODE: NodeId = NodeId(701);
 const RUN: OperationId = OperationId { index: 702, position: 703, partition: PartitionId(74) };
@@ -152,6 +153,18 @@ fn project() -> Project {
     }
 }
 
+fn partings() -> Vec<(&'static str, Parting)> {
+    let names = |name: &str| vec![name.to_owned()];
+    each![
+        ("parting.begin", Parting::Begin { node: NODE, destinations: names("a"), temporary: names("b") }),
+        (
+            "parting.handed_back",
+            Parting::HandedBack { node: NODE, volumes: names("a"), originals: vec![(NODE, "b".into())] }
+        ),
+        ("parting.deleted", Parting::Deleted { away: vec![NODE], renamed: names("a") }),
+    ]
+}
+
 fn changes() -> Vec<(&'static str, ProjectChange)> {
     let (part, why) = (SubOperationId { operation: RUN, index: 725 }, || "why".to_owned());
     let steps = each![
@@ -227,6 +240,10 @@ fn changes() -> Vec<(&'static str, ProjectChange)> {
         ("change.survey", ProjectChange::Survey { edits: 729, survey: survey() }),
         ("change.forget_paths", ProjectChange::ForgetPaths(vec!["/srv".into()])),
         ("change.leave_paths", ProjectChange::LeavePaths),
+        (
+            "change.part",
+            ProjectChange::Part { removed: LogTime(802), parting: Box::new(partings().remove(0).1) }
+        ),
         ("change.daily", ProjectChange::Daily(Box::new(DailyChange::Cancel(801)))),
     ]
 }
@@ -384,6 +401,10 @@ fn projects_are_encoded_as_recorded() {
     records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
     let startup = Startup { is_test: true, has_ended: false, failures: [("db".into(), "ill".into())].into() };
     records.check_stored(vec![("project.startup", Project { startup: Some(startup).into(), ..project() })]);
+    let removal = Removal { project: SavedProject::default(), deployed_ms: 803, is_handed_back: true };
+    records
+        .check_stored(vec![("project.removal", Project { removal: Box::new(removal).into(), ..project() })]);
+    records.check_standard(partings());
     records.check_standard(vec![("cause.restore", Cause::Restore)]);
     records.check_standard(vec![("daily.shelve", OneOffStep::Shelve(COPY))]);
     records.finish();

@@ -283,7 +283,7 @@ impl Project {
     }
 
     /// Jobs and hooks that the data has seen do not run again. All others do.
-    fn take_progress(&mut self, saved: SavedProject, taken: LogTime) {
+    pub(super) fn take_progress(&mut self, saved: SavedProject, taken: LogTime) {
         self.completed.clear();
         self.continuity.completed_at.clear();
         self.daily.hooks.clear();

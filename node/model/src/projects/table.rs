@@ -85,7 +85,11 @@ impl Projects {
             ProjectChange::Deploy(deployment) => (self.deploy(around, &name, *deployment)?, false),
             ProjectChange::Remove { forgets_data } => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
+                let removal = project.removal_of(around.operations);
                 project.begin(Phase::Removed, Vec::new(), around.occasion);
+                if around.level >= FormatLevel::V0_29 && !forgets_data {
+                    **project.removal = removal;
+                }
                 (project.previous, project.standby) = (None, None);
                 project.trials.clear();
                 project.begin_anew(around);
@@ -126,6 +130,9 @@ impl Projects {
                 project.survey.paths.retain(|path, _| !paths.contains(path));
                 project.edits += 1;
                 (project.revision, false)
+            }
+            ProjectChange::Part { removed, parting } => {
+                (self.give_up_data(around, &name, removed, &parting)?, false)
             }
             ProjectChange::LeavePaths => {
                 let project = self.records.get_mut(&name).ok_or(ProjectError::Unknown)?;
@@ -524,6 +531,7 @@ impl Project {
         (self.failure, self.refusal) = (None, None);
         self.unready.clear();
         self.canaries.clear();
+        self.removal = Default::default();
         self.forget_startup_failures();
     }
 

@@ -34,7 +34,7 @@ fn runs_on(generation: &Generation, volumes: &BTreeMap<String, String>) -> Vec<R
 }
 
 /// A run as a point records it. The group does not keep it.
-fn unkept_run(session: &Session, plan: RunPlan, node: NodeId, position: u32) -> Kept {
+pub(crate) fn unkept_run(session: &Session, plan: RunPlan, node: NodeId, position: u32) -> Kept {
     let run = OperationId { index: 0, position, partition: session.name.partition() };
     let copy = KeptCopy {
         part: SubOperationId { operation: run, index: 0 },

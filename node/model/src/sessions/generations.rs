@@ -42,7 +42,8 @@ impl Generation {
 }
 
 impl RetainedGeneration {
-    pub(super) fn has(&self, node: NodeId, volume: &str) -> bool {
+    /// Whether this volume of that node belongs to it.
+    pub fn has(&self, node: NodeId, volume: &str) -> bool {
         self.home == Some(node) && self.volumes.values().any(|name| name == volume)
     }
 }

@@ -25,6 +25,7 @@ mod leaving;
 mod limits;
 mod mounts;
 mod names;
+mod parting;
 mod point;
 mod protection;
 mod record;
@@ -38,6 +39,7 @@ mod table;
 mod tests;
 mod wait;
 
+pub(crate) use archive::unkept_run;
 pub use backup::*;
 pub use choices::*;
 pub use command::{
@@ -54,6 +56,7 @@ pub use limits::{Excess, RENAMING_BYTES, RUNS_BYTES_MAX, RUNS_MAX};
 pub use mounts::{rename_volume, volume_with, without_copying};
 pub use names::explicit_names;
 pub(crate) use names::generation_name;
+pub use parting::Parting;
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason, is_far_smaller};
 pub use protection::{
     DEFAULT_PAUSE_MS, DEFAULT_POLICY, Declaration, Origins, ScheduleOrigin, default_budget,

@@ -69,7 +69,12 @@ impl Session {
             // Otherwise the schedule would replace every good point by one of emptied volumes.
             previous.is_pinned |= new.is_far_smaller_than(previous);
         }
-        if protects_last_points(context) && new.reason != PointReason::Import {
+        // After `down`, a point has the volumes of the project, although no run does.
+        let is_down = context.level >= FormatLevel::V0_29
+            && new.reason == PointReason::Manual
+            && !context.places.is_empty()
+            && context.operations.of_project(&self.name).next().is_none();
+        if protects_last_points(context) && new.reason != PointReason::Import && !is_down {
             self.follow_volumes(context)?;
         }
 
@@ -79,7 +84,7 @@ impl Session {
         }
         self.points.retain(|old| !expired.contains(&old.id));
 
-        if guards_volumes {
+        if guards_volumes && !is_down {
             self.cover_with(&new, context.operations);
             self.release_returned_volumes();
         }

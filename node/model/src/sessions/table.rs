@@ -11,6 +11,7 @@ use super::backup::Backup;
 use super::command::*;
 use super::generations::VolumePlaces;
 use super::job::JobId;
+use super::parting::Parting;
 use super::point::{PointChange, PointId};
 use super::record::*;
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
@@ -212,6 +213,23 @@ impl Sessions {
 
     pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Session> {
         self.0.get_mut(name).map(|stored| &mut stored.session)
+    }
+
+    /// Follows a project that has given up its data. `id`: the command's place in the log.
+    pub(crate) fn give_up_data(&mut self, name: &SessionId, parting: &Parting, id: JobId, at: ApplyContext) {
+        let mut stored = match self.0.remove(name) {
+            Some(stored) => stored,
+            // Without a record, the volumes that should expire stay.
+            None if self.0.len() >= SESSIONS_MAX => return,
+            None => Stored::new(name.clone()),
+        };
+        stored.give_up_data(parting, id, at.time, at.level);
+        if !stored.session.retained.is_empty() {
+            stored.session.version = stored.session.version.max(1);
+        }
+        if stored.session.is_stored() {
+            self.0.insert(name.clone(), stored);
+        }
     }
 
     /// Adds a session that the group has lost, if there is room.

@@ -36,16 +36,23 @@ impl Hosting {
             let name = compose.name_prefix.as_ref().filter(|_| !attachment.aliases.is_empty());
             attachment.aliases.extend(name.map(|prefix| format!("{prefix}{number}")));
         }
-        for (name, key) in &compose.volume_keys {
-            let given = complete.volumes.extract_if(.., |volume| volume.name == *name).last();
-            let mut volume =
-                given.unwrap_or_else(|| VolumeSpec { name: name.clone(), ..VolumeSpec::default() });
-            volume.labels.extend(labels([("project", project), ("volume", key)]));
-            complete.volumes.push(volume);
-        }
-        complete.volumes.iter_mut().for_each(|volume| volume.labels.extend(Owner::of(&new.spec).labels()));
+        complete.volumes = Self::volumes_as_compose(setup, &Owner::of(&new.spec));
         complete.secrets.retain(|secret| !compose.copied.contains(&secret.target));
         complete
+    }
+
+    /// The volumes that a host creates for a service, with their labels.
+    pub(super) fn volumes_as_compose(setup: &ServiceSetup, owner: &Owner) -> Vec<VolumeSpec> {
+        let mut volumes = setup.volumes.clone();
+        for (name, key) in &setup.compose.volume_keys {
+            let given = volumes.extract_if(.., |volume| volume.name == *name).last();
+            let mut volume =
+                given.unwrap_or_else(|| VolumeSpec { name: name.clone(), ..VolumeSpec::default() });
+            volume.labels.extend(labels([("project", setup.project.as_str()), ("volume", key)]));
+            volumes.push(volume);
+        }
+        volumes.iter_mut().for_each(|volume| volume.labels.extend(owner.labels()));
+        volumes
     }
 
     /// Copies configs into a container that has not started. A mounted file cannot be replaced, as

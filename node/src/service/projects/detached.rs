@@ -21,7 +21,7 @@ struct Replacement {
     record: Option<DetachedFolder>,
 }
 
-fn hashed(origin: &str) -> [u8; 32] {
+pub(super) fn hashed(origin: &str) -> [u8; 32] {
     blake3::hash(origin.as_bytes()).into()
 }
 

@@ -15,6 +15,7 @@ mod daily;
 mod data;
 mod deploying;
 mod detached;
+mod hand_back;
 mod images;
 mod left_behind;
 mod listing;
@@ -22,6 +23,7 @@ mod moved_tags;
 mod neighbours;
 mod networks;
 mod own_images;
+mod parting;
 mod ports;
 mod problems;
 mod redeploying;
@@ -125,6 +127,22 @@ impl ProjectService for Service {
         self.tell_hosts_of_one_offs(&info);
         self.release_names(name.as_str()).await;
         Ok(before)
+    }
+
+    async fn project_data(&self, name: String) -> Result<ProjectData, ApiError> {
+        Box::pin(self.locate_data(&name)).await
+    }
+
+    async fn delete_project_data(
+        &self,
+        name: String,
+        deletion: DataDeletion,
+    ) -> Result<ProjectData, ApiError> {
+        Box::pin(self.delete_data(&name, deletion.dry_run)).await
+    }
+
+    async fn hand_back(&self, name: String, request: HandBackRequest) -> Result<HandBackView, ApiError> {
+        Box::pin(self.take_hand_back_step(&name, request)).await
     }
 
     async fn list_secrets(&self) -> Result<Vec<SecretView>, ApiError> {

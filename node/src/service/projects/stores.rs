@@ -13,8 +13,13 @@ impl Service {
     /// Single files are left out until they are data. Locations are only asked between deploys.
     pub(super) async fn store_views(&self, info: &ProjectInfo, hosts: &Hosts) -> Vec<StoreView> {
         let (project, mut all) = (&info.project, BTreeMap::new());
-        for (key, volume) in project.stores.written.iter().filter(|_| project.services.is_empty()) {
-            all.insert(key.clone(), (volume.clone(), Vec::new()));
+        if project.services.is_empty() && !project.stores.written.is_empty() {
+            // Only the session knows the names after a restore or a move.
+            let Ok(session) = self.session(&project.name, false).await else { return Vec::new() };
+            for (key, given) in &project.stores.written {
+                let volume = session.as_ref().map_or(given.as_str(), |it| it.session.engine_name(given));
+                all.insert(key.clone(), (volume.to_owned(), Vec::new()));
+            }
         }
         for service in &project.services {
             let setup = info

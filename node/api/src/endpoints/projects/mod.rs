@@ -40,6 +40,20 @@ endpoints! {
         fn remove_project(project: Path, removal: Query<ProjectRemoval>) -> Json<ProjectView>,
             own_client(call_remove_project);
 
+        /// Tells where the volumes and folders of a project are, also after its removal.
+        GET "/v1/projects/{project}/data", READ;
+        fn project_data(project: Path) -> Json<ProjectData>;
+
+        /// Deletes the data of a removed project, and its record. Its recovery points stay. It also
+        /// needs `stop`.
+        POST "/v1/projects/{project}/data/delete", RESTORE;
+        fn delete_project_data(project: Path, deletion: Json<DataDeletion>) -> Json<ProjectData>;
+
+        /// Takes a step that returns a project's data to Docker Compose on this node's host. It also
+        /// needs `stop` and `host`.
+        POST "/v1/projects/{project}/hand-back", RESTORE;
+        fn hand_back(project: Path, request: Json<HandBackRequest>) -> Json<HandBackView>;
+
         /// Lists the secrets, without their values.
         GET "/v1/secrets", READ;
         fn list_secrets() -> Vec<SecretView>;

@@ -11,6 +11,7 @@ use std::process::Command;
 use std::{fs, io};
 
 use longshore_api::client::ClientError;
+use longshore_api::command::suffix_of_former_data;
 use longshore_api::types::*;
 use longshore_core::Runtime;
 use longshore_model::container::written_path;
@@ -109,8 +110,7 @@ async fn plan(
     request: &DeployRequest,
 ) -> Result<Vec<Return>, CliError> {
     let name = &project.name;
-    let now = chrono::DateTime::from_timestamp_millis(Runtime::unix_time_ms() as i64).unwrap_or_default();
-    let suffix = format!("before-{}", now.format("%Y%m%d-%H%M%S"));
+    let suffix = suffix_of_former_data();
     let all_projects = session.client.list_projects().await?;
     let mut returns = Vec::new();
     for folder in request.folders.iter().filter(|folder| !folder.is_file) {

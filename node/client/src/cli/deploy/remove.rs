@@ -1,11 +1,16 @@
 //! `longshore down`.
 
 use clap::Args;
+use longshore_api::client::ClientError;
+use longshore_api::types::*;
 
-use super::source::SourceArgs;
-use super::{follow, show};
+use super::detached::FOLDER_TIMEOUT;
+use super::show::printable;
+use super::source::{self, SourceArgs};
+use super::{find, follow};
 use crate::cli::args::FormatArgs;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::count;
 use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
@@ -13,8 +18,6 @@ pub(in crate::cli) struct DownArgs {
     /// Name of the project [default: the project of this folder]
     #[arg(value_name = "PROJECT", conflicts_with_all = ["project", "files"])]
     name: Option<String>,
-    #[arg(long, short, hide = true)]
-    volumes: bool,
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
@@ -23,6 +26,13 @@ pub(in crate::cli) struct DownArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct RemoveOptions {
+    /// Also delete its volumes, and the fleet's copies of its folders; your own folders, external
+    /// volumes and backups stay
+    #[arg(long, short, conflicts_with = "forget_data")]
+    volumes: bool,
+    /// Do not ask before data is deleted
+    #[arg(long, short)]
+    yes: bool,
     /// Also forget which host has its data, so that its next deploy may start elsewhere
     #[arg(long)]
     forget_data: bool,
@@ -31,18 +41,48 @@ pub(super) struct RemoveOptions {
 }
 
 pub(in crate::cli) async fn down(session: &mut Session<'_>, args: DownArgs) -> Result<(), CliError> {
-    if args.volumes {
-        return Err(CliError::new(Exit::Usage, "--volumes is not supported: Longshore deletes no data")
-            .hint("leave it out, and then run `docker volume rm` on the host that `down` names"));
-    }
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
+        if args.options.volumes && args.name.is_some() {
+            refuse_a_service(session, name).await?;
+        }
         return remove(session, name, args.options).await;
     }
     let (name, folder) = args.source.locate(session.terminal)?;
     let known = session.client.inspect_project(&name).await?;
-    super::source::check_origin(&known, &folder)
-        .map_err(|error| error.hint(format!("to remove it anyway, run `longshore down {name}`")))?;
+    let (checked, option) = if args.options.volumes {
+        (source::check_origin_of_data(&known, &folder), " --volumes -p")
+    } else {
+        (source::check_origin(&known, &folder), "")
+    };
+    checked
+        .map_err(|error| error.hint(format!("to remove it anyway, run `longshore down{option} {name}`")))?;
     remove(session, &name, args.options).await
+}
+
+/// In Compose, `down -v db` means a service. It must not delete a project of that name.
+async fn refuse_a_service(session: &mut Session<'_>, name: &str) -> Result<(), CliError> {
+    let input = SourceArgs::default().input(session.terminal)?;
+    let is_service = match longshore_compose::load(&input) {
+        Ok(own) => own.name != name && own.services.keys().chain(&own.others).any(|it| it == name),
+        Err(_) => {
+            let own = source::of_folder(session).await;
+            own.is_some_and(|(own, _)| own.name != name && source::has_service(&own, name))
+        }
+    };
+    if !is_service {
+        return Ok(());
+    }
+    let message = format!("{name} is a service of this folder's project, and `down` removes whole projects");
+    Err(CliError::new(Exit::Usage, message)
+        .hint(format!("if you mean a project of that name, run `longshore down --volumes -p {name}`")))
+}
+
+/// `None`: there is no such project, or the node is older than the endpoint.
+fn if_found(data: Result<ProjectData, ClientError>) -> Result<Option<ProjectData>, ClientError> {
+    match data {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
+        data => data.map(Some),
+    }
 }
 
 pub(super) async fn remove(
@@ -50,7 +90,113 @@ pub(super) async fn remove(
     project: &str,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
+    if options.volumes {
+        return Box::pin(remove_with_data(session, project, options)).await;
+    }
+    // A user who may only stop the project cannot read this.
+    let data = session.client.project_data(project).await.ok();
     let before = session.client.remove_project(project, options.forget_data).await?;
     follow::until_removed(session, &before).await?;
-    session.show(options.format.format, &before, |view, _| show::removed(view, options.forget_data))
+    session.show(options.format.format, &before, |view, _| removed(view, data.as_ref(), options.forget_data))
+}
+
+/// Removes a project so that its record has all data. Redis, for one, first writes when it ends, and
+/// only a deployed project takes note of that.
+pub(super) async fn remove_after_last_writes(session: &mut Session<'_>, name: &str) -> Result<(), CliError> {
+    let Some(mut view) = find(session, name).await? else { return Ok(()) };
+    let is_settled = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
+    if is_settled && !view.services.is_empty() {
+        let stopping = session.client.stop_project(name, &ServiceChoice::default()).await?;
+        follow::until_none_lags(session, stopping, "stop", |service| !follow::has_stopped(service)).await?;
+        session.client.project_data(name).await?;
+    }
+    // A project that follows a repository has a record before its first deploy.
+    if !matches!(view.state, ProjectState::Removed | ProjectState::Removing) || view.revision == 0 {
+        view = session.client.remove_project(name, false).await?;
+    }
+    follow::until_removed(session, &view).await
+}
+
+async fn remove_with_data(
+    session: &mut Session<'_>,
+    name: &str,
+    options: RemoveOptions,
+) -> Result<(), CliError> {
+    let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+    let mut deletion = DataDeletion::default();
+    deletion.dry_run = true;
+    let planned = client.delete_project_data(name, &deletion).await?;
+    let asks = session.terminal.stdin_is_terminal && !options.yes;
+    if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {
+        session.terminal.report(&fates(name, &planned, "to be deleted"));
+        session.terminal.confirm(&format!("Remove {name}, and delete this data?"), false)?;
+    }
+
+    remove_after_last_writes(session, name).await?;
+    deletion.dry_run = false;
+    // A project without data has no record after its removal.
+    let deleted = if_found(client.delete_project_data(name, &deletion).await)?.unwrap_or_else(|| {
+        let mut rest = planned;
+        rest.places.retain(|place| place.kept_because.is_some());
+        rest
+    });
+    session.show(options.format.format, &deleted, |data, _| {
+        format!("{name} is removed\n{}", fates(name, data, "deleted"))
+    })
+}
+
+/// Such as `volume shop_db on ash (as shop_db.g2-7-81-0)`.
+fn in_words(DataPlace { data, node, location, .. }: &DataPlace) -> String {
+    let on = if node.is_empty() { String::new() } else { format!(" on {node}") };
+    let exactly = if location.is_empty() || data.split(' ').nth(1) == Some(location) {
+        String::new()
+    } else if location.contains('/') {
+        format!(" (at {location})")
+    } else {
+        format!(" (as {location})")
+    };
+    printable(&format!("{data}{on}{exactly}"))
+}
+
+/// A line for each volume and folder, and for what else stays.
+fn fates(name: &str, data: &ProjectData, deleted: &str) -> String {
+    let (going, staying): (Vec<_>, Vec<_>) = data.places.iter().partition(|it| it.kept_because.is_none());
+    let mut lines = Vec::from_iter(going.iter().map(|place| format!("{deleted}: {}", in_words(place))));
+    for place in staying {
+        let why = printable(place.kept_because.as_deref().unwrap_or_default());
+        lines.push(format!("stays: {}; {why}", in_words(place)));
+    }
+    for cache in &data.caches {
+        lines.push(format!(
+            "stays: the cache {cache}; `longshore cache ns rm {cache} --delete-keys` deletes it"
+        ));
+    }
+    if data.points > 0 {
+        let backups = count(data.points as usize, "backup");
+        lines
+            .push(format!("stays: {backups}; to delete that too, run `longshore session rm {name} --force`"));
+    }
+    lines.extend(data.target.iter().map(|target| format!("stays: the backups in the target {target}")));
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
+/// `data`: `None` if the node has not told it.
+fn removed(view: &ProjectView, data: Option<&ProjectData>, forgets_data: bool) -> String {
+    let name = &view.name;
+    let places: Vec<String> = match data {
+        Some(data) => data.places.iter().map(in_words).collect(),
+        None => view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect(),
+    };
+    if places.is_empty() {
+        return format!("{name} is removed\n");
+    }
+    let places = places.join(", ");
+    if forgets_data {
+        return format!("{name} is removed and forgotten; its data stays: {places}\n");
+    }
+    let mut text = format!("{name} is removed; its next deploy finds its data: {places}\n");
+    if data.is_some_and(|data| data.places.iter().any(|place| place.is_renamed)) {
+        text += "Compose would not find all of it; to return to Compose, first run `longshore hand-back`\n";
+    }
+    text
 }

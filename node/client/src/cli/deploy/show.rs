@@ -161,16 +161,6 @@ pub(super) fn services(view: &ProjectView, colour: bool) -> String {
         + if view.state == ProjectState::Deployed { &end } else { "" }
 }
 
-pub(super) fn removed(view: &ProjectView, forgets_data: bool) -> String {
-    match (view.data.is_empty(), forgets_data) {
-        (true, _) => format!("{} is removed\n", view.name),
-        (false, true) => format!("{} is removed and forgotten; its data stays: {}\n", view.name, data(view)),
-        (false, false) => {
-            format!("{} is removed; its next deploy finds its data: {}\n", view.name, data(view))
-        }
-    }
-}
-
 /// What a project waits for, and why its last deploy has failed.
 fn remarks(view: &ProjectView) -> String {
     let waits = view

@@ -87,11 +87,16 @@ pub(super) fn checkout(folder: &Path) -> Option<GitCheckout> {
 
 /// On a shared fleet, two folders named `app` are rarely the same application.
 pub(super) fn check_origin(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
-    let (origin, is_clone) =
-        (origin(folder), || checkout(folder).is_some_and(|it| it.repository == known.repository));
     // Without a majority, a node may know only the containers.
     let is_unknown = known.services.is_empty() || known.stale && known.origin.is_empty();
-    if known.origin == origin || is_unknown || known.repository.is_some() && is_clone() {
+    if is_unknown { Ok(()) } else { check_origin_of_data(known, folder) }
+}
+
+/// The same for a command that concerns its data, which a removed project still has.
+pub(super) fn check_origin_of_data(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
+    let origin = origin(folder);
+    let is_clone = || checkout(folder).is_some_and(|it| it.repository == known.repository);
+    if known.origin == origin || known.repository.is_some() && is_clone() {
         return Ok(());
     }
     let message = format!("{} was deployed from {}, not from {origin}", known.name, known.origin);

@@ -82,7 +82,6 @@ fn restart_checks_that_it_may_start_before_it_stops() {
 #[test]
 fn habits_from_compose_get_an_answer() {
     let site = TestServer::new();
-    site.run(&["down", "-v", "shop"]).fails(Exit::Usage, "deletes no data", "docker volume rm");
     site.run(&["logs", "-f"]).fails(Exit::Usage, "no compose file", "longshore ls");
     assert!(site.fleet.calls().is_empty());
 }

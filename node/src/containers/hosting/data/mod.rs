@@ -11,6 +11,7 @@
 //! | [`outside`] | tells what a project has on this host outside its recovery points |
 //! | [`handover`] | stops the containers of Compose, and removes them or starts them again |
 //! | [`vanished`] | notices that a volume is gone, also a named one or that of a plain run |
+//! | [`way_out`] | helps to return the data to Compose, or to delete it |
 //! | [`ledger`] | what the host remembers for all this |
 //!
 //! Must never: remove what a container has written.
@@ -29,6 +30,7 @@ mod vanished;
 #[cfg(test)]
 mod vanished_tests;
 mod watch;
+mod way_out;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +39,7 @@ use longshore_model::projects::ProjectInfo;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-pub(crate) use self::strangers::Survey;
+pub(crate) use self::strangers::{COMPOSE_PROJECT_LABEL, Survey};
 pub(crate) use self::vanished::{Found, VolumeOwner};
 use super::Hosting;
 use crate::docker::EngineError;

@@ -15,7 +15,7 @@ use crate::containers::hosting::PROJECT_LABEL;
 use crate::docker::{EngineError, MountUser};
 use crate::ports::{FolderState, Located};
 
-pub(super) const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+pub(crate) const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 const COMPOSE_REPLACE_LABEL: &str = "com.docker.compose.replace";
 /// A take-over frees the name of a container, which a service may have as its `container_name`.
 pub(super) const PARKED_SUFFIX: &str = ".replaced";

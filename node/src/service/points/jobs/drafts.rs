@@ -2,11 +2,12 @@
 //! it.
 
 use longshore_api::types::*;
+use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::control::LeaseState;
 use longshore_model::operations::SessionId;
-use longshore_model::projects::SavedProject;
+use longshore_model::projects::{Phase, ProjectInfo, SavedProject};
 use longshore_model::sessions::*;
 
 use super::{Draft, conflict, failed};
@@ -17,8 +18,8 @@ use crate::service::points::sessions::session_error;
 use crate::service::points::views::consistency_of;
 use crate::service::{Service, group_error};
 
-fn without_record(name: SessionId, like: &SessionInfo) -> SessionInfo {
-    SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now: like.now }
+fn without_record(name: SessionId, now: LogTime) -> SessionInfo {
+    SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now }
 }
 
 impl Service {
@@ -96,18 +97,45 @@ impl Service {
         Ok(info.filter(|it| it.project.has_cache()).map(|it| it.project.home.unwrap_or(self.core.me)))
     }
 
+    /// The session of a project after `down`, and the host of its data. `None`: it is not down.
+    async fn data_while_down(&self, name: &SessionId) -> Result<Option<(SessionInfo, NodeId)>, ApiError> {
+        let found = self.router.project(name).await.map_err(router_error)?;
+        let is_removed = |it: &ProjectInfo| it.project.phase == Phase::Removed && !it.project.data.is_empty();
+        let Some(ProjectInfo { project, now, .. }) = found.filter(is_removed) else { return Ok(None) };
+        if !project.is_down() {
+            return Err(ApiError::new(
+                ErrorCode::Busy,
+                format!("the containers of {name} are being removed"),
+            ));
+        }
+        let Some(home) = project.home_while_down() else {
+            let why =
+                if project.removal.is_handed_back { "was handed back to Compose" } else { "is removed" };
+            return Err(conflict(format!("{name} {why}")).hint("first deploy it with `longshore up`"));
+        };
+        let info = self.session(name, false).await?;
+        Ok(Some((info.unwrap_or_else(|| without_record(name.clone(), now)), home)))
+    }
+
     pub(super) async fn draft_point(
         &self,
-        info: SessionInfo,
+        name: &SessionId,
         asked: &JobSubmission,
     ) -> Result<Draft, ApiError> {
+        let found = Box::pin(self.session_with_data(name)).await;
+        let has_runs = found.as_ref().is_ok_and(|info| !info.runs.is_empty());
+        let while_down = if has_runs { None } else { self.data_while_down(name).await? };
+        let (info, home) = match while_down {
+            Some((info, home)) => (info, Some(home)),
+            None => (found?, None),
+        };
         let usual = info.session.policy.map(|policy| policy.consistency).unwrap_or_default();
         let consistency = asked.consistency.map_or(usual, consistency_of);
         let draft = Draft::new(
             info,
             Task::Point { reason: PointReason::Manual, label: asked.label.clone(), consistency },
         );
-        let home = self.host_of_cache(&draft).await?.map_or_else(|| draft.needed_home(), Ok)?;
+        let home = home.or(self.host_of_cache(&draft).await?).map_or_else(|| draft.needed_home(), Ok)?;
         Ok(Draft { targets: vec![self.check_responds(&draft, home)?], ..draft })
     }
 
@@ -221,10 +249,10 @@ impl Service {
     ) -> Result<Draft, ApiError> {
         let (owner, point) = self.point_to_restore(&name, asked).await?;
         let draft = match (asked.kind, self.session(&name, true).await?) {
-            (JobKind::Test, _) => Draft::new(without_record(test_session(&name), &owner), Task::Test),
+            (JobKind::Test, _) => Draft::new(without_record(test_session(&name), owner.now), Task::Test),
             (_, Some(info)) if owner.session.name == name => Draft::new(info, Task::Restore),
             (_, present) => {
-                self.draft_copy(present.unwrap_or_else(|| without_record(name, &owner)), &point, asked)
+                self.draft_copy(present.unwrap_or_else(|| without_record(name, owner.now)), &point, asked)
                     .await?
             }
         };

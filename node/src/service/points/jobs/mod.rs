@@ -107,9 +107,7 @@ impl Service {
             self.tend_project(&name).await;
         }
         let draft = match asked.kind {
-            JobKind::Point => {
-                self.draft_point(Box::pin(self.session_with_data(&name)).await?, &asked).await?
-            }
+            JobKind::Point => Box::pin(self.draft_point(&name, &asked)).await?,
             JobKind::Restore | JobKind::Test => self.draft_restore(name, &asked).await?,
             JobKind::Move => self.draft_move(Box::pin(self.session_with_data(&name)).await?, &asked)?,
             JobKind::Failover => self.draft_failover(self.known_session(&name, true).await?, &asked).await?,

@@ -8,6 +8,7 @@ mod projects;
 mod rights;
 mod settings;
 mod usage;
+mod way_out;
 mod web;
 
 pub use attempt::*;
@@ -18,4 +19,5 @@ pub use projects::*;
 pub use rights::*;
 pub use settings::*;
 pub use usage::*;
+pub use way_out::*;
 pub use web::*;

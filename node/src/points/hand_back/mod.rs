@@ -1,0 +1,210 @@
+//! Copies the data of a removed project to where Compose expects it on this host.
+//!
+//! The project's own volumes stay as they are, and count until the last step is in the log. So an
+//! interruption leaves nothing to repair, and the state of a copy is only in memory.
+//!
+//! Must never: delete or overwrite what a destination had.
+
+mod plan;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_api::command::suffix_of_former_data;
+use longshore_core::Runtime;
+use longshore_model::operations::SessionId;
+use longshore_model::projects::{DataItem, DataKind};
+use longshore_model::sessions::{JobProgress, Parting};
+use longshore_volumes::{Tree, VolumeFiles, copy_volume};
+use parking_lot::Mutex;
+
+pub(crate) use self::plan::{Order, Parcel, Plan};
+use super::Points;
+use super::calls::Duty;
+use super::failure::{Failure, blocking};
+use super::filling::fill_volume;
+use super::progress::Progress;
+use crate::ports::VolumeError;
+
+const KEEPER_POLL: Duration = Duration::from_millis(100);
+
+/// The node's part of one hand-back.
+pub(super) struct Transfer {
+    order: Order,
+    progress: Progress,
+    /// `None`: it is under way.
+    outcome: Mutex<Option<Result<Plan, Failure>>>,
+}
+
+/// How far the node's part is.
+pub(crate) enum Stage {
+    Copying(JobProgress),
+    Copied(Plan),
+}
+
+impl Plan {
+    /// What the log must have before the first copy.
+    pub(crate) fn beginning(&self, node: longshore_core::NodeId) -> Parting {
+        let destinations = self.parcels.iter().map(|it| it.destination.clone()).collect();
+        let with_copy = self.parcels.iter().filter(|it| it.is_due || it.is_folder());
+        Parting::Begin { node, destinations, temporary: with_copy.map(|it| it.temporary.clone()).collect() }
+    }
+}
+
+impl Points {
+    /// Returns at once. A copy that is under way goes on in place of this one.
+    pub(crate) fn begin_hand_back(self: &Arc<Self>, order: Order, plan: Plan) {
+        let name = order.project.name.clone();
+        let transfer = Arc::new(Transfer { order, progress: Progress::new(), outcome: Mutex::default() });
+        let mut all = self.hand_backs.lock();
+        if all.get(&name).is_some_and(|earlier| earlier.outcome.lock().is_none()) {
+            return;
+        }
+        all.insert(name, Arc::clone(&transfer));
+        let this = Arc::clone(self);
+        Runtime::run_task("hand a project back", async move {
+            let outcome = this.stop.run_until_cancelled(Box::pin(this.copy_all(&transfer, plan))).await;
+            *transfer.outcome.lock() = Some(outcome.unwrap_or(Err(Failure::passing("the node stops"))));
+        });
+    }
+
+    /// Fails if the copy has failed, or is not that of the project's present data.
+    pub(crate) fn hand_back_stage(&self, order: &Order) -> Result<Stage, Failure> {
+        let transfer = self.hand_backs.lock().get(&order.project.name).cloned();
+        let transfer = transfer.filter(|it| it.order.project.began == order.project.began);
+        let transfer = transfer.ok_or_else(|| Failure::passing("the copy was interrupted"))?;
+        let outcome = transfer.outcome.lock().clone();
+        outcome.map_or_else(|| Ok(Stage::Copying(transfer.progress.report())), |it| it.map(Stage::Copied))
+    }
+
+    async fn copy_all(self: &Arc<Self>, transfer: &Arc<Transfer>, mut plan: Plan) -> Result<Plan, Failure> {
+        let name = &transfer.order.project.name;
+        // The keeper may have read the record while the destinations could still expire.
+        transfer.progress.begin("waiting for a check of the backups", 0);
+        while self.working.lock().contains_key(&(name.clone(), Duty::Keep)) {
+            Runtime::sleep(KEEPER_POLL).await;
+        }
+
+        let (host, _) = self.host()?;
+        for parcel in plan.parcels.iter_mut().filter(|parcel| parcel.is_due) {
+            host.remove(&parcel.temporary).await?;
+            self.check_room(std::slice::from_ref(parcel)).await?;
+            let copy = host.create(&parcel.temporary, name.as_str()).await?;
+            if let Err(failure) = Box::pin(self.fill_copy(transfer, parcel, copy)).await {
+                // The disk may be full. The volume expires if this fails too.
+                let _ = host.remove(&parcel.temporary).await;
+                return Err(failure.at(&parcel.item.to_string()));
+            }
+            if parcel.is_folder() {
+                parcel.source = Some(self.lifecycle.hosting.locate(&parcel.temporary).await?.path);
+            } else {
+                parcel.set_aside = Box::pin(self.put_in_place(&transfer.order, parcel)).await?;
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn fill_copy(
+        self: &Arc<Self>,
+        transfer: &Arc<Transfer>,
+        parcel: &Parcel,
+        copy: Arc<dyn VolumeFiles>,
+    ) -> Result<(), Failure> {
+        let item = &parcel.item;
+        if item.node == self.core.me {
+            let original = self.host()?.0.open(&item.on_engine).await?;
+            transfer.progress.begin(format!("copying {item}"), parcel.summary.bytes);
+            let transfer = Arc::clone(transfer);
+            let stop = self.stop.clone();
+            let on_copied = move |bytes: u64| {
+                transfer.progress.add(bytes);
+                if stop.is_cancelled() { Err(std::io::Error::other("the node stops")) } else { Ok(()) }
+            };
+            return blocking(move || copy_volume(&*original, &*copy, &on_copied)).await;
+        }
+
+        let Order { project, session, .. } = &transfer.order;
+        let point = session.newest().filter(|point| point.taken >= project.began);
+        let point = point.ok_or_else(|| Failure::lasting("no recovery point has its last writes"))?;
+        let source = self.source(point).await?;
+        let trees = source.data_trees().await?;
+        let (_, tree) = (trees.into_iter().find(|(name, _)| *name == item.given))
+            .ok_or_else(|| Failure::lasting(format!("the recovery point {} lacks it", point.id)))?;
+        let shown = item.to_string();
+        fill_volume((&source, &transfer.progress), &shown, (copy, None), (Tree::default(), tree)).await
+    }
+
+    /// Gives a destination the files of its complete copy. Returns the volume with its former ones.
+    async fn put_in_place(&self, order: &Order, parcel: &Parcel) -> Result<Option<String>, Failure> {
+        let (host, _) = self.host()?;
+        let name = &order.project.name;
+        let destination = &parcel.destination;
+        self.check_still_down(name, order.project.began).await?;
+        self.lifecycle.hosting.create_for_compose(destination, &order.project.last_services()).await?;
+        match host.create(destination, name.as_str()).await {
+            Ok(_) | Err(VolumeError::Exists(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let users = self.lifecycle.hosting.other_users(name.as_str(), destination).await?;
+        if let Some(user) = users.iter().find(|user| user.is_up) {
+            return Err(Failure::lasting(format!("the container {} uses {destination}; stop it", user.name)));
+        }
+
+        let present = host.open(destination).await?;
+        let mut set_aside = None;
+        if !blocking(move || present.is_empty()).await? {
+            let former = format!("{destination}.{}", suffix_of_former_data());
+            host.create(&former, name.as_str()).await?;
+            host.swap(destination, &former).await?;
+            set_aside = Some(former);
+        }
+        host.swap(destination, &parcel.temporary).await?;
+        host.remove(&parcel.temporary).await?;
+        Ok(set_aside)
+    }
+
+    /// Lets a later deploy find what Compose uses. `folders`: the client's copies, by their paths
+    /// in the compose file. Returns what the log must have then.
+    pub(crate) async fn finish_hand_back(
+        &self,
+        name: &SessionId,
+        plan: &Plan,
+        folders: &BTreeMap<String, String>,
+    ) -> Result<Parting, Failure> {
+        let (host, _) = self.host()?;
+        let hosting = &self.lifecycle.hosting;
+        let me = self.core.me;
+        let mut slots: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
+        let mut originals = Vec::new();
+        for parcel in &plan.parcels {
+            let DataItem { node, given, on_engine, kind, .. } = &parcel.item;
+            match kind {
+                DataKind::Folder(written) => {
+                    let path = folders.get(written).filter(|path| path.starts_with('/'));
+                    let path =
+                        path.ok_or_else(|| Failure::lasting(format!("{written} has no absolute path")))?;
+                    if *node != me {
+                        host.remove(&parcel.temporary).await?;
+                    }
+                    hosting.use_in_place(given, path, &parcel.temporary).await?;
+                }
+                DataKind::Anonymous { service, target } => {
+                    slots.entry(service).or_default().insert(target.clone(), parcel.destination.clone());
+                }
+                _ => {}
+            }
+            let is_destination = *node == me && *on_engine == parcel.destination;
+            let belongs_to_user = *kind == DataKind::External && on_engine == given;
+            if !is_destination && !belongs_to_user {
+                originals.push((*node, on_engine.clone()));
+            }
+        }
+        for (service, slot) in slots {
+            hosting.note_slot(name.as_str(), service, slot).await?;
+        }
+        self.hand_backs.lock().remove(name);
+        let volumes = plan.parcels.iter().map(|parcel| parcel.item.given.clone()).collect();
+        Ok(Parting::HandedBack { node: me, volumes, originals })
+    }
+}
