@@ -7,6 +7,8 @@
 //! - A copy writes to no volume of production.
 //! - A project goes to no host that lacks a path which it reads.
 //! - The last backup of a volume that began anew stays.
+//! - A backup after `down` has all writes. So have the volumes of Compose after a hand-back.
+//! - After `down --volumes`, the project finds none of its writes, in no generation.
 //! - A container that does not listen never replaces one that did.
 //! - Liveness: without faults every command succeeds, however slowly the project starts.
 
@@ -40,6 +42,8 @@ struct Ledger {
     of_copies: BTreeSet<u64>,
     /// The present command has taken the volume back.
     has_gone_back: bool,
+    /// Its next write must go to the volume that Compose knows.
+    is_handed_back: bool,
 }
 
 /// Follows the ledgers and the operator's commands.
@@ -76,6 +80,12 @@ impl Ledger {
     ) -> Result<(), String> {
         if found.is_some_and(|found| self.of_copies.contains(&found)) {
             return Err("has a write of a copy in its volume".to_owned());
+        }
+        if std::mem::take(&mut self.is_handed_back) && volume.contains('.') {
+            return Err(format!("has its data in {volume}, which Compose does not know"));
+        }
+        if self.head.is_none() && found.is_some() && command == Some(Command::DeleteData) {
+            return Err("finds data that was deleted".to_owned());
         }
         if found != self.head {
             if !self.may_go_back(command, found) {
@@ -155,6 +165,8 @@ impl Restores {
                     ledger.in_generation = ledger.generations.get(number).map(|volume| ledger.ends[volume]);
                 }
             }
+            RestoreEvent::HandedBack => self.ledgers.values_mut().for_each(|it| it.is_handed_back = true),
+            RestoreEvent::Deleted => self.ledgers.values_mut().for_each(|ledger| ledger.head = None),
             RestoreEvent::ChosePoint => {
                 self.ledgers.values_mut().for_each(|ledger| ledger.in_point.clone_from(&ledger.since_backup));
             }

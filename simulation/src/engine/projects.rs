@@ -163,13 +163,17 @@ impl ProjectHost for SimulatedHost {
     }
 
     fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()> {
+        self.0.iter().for_each(|engine| engine.label(&volume.name, volume.labels.clone()));
         self.with(|_| self.ensure(Made::Volume(volume.name.clone()), volume.is_external))
     }
 
     fn volume_settings<'a>(&'a self, name: &'a str) -> HostResult<'a, Option<VolumeSpec>> {
         let is_stored = self.0.as_ref().is_some_and(|engine| engine.has(name));
         let found = self.ensure(Made::Volume(name.to_owned()), !is_stored).ok();
-        self.with(|_| Ok(found.map(|()| VolumeSpec { name: name.to_owned(), ..VolumeSpec::default() })))
+        let labels = self.0.as_ref().map(|engine| engine.labels_of(name)).unwrap_or_default();
+        self.with(|_| {
+            Ok(found.map(|()| VolumeSpec { name: name.to_owned(), labels, ..VolumeSpec::default() }))
+        })
     }
 
     fn copy_file<'a>(&'a self, container: &'a str, _: &'a SecretMount, _: &'a [u8]) -> HostResult<'a, ()> {

@@ -25,6 +25,8 @@ pub(super) struct Volumes(Mutex<State>);
 #[derive(Default)]
 struct State {
     by_name: BTreeMap<String, MemoryVolume>,
+    /// Of the volumes that were created with some.
+    labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Paused containers, and when the guard lets them go on.
     frozen: BTreeMap<String, u64>,
     /// The process of each container that has read its volume.
@@ -151,6 +153,17 @@ impl HostEngine {
         self.is_named(volume) || self.shared.volumes.0.lock().by_name.contains_key(volume)
     }
 
+    /// Notes the labels of a volume that is about to be created.
+    pub(super) fn label(&self, volume: &str, labels: BTreeMap<String, String>) {
+        if !self.has(volume) {
+            self.shared.volumes.0.lock().labels.insert(volume.to_owned(), labels);
+        }
+    }
+
+    pub(super) fn labels_of(&self, volume: &str) -> BTreeMap<String, String> {
+        self.shared.volumes.0.lock().labels.get(volume).cloned().unwrap_or_default()
+    }
+
     pub(super) fn files(&self, volume: &str) -> Arc<dyn VolumeFiles> {
         Arc::new(self.shared.volumes.0.lock().volume(volume))
     }
@@ -186,7 +199,9 @@ impl VolumeHost for HostEngine {
             if self.is_named(volume) {
                 return Err(VolumeError::InUse(volume.to_owned()));
             }
-            self.shared.volumes.0.lock().by_name.remove(volume);
+            let mut state = self.shared.volumes.0.lock();
+            state.by_name.remove(volume);
+            state.labels.remove(volume);
             Ok(())
         })
     }

@@ -74,3 +74,30 @@ pub(super) const IGNORE_MISSING_PATHS: Mutant = Mutant {
     exposed_by: "A move of a project whose path only one host has.",
     profiles: &[Profile::Restores],
 };
+
+pub(super) const HAND_BACK_STALE_VOLUMES: Mutant = Mutant {
+    name: "hand-back-stale-volumes",
+    description: "a hand-back leaves a stale volume as it is",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/src/points/hand_back/plan.rs"]),
+    exposed_by: "A restore, and a hand-back on the same host.",
+    profiles: &[Profile::Restores],
+};
+
+pub(super) const KEEP_THE_GENERATION_AFTER_A_HAND_BACK: Mutant = Mutant {
+    name: "keep-the-generation-after-a-hand-back",
+    description: "a deploy after a hand-back ignores the volumes of Compose",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/parting.rs"]),
+    exposed_by: "A restore or a move, a hand-back, and a deploy.",
+    profiles: &[Profile::Restores],
+};
+
+pub(super) const DELETE_ONLY_THE_PRESENT_GENERATION: Mutant = Mutant {
+    name: "delete-only-the-present-generation",
+    description: "`down --volumes` leaves replaced volumes, on which the next deploy starts",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/src/service/projects/parting.rs"]),
+    exposed_by: "A restore, `down --volumes`, and a deploy.",
+    profiles: &[Profile::Restores],
+};

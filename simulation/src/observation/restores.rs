@@ -46,6 +46,12 @@ pub enum Command {
     DeployWithoutListener,
     /// Drains the host of another project, which has no data.
     Drain,
+    /// `down`, a backup, and its restore.
+    BackupWhileDown,
+    /// `hand-back` on the first host that runs, and `up`.
+    HandBack,
+    /// `down --volumes`, and `up`.
+    DeleteData,
 }
 
 /// An event of the profile.
@@ -72,6 +78,10 @@ pub enum RestoreEvent {
     InGeneration(u32),
     /// The operator names this generation in a [`Command::UndoTo`].
     ChoseGeneration(u32),
+    /// The data belongs to Compose, which knows no generations.
+    HandedBack,
+    /// The fleet has deleted the project's data.
+    Deleted,
     /// The project does not come to rest, although the faults have ended.
     Stuck(String),
     /// The points after the first one of volumes that began anew.

@@ -118,6 +118,16 @@ pub(super) fn draw(plan: &mut Plan) {
         commands.push(Command::MoveWithoutPath);
     }
 
+    // The volumes of a removed session, and those that a restore finds unused, stay on purpose.
+    let leaves_volumes = [Command::RemoveSession, Command::LoseVolumes, Command::BeginAnew];
+    let way_out = &mut Dice::new(plan.seed, "restores/way-out");
+    if way_out.percent(40) && !commands.contains(&Command::MoveWithoutPath) {
+        let last = way_out.pick(&[Command::BackupWhileDown, Command::HandBack, Command::DeleteData]);
+        let may_find_data =
+            last == Command::DeleteData && commands.iter().any(|it| leaves_volumes.contains(it));
+        commands.extend((!may_find_data).then_some(last));
+    }
+
     if commands.contains(&Command::Drill) {
         // A target refuses a host whose clock is wrong.
         plan.fleet.hosts.iter_mut().for_each(|host| host.wall_ahead_ms = 0);

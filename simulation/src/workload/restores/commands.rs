@@ -64,14 +64,17 @@ impl Operator<'_> {
             Command::DeployWithoutListener => self.deploy_without_listener().await,
             Command::RemoveSession => self.remove_session().await,
             Command::Drain => self.drain().await,
+            Command::BackupWhileDown => self.back_up_while_down().await,
+            Command::HandBack => self.hand_back().await,
+            Command::DeleteData => self.delete_data().await,
         }
     }
 
-    fn job_with_point(&self, kind: JobKind) -> JobSubmission {
+    pub(super) fn job_with_point(&self, kind: JobKind) -> JobSubmission {
         JobSubmission { point: self.point.borrow().clone(), force: true, ..job(kind) }
     }
 
-    async fn run_job(&self, session: &str, submission: JobSubmission) -> Outcome {
+    pub(super) async fn run_job(&self, session: &str, submission: JobSubmission) -> Outcome {
         let plan = self.client()?.begin_job(session, &submission).await?;
         self.follow(&plan).await
     }
@@ -96,7 +99,7 @@ impl Operator<'_> {
         ended.await?.error.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    async fn back_up(&self) -> Outcome {
+    pub(super) async fn back_up(&self) -> Outcome {
         self.point.take();
         self.run_job(PRODUCTION, job(JobKind::Point)).await?;
         self.choose_newest_point().await.map(drop)

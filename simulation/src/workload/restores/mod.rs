@@ -5,6 +5,7 @@ mod commands;
 mod drill;
 mod replacements;
 mod request;
+mod way_out;
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

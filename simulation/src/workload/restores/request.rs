@@ -5,7 +5,7 @@ use longshore_api::types::*;
 use crate::engine::projects::JOB_LABEL;
 use crate::engine::servers::STARTUP_LABEL;
 use crate::observation::applications::{JOB, SERVICE_LABEL};
-use crate::observation::restores::{PRODUCTION, Startup};
+use crate::observation::restores::{Command, PRODUCTION, Startup};
 use crate::plan::restores::RestoreLoad;
 
 pub(super) const IMAGE: &str = "registry.example/app:1";
@@ -73,7 +73,13 @@ pub(super) fn production(load: &RestoreLoad) -> DeployRequest {
         services[0].volumes.push(volume);
         services[0].container.volumes.push(format!("{SHARED_VOLUME}:/uploads"));
     }
-    DeployRequest { services, ..DeployRequest::default() }
+    let mut compose = ComposeProject::default();
+    if load.commands.contains(&Command::DeleteData) {
+        // Only volumes with the project's labels are deleted.
+        let keys = (0..load.chain.len()).map(service_name);
+        compose.volume_keys = keys.map(|key| (format!("{PRODUCTION}_{key}"), key)).collect();
+    }
+    DeployRequest { services, compose, ..DeployRequest::default() }
 }
 
 pub(super) fn site(startup: Startup) -> DeployRequest {
