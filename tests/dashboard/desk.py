@@ -75,7 +75,7 @@ class Desk(ImageHosts):
 
 
 def go_to(page, project, tab):
-    page.locator("aside").get_by_role("link", name=project, exact=True).click()
+    page.locator(f"aside [data-key={project}] a").click()
     page.locator(".tabs").get_by_role("link", name=tab).click()
 
 
