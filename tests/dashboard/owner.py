@@ -78,6 +78,7 @@ def check_data_with_one_copy_is_not_well(hosts):
         expect(page.locator("#summary")).to_have_text("The data of shop has only one copy.")
         expect(page.locator(".project[data-key=shop]")).to_contain_text("If cedar dies: its data is lost")
         expect(page.locator("#ring, #events")).to_have_count(0)
+        expect(page.locator("#problems")).to_contain_text("data of shop has only one copy")
         look(page, "one-copy")
         page.get_by_role("link", name="Fleet").click()
         expect(page.locator("#ring path")).to_have_count(256)
@@ -116,6 +117,11 @@ def check_hostile_text_stays_text(hosts):
         page.get_by_label("Search").fill("<IMG")
         expect(page.locator("#output > div span")).to_have_text([HOSTILE])
         expect(page.locator("main img, main script")).to_have_count(0)
+        page.get_by_label("Search").fill("")
+        in_shop(hosts, r"(seq 20000; head -c 3000000 /dev/zero | tr '\0' x; echo; echo last) >/proc/1/fd/1")
+        expect(page.locator("#output span").last).to_have_text("last")
+        assert page.locator("#output > div").count() <= 2000
+        assert len(page.locator("#output").text_content()) < 500_000
         go_to(page, "shop", "Backups")
         expect(page.locator("#backups")).to_contain_text(HOSTILE)
         expect(page.locator("main img, main script")).to_have_count(0)
@@ -195,6 +201,10 @@ def check_login_ends_with_its_token(hosts):
         expect(page.locator("#login [role=alert]")).to_contain_text("token")
     with hosts.tab(unused) as page:
         expect(page.locator("#login [role=alert]")).to_contain_text("token")
+    with hosts.tab(hosts.link(hosts.add_user("removed", "--role admin"))) as page:
+        expect(page.locator("#user")).to_contain_text("removed")
+        hosts.type("access user rm removed")
+        expect(page.locator("#login")).to_be_visible()
 
 
 def check_incident_comes_first_and_its_button_works(hosts):
@@ -212,8 +222,11 @@ def check_incident_comes_first_and_its_button_works(hosts):
         expect(page.locator("main > :first-child")).to_contain_text("cedar does not respond, and 1 project is down")
         expect(page.get_by_role("button", name="Fail over")).to_be_visible()
         look(page, "incident")
+        go_to(page, "shop", "Backups")
+        expect(page.locator("#backups .row").first.get_by_role("button")).to_have_text(["Download", "Fail over"])
+        page.get_by_role("link", name="Projects").click()
         question = press(page, page.locator("#incident"), "Fail over")
-        expect(question).to_contain_text(re.compile(r"All writes since .* are lost: up to \d+ (s|min)"))
+        expect(question).to_contain_text(re.compile(r"All writes since .* are lost: up to \d+\s(s|min)"))
         look(page, "failover")
         question.get_by_role("button", name="Fail over").click()
         expect(question).to_be_visible()
@@ -227,3 +240,12 @@ def check_incident_comes_first_and_its_button_works(hosts):
         look(page, "set-aside")
         press(page, page.locator(".notices"), "Accept the loss").get_by_role("button", name="Accept").click()
         expect(page.locator(".notices")).not_to_contain_text("only on cedar")
+
+
+def check_root_logs_in_without_a_quorum(hosts):
+    for number in hosts.alive()[1:]:
+        hosts.lose(number)
+    with hosts.tab(hosts.link()) as page:
+        expect(page.locator("#user")).to_contain_text("root on ash")
+        expect(page.locator("#incident")).to_contain_text("do not respond")
+        look(page, "no-quorum")

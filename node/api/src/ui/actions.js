@@ -3,7 +3,7 @@
 import { expireAnswers, send } from "./api.js";
 import { $, h, redraw, render, withCommands } from "./dom.js";
 import { notice } from "./parts.js";
-import { date, span } from "./words.js";
+import { atMost, date } from "./words.js";
 
 const RESULT_SHOWN_MS = 8000;
 
@@ -98,7 +98,7 @@ export const downloadButton = (project, point) =>
   });
 
 const lossOf = ({ point }) =>
-  `All writes since ${date(point.taken_at_ms)} are lost: up to ${span(point.age_ms, Math.ceil)}.`;
+  `All writes since ${date(point.taken_at_ms)} are lost: up to ${atMost(point.age_ms)}.`;
 
 const discardsOf = (plan) => plan.discards.map((what) => `It also discards: ${what}.`);
 
@@ -122,10 +122,11 @@ export const restoreButton = (project, point) =>
     verb: "Restore",
   })));
 
-export const undoButton = (project) =>
-  button(project, "Undo", () => beginJob(project, { kind: "undo" }, (plan) => ({
+/** `kind`: that of the job that has replaced the data. */
+export const undoButton = (project, kind) =>
+  button(project, `Undo the ${kind}`, () => beginJob(project, { kind: "undo" }, (plan) => ({
     title: `Return ${project} to its earlier data?`,
-    loss: "All writes since the last restore, move or failover are set aside.",
+    loss: `All writes since the ${kind} are set aside.`,
     lines: [...discardsOf(plan), `${project} then runs on ${plan.to}.`],
     verb: "Undo",
   })));

@@ -1,14 +1,15 @@
 // A project's backups: its protection, the job that is under way, and its recovery points.
 
-import { acceptButton, backUpButton, downloadButton, restoreButton, undoButton } from "./actions.js";
+import { acceptButton, backUpButton, downloadButton, failOverButton, restoreButton, undoButton } from "./actions.js";
 import { latest } from "./api.js";
 import { h, redraw } from "./dom.js";
 import { bar, card, empty, notice, rows } from "./parts.js";
-import { hasData } from "./state.js";
-import { bytes, capital, clock, count, date, joined, span } from "./words.js";
+import { awayHosts, hasData } from "./state.js";
+import { bytes, capital, clock, count, date, exactly, joined, span } from "./words.js";
 
 const PERIOD_MS = 2000;
 const POINTS_SHOWN = 20;
+const SWITCHES = ["restore", "move", "failover", "undo"];
 const REASONS = { policy: "scheduled", manual: "by hand", move: "for a move", import: "imported", deploy: "for a deploy" };
 
 /** The project whose points are all shown. */
@@ -44,15 +45,16 @@ function protection(project, { schedule, failover, backup, unprotected }) {
   return card("protection", "Protection", "",
     notice("warning", unprotected && `${unprotected.what.replace(/^.*?: /, "")}; run \`${unprotected.hint}\``),
     h("dl",
-      fact("Schedule", schedule ? `Every ${span(schedule.every_ms)}, kept for ${span(schedule.keep_ms)}` : "None"),
-      fact("Failover", failover ? `Automatic, loses up to ${span(failover.max_loss_ms, Math.ceil)}` : "By hand"),
+      fact("Schedule", schedule ? `Every ${exactly(schedule.every_ms)}, kept for ${exactly(schedule.keep_ms)}` : "None"),
+      fact("Failover", failover ? `Automatic, loses up to ${exactly(failover.max_loss_ms)}` : "By hand"),
       fact("Outside the fleet", offsite?.point ? `In ${offsite.target}, ${span(offsite.age_ms)} old` : "No copy"),
       fact("Data", Object.entries(project.data).map((pair) => pair.join(" on ")).join(", ")),
     ),
   );
 }
 
-function pointRow(project, point, rights) {
+/** `failover`: the incident's job for this project. A restore would need the host that is away. */
+function pointRow(project, point, rights, failover) {
   const holders = point.holders.map((it) => `${it.node}${!it.responds ? " (away)" : it.state === "copying" ? " (copying)" : ""}`);
   const isUsable = rights.may_restore && !point.damaged;
   return {
@@ -61,11 +63,14 @@ function pointRow(project, point, rights) {
     state: point.damaged ? ["damaged", "bad"] : point.pinned && ["pinned", "active"],
     about: [joined(point.label, capital(REASONS[point.reason] ?? point.reason), bytes(point.bytes), `on ${holders.join(", ")}`, point.id)],
     side: `${span(point.age_ms)} ago`,
-    buttons: isUsable && [downloadButton(project.name, point.id), restoreButton(project.name, point.id)],
+    buttons: isUsable && [
+      downloadButton(project.name, point.id),
+      failover ? failOverButton(project.name, { ...failover, point: point.id }) : restoreButton(project.name, point.id),
+    ],
   };
 }
 
-export function backups(project, rights) {
+export function backups(page, project, rights) {
   if (!hasData(project)) return card("backups", "Backups", "", empty("This project has no data, so it needs no backup."));
   const session = latest(`sessions/${project.name}`, PERIOD_MS).value;
   const { value: points = [], error } = latest(`sessions/${project.name}/points`, PERIOD_MS);
@@ -75,8 +80,11 @@ export function backups(project, rights) {
     unfolded = project.name;
     redraw();
   };
+  const failover = page.incident?.projects.find((it) => it.name === project.name)?.job;
+  const switched = session?.jobs.findLast((it) => SWITCHES.includes(it.kind));
+  const canUndo = session?.retained.some((volume) => !awayHosts(page).includes(volume.node));
   const buttons = h("div.buttons",
-    rights.may_restore && session?.retained.length > 0 && undoButton(project.name),
+    rights.may_restore && canUndo && undoButton(project.name, switched?.kind ?? "last switch"),
     rights.may_take_points && backUpButton(project.name),
   );
   return [
@@ -84,7 +92,7 @@ export function backups(project, rights) {
     card("backups", "Backups", buttons,
       error?.status !== 404 && notice("warning", error?.message),
       job?.running && job.kind === "point" && jobProgress(job),
-      shown.length ? rows(shown.map((point) => pointRow(project, point, rights))) : empty("No backup yet."),
+      shown.length ? rows(shown.map((point) => pointRow(project, point, rights, failover))) : empty("No backup yet."),
       shown.length < points.length && h("button", { onclick: unfold }, `Show all ${count(points.length, "backup")}`),
     ),
   ];

@@ -6,7 +6,7 @@ import { FEW_HOSTS, hosts } from "./hosts.js";
 import { names } from "./names.js";
 import { advice, card, empty, icon, pill } from "./parts.js";
 import { addresses, safety } from "./project.js";
-import { awayHosts, hasOneCopy, hostsOf, serviceState, stateOf } from "./state.js";
+import { awayHosts, hostsOf, serviceState, stateOf, withOneCopy } from "./state.js";
 import { count, span, subject } from "./words.js";
 
 /** For each project with charts, the node asks all hosts. */
@@ -35,7 +35,7 @@ function summary(page) {
   if (header.has_quorum === false) return [`Most hosts are missing: nothing can be changed. ${running}.`, "bad"];
   if (header.groups_stuck) return [`Some data is unavailable: ${count(header.groups_stuck, "group")} without a quorum.`, "bad"];
   if (lost) return [`${lost} The fleet goes on: ${running}.`, "warning"];
-  const exposed = projectsThat((project) => hasOneCopy(page, project));
+  const exposed = withOneCopy(page);
   if (exposed.length) return [`The data of ${subject(exposed, "project")} has only one copy.`, "warning"];
   const todo = problemsOf(page).filter((problem) => !problem.muted);
   if (todo.length) return [`${running}, and ${count(todo.length, "thing")} to do.`, "warning"];
@@ -45,6 +45,8 @@ function summary(page) {
 }
 
 export function headline(page) {
+  // The incident above says the same.
+  if (page.incident?.projects.length) return null;
   const [text, tone] = summary(page);
   const { health } = page;
   return h("header.title", { key: "title", tone },
@@ -85,7 +87,7 @@ function projectCard(page, project, hasCharts) {
     h("header", h("h3", h("a", { href: `#/projects/${project.name}` }, project.name)), pill(stateOf(project, away))),
     h("p.facts", addresses(project), hostsOf(project).length > 0 && h("span", `on ${subject(hostsOf(project), "host")}`)),
     h("div.chips", project.services.slice(0, SERVICES_SHOWN).map(chip), more > 0 && h("small.soft", `+${more}`)),
-    hasCharts && sparklines(project.name),
+    hasCharts ? sparklines(project.name) : h("div"),
     safety(page, project),
   );
 }

@@ -53,6 +53,7 @@ export function hosts(page, point) {
   const all = page.hosts.map((host, place) => ({ ...host, place }));
   const isFew = all.length <= FEW_HOSTS;
   const isMany = all.length > MANY_HOSTS;
+  if (isFew) all.sort((one, other) => (one.name < other.name ? -1 : 1));
   // Hosts with problems first, so that nobody has to look for them among many.
   if (!isFew) all.sort((one, other) => need(other) - need(one));
   const known = forecasts();

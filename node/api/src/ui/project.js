@@ -99,7 +99,7 @@ function deploys(project, rights) {
 
 function content(page, project, tab, rights) {
   if (tab === "deploys") return deploys(project, rights);
-  if (tab === "backups") return backups(project, rights);
+  if (tab === "backups") return backups(page, project, rights);
   if (tab !== "logs") return overview(page, project, rights);
   if (rights.may_read_logs) return logs(project);
   const why = login.user ? "Your role does not allow you to read this project's logs." : "For logs, open the link that `longshore ui` prints.";

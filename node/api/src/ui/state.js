@@ -1,7 +1,7 @@
 // What the overview says about a project, in words.
 
 import { latest } from "./api.js";
-import { count, span } from "./words.js";
+import { atMost, count, span } from "./words.js";
 
 /** The node asks all groups and hosts for it. */
 const FORECAST_PERIOD_MS = 15000;
@@ -38,12 +38,10 @@ export function serviceState(service, away) {
 
 export const hostsOf = (project) => [...new Set(project.services.flatMap((service) => service.containers.map((it) => it.node)))].sort();
 
-/** Neither another host nor a target has a backup of its data. */
-export function hasOneCopy(page, project) {
-  if (!hasData(project)) return false;
-  const session = sessionOf(page, project);
-  const isElsewhere = (holder) => holder.state !== "copying" && holder.node !== session.home;
-  return !session?.backup.offsite?.point && !session?.newest?.holders.some(isElsewhere);
+/** The names of all whose data has one copy. The node's finding can come a moment after the projects. */
+export function withOneCopy(page) {
+  const unsaved = page.projects.filter((project) => hasData(project) && !sessionOf(page, project)?.newest);
+  return [...new Set([...page.one_copy, ...unsaved.map((project) => project.name)])];
 }
 
 /** A text and its tone. */
@@ -52,7 +50,7 @@ export function backupState(page, project) {
   const { newest, unprotected } = sessionOf(page, project) ?? {};
   if (!newest) return ["No backup: its data has one copy", "warning"];
   const age = `Backed up ${span(newest.age_ms)} ago`;
-  if (hasOneCopy(page, project)) return [`${age}, only on its own host`, "warning"];
+  if (page.one_copy.includes(project.name)) return [`${age}, but some data has one copy`, "warning"];
   return [age, unprotected ? "warning" : "good"];
 }
 
@@ -76,7 +74,7 @@ export function costOfHost({ projects, findings, lost_groups, verdict }) {
     say((it) => it.comeback === "when_you_act", "stays down until you act", "stay down until you act"),
     say((it) => it.comeback === "perhaps", "may stay down", "may stay down"),
     say((it) => it.comeback === "by_itself", `is back in about ${down}`, `are back in about ${down}`),
-    loss && `${span(loss, Math.ceil)} of writes are lost`,
+    loss && `${atMost(loss)} of writes are lost`,
     findings.some((finding) => finding.kind === "no-room") && "too little room",
     findings.some((finding) => finding.kind === "no-address") && "no floating address",
     verdict === "unknown" && "not all is known",
@@ -96,7 +94,8 @@ export function costForProject(project, away) {
     perhaps: "it may stay down",
     when_you_act: "down until you act",
   }[fate.comeback];
-  const loss = fate.loss_max_ms ?? fate.loss_ms;
+  // Without a schedule, the loss has no limit.
+  const loss = fate.loss_max_ms ? `, loses up to ${atMost(fate.loss_max_ms)}` : fate.loss_ms ? ", loses all since its backup" : "";
   const isSafe = ["never_stops", "by_itself"].includes(fate.comeback);
-  return [`If ${host} dies: ${comeback}${loss ? `, loses up to ${span(loss, Math.ceil)}` : ""}`, isSafe ? "good" : "plain"];
+  return [`If ${host} dies: ${comeback}${loss}`, isSafe ? "good" : "plain"];
 }

@@ -22,11 +22,16 @@ export function date(ms) {
   return `${MONTHS[at.getMonth()]} ${at.getDate()}, ${clock(ms)}`;
 }
 
-/** `round`: a loss is rounded up, so that it is never understated. */
-export function span(ms, round = Math.floor) {
-  const [size, unit] = SPANS.find(([seconds]) => ms >= seconds * 1000) ?? SPANS.at(-1);
-  return `${Math.max(0, round(ms / 1000 / size))} ${unit}`;
+function inUnit(ms, fits, round) {
+  const [size, unit] = SPANS.find(([seconds]) => fits(seconds * 1000)) ?? SPANS.at(-1);
+  return `${Math.max(0, round(ms / 1000 / size))}\u00a0${unit}`;
 }
+
+export const span = (ms) => inUnit(ms, (unit) => ms >= unit, Math.floor);
+/** For a loss, which must not be understated. */
+export const atMost = (ms) => inUnit(ms, (unit) => ms >= 2 * unit, Math.ceil);
+/** For a setting. */
+export const exactly = (ms) => inUnit(ms, (unit) => ms % unit === 0, Math.round);
 
 export const ago = (ms) => `${span(Date.now() - ms)} ago`;
 

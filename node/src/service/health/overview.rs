@@ -19,7 +19,7 @@ use longshore_macros::service;
 use parking_lot::Mutex;
 
 use super::incident::Outage;
-use super::problems::Problem;
+use super::problems::{Code, Problem};
 use crate::service::Service;
 
 /// How long a document counts as new.
@@ -57,6 +57,8 @@ struct Document<'a> {
     #[serde(flatten)]
     page: Page,
     incident: Option<Incident>,
+    /// The sessions whose data has one copy, also if that problem is muted.
+    one_copy: Vec<String>,
     projects: &'a [ProjectView],
     sessions: &'a [SessionView],
     offsite: &'a OffsiteStatus,
@@ -117,6 +119,8 @@ impl Service {
         let mut problems = self.problems_here();
         problems.extend(self.overviews.slow.lock().volumes.iter().cloned());
         let problems = self.with_mutes(problems);
+        let exposed = problems.iter().filter(|it| matches!(it.code, Code::OneCopy | Code::BackupsOff));
+        let one_copy = exposed.flat_map(|problem| problem.subjects.clone()).collect();
         let outage = self.overviews.slow.lock().outage.clone();
         let outage = outage.filter(|outage| outage.members().all(|node| self.is_away(node)));
         let incident = outage.and_then(|outage| self.incident_of(&outage, &problems));
@@ -135,7 +139,7 @@ impl Service {
         let page = Page::of(PageAnswers { answers, containers, runs, health, plots, events });
         let known = self.overviews.slow.lock();
         let SlowAnswers { projects, sessions, offsite, .. } = &*known;
-        let json = serde_json::to_vec(&Document { page, incident, projects, sessions, offsite })
+        let json = serde_json::to_vec(&Document { page, incident, one_copy, projects, sessions, offsite })
             .expect("the page encodes as JSON");
         let tag = format!("\"{}\"", &blake3::hash(&json).to_hex()[..16]);
         Ok(OverviewDocument { tag, json: Bytes::from(json) })
