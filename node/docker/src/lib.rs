@@ -355,6 +355,8 @@ pub trait ContainerEngine: Send + Sync + 'static {
     /// Stops a container: sends its stop signal, and kills it after `grace` (by default the
     /// container's own stop timeout). With a grace of zero it only kills. Idempotent.
     fn stop(&self, container: &str, grace: Option<Duration>) -> BoxFuture<'_, Result<(), EngineError>>;
+    /// Sends a signal, by name or number, to the main process of a running container.
+    fn signal(&self, container: &str, signal: &str) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Removes a container with its anonymous volumes. A running one is removed only with `force`.
     /// Idempotent: a missing container is no error.
     fn remove(&self, container: &str, force: bool) -> BoxFuture<'_, Result<(), EngineError>>;

@@ -95,6 +95,10 @@ impl ContainerEngine for NoEngine {
         disabled()
     }
 
+    fn signal(&self, _: &str, _: &str) -> BoxFuture<'_, Result<(), EngineError>> {
+        disabled()
+    }
+
     fn remove(&self, _: &str, _: bool) -> BoxFuture<'_, Result<(), EngineError>> {
         disabled()
     }

@@ -282,6 +282,15 @@ impl ContainerEngine for Connection {
         })
     }
 
+    fn signal(&self, container: &str, signal: &str) -> BoxFuture<'_, Answer<()>> {
+        let container = container.to_owned();
+        let signal = signal.to_owned();
+        let host = self.engine.clone();
+        self.call(move |engine| async move {
+            host.change(ContainerCall::Stop, engine.signal(&container, &signal)).await
+        })
+    }
+
     fn remove(&self, container: &str, force: bool) -> BoxFuture<'_, Answer<()>> {
         let container = container.to_owned();
         let host = self.engine.clone();

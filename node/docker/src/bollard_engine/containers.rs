@@ -5,8 +5,9 @@ use std::time::Duration;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, MountType};
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
-    ListContainersOptionsBuilder, ListVolumesOptions, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
-    StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+    KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions, LogsOptionsBuilder,
+    RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder,
+    WaitContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
 
@@ -147,6 +148,14 @@ impl BollardEngine {
         let timeout = self.limits.silence.saturating_add(grace);
         let docker = connection.docker.clone().with_timeout(timeout.saturating_add(Duration::from_secs(1)));
         self.request(Subject::of(key), timeout, docker.stop_container(key, Some(options.build()))).await
+    }
+
+    pub(super) async fn signal_container(&self, key: &str, signal: &str) -> Result<(), EngineError> {
+        let connection = self.connect().await?;
+        let key = checked(key)?;
+        let options = KillContainerOptionsBuilder::new().signal(signal).build();
+        let kill = Box::pin(connection.docker.kill_container(key, Some(options)));
+        self.request(Subject::of(key), self.limits.silence, kill).await
     }
 
     pub(super) async fn remove_container(&self, key: &str, force: bool) -> Result<(), EngineError> {

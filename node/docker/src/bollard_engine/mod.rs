@@ -348,6 +348,12 @@ impl ContainerEngine for BollardEngine {
         Box::pin(async move { self.stop_container(&container, grace).await })
     }
 
+    fn signal(&self, container: &str, signal: &str) -> BoxFuture<'_, Result<(), EngineError>> {
+        let container = container.to_owned();
+        let signal = signal.to_owned();
+        Box::pin(async move { self.signal_container(&container, &signal).await })
+    }
+
     fn remove(&self, container: &str, force: bool) -> BoxFuture<'_, Result<(), EngineError>> {
         let container = container.to_owned();
         Box::pin(async move { self.remove_container(&container, force).await })

@@ -40,6 +40,7 @@ pub async fn containers_conform(engine: &dyn ContainerEngine, fixture: &Containe
     suite.followed_log_ends_with_the_container().await;
     suite.dropped_receiver_ends_a_followed_log().await;
     suite.stop_kills_after_the_grace_period().await;
+    suite.signals_reach_running_containers().await;
     suite.commands_run_in_running_containers().await;
     suite.input_reaches_the_process().await;
     suite.copies_files().await;

@@ -106,6 +106,17 @@ impl Suite<'_> {
         self.remove(&id).await;
     }
 
+    pub(super) async fn signals_reach_running_containers(&self) {
+        let id = self.run(&self.container("signalled", STOPS_ON_TERM)).await;
+        self.wait_until_up(&id, 1).await;
+        self.engine.signal(&id, "SIGCONT").await.expect("it runs");
+        self.engine.signal(&id, "SIGKILL").await.expect("it still runs");
+        self.wait_for_state(&id, ContainerState::Exited { code: 137 }).await;
+        let late = self.engine.signal(&id, "SIGKILL").await;
+        assert!(matches!(late, Err(EngineError::NotRunning { .. })), "{late:?}");
+        self.remove(&id).await;
+    }
+
     pub(super) async fn dropped_receiver_ends_a_followed_log(&self) {
         let id = self.run(&self.container("unheard", STOPS_ON_TERM)).await;
         let (sink, mut output) = mpsc::channel::<Output>(OUTPUT_CAPACITY);

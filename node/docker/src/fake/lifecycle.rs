@@ -185,6 +185,24 @@ impl FakeEngine {
         })
     }
 
+    /// Programs ignore all signals but SIGTERM and SIGKILL.
+    pub(super) async fn signal_container(&self, key: String, signal: String) -> Result<(), EngineError> {
+        let (script, epoch) = self.before_effect(ContainerCall::Stop).await?;
+        let sent = self.change_in_epoch(epoch, |state, now_ms| {
+            let container = state.containers.get(&key)?;
+            if container.state != ContainerState::Running {
+                return Err(EngineError::NotRunning { container: container.request.name.clone() });
+            }
+            match signal.trim_start_matches("SIG") {
+                "KILL" | "9" => state.containers.force_exit(&key, KILLED),
+                "TERM" | "15" => state.containers.terminate(&key, now_ms).map(drop),
+                _ => Ok(()),
+            }
+        });
+        self.after_effect(script, epoch).await?;
+        sent
+    }
+
     pub(super) async fn remove_container(&self, key: String, force: bool) -> Result<(), EngineError> {
         let (script, epoch) = self.before_effect(ContainerCall::Remove).await?;
         let removed = self.change_in_epoch(epoch, |state, _| state.containers.remove(&key, force));

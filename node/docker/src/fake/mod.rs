@@ -414,6 +414,10 @@ impl ContainerEngine for FakeEngine {
         Box::pin(self.stop_container(container.to_owned(), grace))
     }
 
+    fn signal(&self, container: &str, signal: &str) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(self.signal_container(container.to_owned(), signal.to_owned()))
+    }
+
     fn remove(&self, container: &str, force: bool) -> BoxFuture<'_, Result<(), EngineError>> {
         Box::pin(self.remove_container(container.to_owned(), force))
     }

@@ -67,6 +67,11 @@ pub(crate) enum EngineCall {
         container: String,
         port: u16,
     },
+    /// Sends a signal to a container's main process. Since release 0.29.0.
+    Signal {
+        container: String,
+        signal: String,
+    },
 }
 
 /// The place of a call among those that open, read and close one stream.

@@ -57,6 +57,11 @@ impl Engines {
         self.send(node, call, Delivery::AtLeastOnce).await
     }
 
+    /// Sends a call that must not take effect twice.
+    pub(crate) async fn ask_once(&self, node: NodeId, call: EngineCall) -> Result<EngineReply, CallError> {
+        self.send(node, call, Delivery::AtMostOnce).await
+    }
+
     async fn send(
         &self,
         node: NodeId,

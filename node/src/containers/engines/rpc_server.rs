@@ -265,6 +265,10 @@ impl EngineRpcServer {
             EngineCall::Access { container } => {
                 EngineReply::Access(self.access(engine.as_ref(), &container).await?)
             }
+            EngineCall::Signal { container, signal } => {
+                engine.signal(&container, &signal).await?;
+                EngineReply::Closed
+            }
             EngineCall::Usage => EngineReply::Usage(local.usage().await?),
             EngineCall::More { stream } => {
                 let (pieces, end) = self.streams.more(stream).await?;

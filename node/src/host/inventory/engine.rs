@@ -234,6 +234,15 @@ impl ContainerEngine for TrackedEngine {
         )
     }
 
+    fn signal(&self, container: &str, signal: &str) -> BoxFuture<'_, Result<(), EngineError>> {
+        self.tracked(
+            EngineCall::Stop,
+            self.mark_container(container),
+            CHANGE_SUSPECT_AFTER,
+            self.engine.signal(container, signal),
+        )
+    }
+
     fn remove(&self, container: &str, force: bool) -> BoxFuture<'_, Result<(), EngineError>> {
         self.tracked(
             EngineCall::Remove,

@@ -436,7 +436,7 @@ fn mark_unknown(containers: &mut [ContainerView], known: &BTreeSet<String>) {
     }
 }
 
-fn container_view(node: String, container: Container, fleet: &str) -> ContainerView {
+pub(super) fn container_view(node: String, container: Container, fleet: &str) -> ContainerView {
     let origin = Origin::of(&container.labels, &container.name, fleet);
     let (state, exit_code) = match container.state {
         ContainerState::Created => (ContainerStateView::Created, None),

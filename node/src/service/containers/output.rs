@@ -10,7 +10,7 @@ use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};
 use tokio::sync::mpsc;
 
-use super::engines::call_error;
+use super::engines::{call_error, container_view};
 use super::entering::entry_of;
 use crate::containers::engines::{EngineCall, EngineStream, OutputPiece, StreamEnd, StreamInput};
 use crate::docker::{Container, ExecSpec, Input, LogQuery, Process, Stream, Talk, TerminalSize};
@@ -22,6 +22,8 @@ use crate::service::{Service, group_error};
 const CONTAINERS_MAX: usize = 256;
 /// Most lines that can be requested of each container.
 const TAIL_MAX: u32 = 1_000_000;
+/// Enough for `SIGRTMIN+15`.
+const SIGNAL_BYTES_MAX: usize = 16;
 
 /// Most pieces of input in one message to another node. A piece has at most 64 KiB.
 const INPUT_AT_ONCE: usize = 16;
@@ -84,12 +86,30 @@ impl OutputService for Service {
         }
         let on = request.on.clone();
         let command = command(request)?;
-        let (node, container) = self.container_to_enter(name, on).await?;
+        let (node, container) = self.one_container(name, on, Permission::Exec).await?;
         check_running(&container)?;
         self.record_entry((EventKind::Exec, Subject::command(&container.name, &command.command))).await?;
         let call = EngineCall::Exec { container: container.id.clone(), command };
         let output = Box::pin(self.source(node, &container, call).await?);
         Ok(self.while_permitted(Permission::Exec, output))
+    }
+
+    async fn signal(&self, name: String, request: SignalRequest) -> Result<ContainerView, ApiError> {
+        if let Some(confirmed) = self.confirmed().await? {
+            return confirmed.signal(name, request).await;
+        }
+        let SignalRequest { signal, on, .. } = request;
+        check_signal(&signal)?;
+        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        let (node, container) = self.one_container(name, on, Permission::Stop).await?;
+        check_running(&container)?;
+
+        let command = ["kill".to_owned(), "-s".to_owned(), signal.clone()];
+        self.record_entry((EventKind::Exec, Subject::command(&container.name, &command))).await?;
+        let call = EngineCall::Signal { container: container.id.clone(), signal };
+        self.work.engines.ask_once(node, call).await.map_err(call_error)?;
+        let node = self.core.group.with_state(|state| name_of(state, node));
+        Ok(container_view(node, container, &self.core.fleet.to_string()))
     }
 
     async fn attach(
@@ -103,7 +123,7 @@ impl OutputService for Service {
         }
         let AttachRequest { exec, terminal, files } = request;
         until_agreed(&self.core, FormatLevel::V0_3).await.map_err(group_error)?;
-        let (node, container) = self.container_to_enter(name, exec.on.clone()).await?;
+        let (node, container) = self.one_container(name, exec.on.clone(), Permission::Exec).await?;
         let process = match files {
             Some(FilesView::Read { path }) => Process::Read { path },
             Some(FilesView::Write { folder }) => Process::Write { folder },
@@ -137,7 +157,7 @@ impl OutputService for Service {
             return Err(ApiError::new(ErrorCode::Invalid, "a port is a number from 1 to 65535"));
         }
         until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
-        let (node, container) = self.container_to_enter(name, request.on).await?;
+        let (node, container) = self.one_container(name, request.on, Permission::Exec).await?;
         check_running(&container)?;
         if request.dry_run {
             return Ok(Box::pin(stream::empty()));
@@ -191,6 +211,15 @@ fn size(view: TerminalSizeView) -> TerminalSize {
     TerminalSize { rows: view.rows, columns: view.columns }
 }
 
+/// The engine knows which names there are. It would take an empty one for SIGKILL.
+fn check_signal(signal: &str) -> Result<(), ApiError> {
+    let is_word = signal.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-".contains(&byte));
+    if is_word && (1..=SIGNAL_BYTES_MAX).contains(&signal.len()) {
+        return Ok(());
+    }
+    Err(ApiError::new(ErrorCode::Invalid, "that is not a signal").hint("write one such as SIGHUP, HUP or 1"))
+}
+
 fn check_running(container: &Container) -> Result<(), ApiError> {
     match container.state.is_up() {
         true => Ok(()),
@@ -215,11 +244,12 @@ fn command(request: ExecRequest) -> Result<ExecSpec, ApiError> {
 }
 
 impl Service {
-    /// The container with this name, if the client may run commands in it and copy its files.
-    async fn container_to_enter(
+    /// The container with this name, if the client has the permission for it.
+    async fn one_container(
         &self,
         name: String,
         on: Option<String>,
+        permission: Permission,
     ) -> Result<(NodeId, Container), ApiError> {
         let found = self.containers_named(std::slice::from_ref(&name), on.as_deref(), true).await?;
         let [(node, container)] = &found[..] else {
@@ -227,7 +257,7 @@ impl Service {
             let message = format!("{name:?} matches several containers: {}", names.join(", "));
             return Err(ApiError::new(ErrorCode::Conflict, message).hint("give the name of one container"));
         };
-        self.permit_container(Permission::Exec, *node, container).await?;
+        self.permit_container(permission, *node, container).await?;
         Ok((*node, container.clone()))
     }
 

@@ -43,6 +43,12 @@ endpoints! {
         /// disconnects, the command keeps running, because Docker cannot stop it.
         POST "/v1/containers/{container}/exec", EXEC, id = "exec_in_container";
         fn exec(container: Path, request: Json<ExecRequest>) -> Watch<OutputView>;
+
+        /// Sends a signal to the main process of a running container.
+        ///
+        /// If the container exits, its restart policy applies.
+        POST "/v1/containers/{container}/signal", STOP, id = "signal_container";
+        fn signal(container: Path, request: Json<SignalRequest>) -> Json<ContainerView>;
     }
     handlers {
         /// Runs a command with input from the client, or attaches to the container's main process.

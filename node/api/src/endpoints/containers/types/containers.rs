@@ -289,6 +289,23 @@ pub struct ExecRequest {
     pub on: Option<String>,
 }
 
+/// A signal for a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct SignalRequest {
+    /// A name such as `SIGHUP` or `HUP`, or a number.
+    pub signal: String,
+    /// Only a container on this node.
+    pub on: Option<String>,
+}
+
+impl SignalRequest {
+    pub fn new(signal: String, on: Option<String>) -> Self {
+        Self { signal, on }
+    }
+}
+
 /// The stream to which output was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
