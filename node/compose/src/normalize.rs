@@ -211,7 +211,9 @@ fn pairs(context: &Context, node: &mut Node) -> Result<()> {
             Some((key, value)) => (key, Value::Text(value.to_owned())),
             None => (item.text(), Value::Null),
         };
-        map.insert(key.to_owned(), Node { merge: Merge::Replace, ..item.with(value) });
+        let written = item.written.as_deref().map(|all| all.split_once('=').map_or(all, |(_, value)| value));
+        let written = written.map(Rc::from);
+        map.insert(key.to_owned(), Node { merge: Merge::Replace, written, ..item.with(value) });
     }
     for (key, mut value) in take_entries(node) {
         value.path = node.path.clone();
@@ -232,7 +234,8 @@ fn hosts(context: &Context, node: &mut Node) -> Result<()> {
         normalize(context, &mut addresses, Shape::OneOrList(&Shape::Text))?;
         for address in addresses.items() {
             context.spend(host.len(), &address.place)?;
-            list.push(address.with(Value::Text(format!("{host}={}", address.text()))));
+            let written = address.written.as_ref().map(|written| format!("{host}={written}").into());
+            list.push(Node { written, ..address.with(Value::Text(format!("{host}={}", address.text()))) });
         }
     }
     node.value = Value::List(list);

@@ -1,8 +1,10 @@
 //! Writes the merged files as YAML.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use crate::jobs::is_job;
+use crate::paths::{is_remote, relative};
 use crate::project::{Project, Service};
 use crate::tree::{Node, Value};
 
@@ -66,32 +68,91 @@ fn entry(key: &str, value: &Node, shows_values: bool) -> Vec<String> {
     }
 }
 
+/// Whether null is a value here: a name without settings, or a variable without a value. Elsewhere
+/// it stands for a key without effect, and Compose refuses it.
+fn may_be_null(map: &Node, value: &Node) -> bool {
+    map.path == value.path || map.path.ends_with("networks") || &*map.path == "volumes"
+}
+
+/// Whether a scalar is a path, or a mount, that begins at the folder of its file.
+fn is_relative(node: &Node) -> bool {
+    let text = node.text();
+    let is_below = |ends: &[&str]| ends.iter().any(|end| node.path.ends_with(end));
+    if is_below(&[".volumes", ".volumes.source", ".additional_contexts"]) {
+        return text.starts_with('.');
+    }
+    let is_path = is_below(&[".build.context", ".label_file", ".file"]);
+    is_path && node.is_text() && !text.starts_with(['/', '~']) && !is_remote(text)
+}
+
+/// Removes the keys without effect, and lets the paths of `include` and `extends` begin at `folder`.
+fn tidy(node: &mut Node, folder: &Path) {
+    if node.place.origin.base != folder && is_relative(node) {
+        let way = relative(&node.place.origin.base, folder);
+        let rebased = |path: &str| format!("./{way}/{}", path.trim_start_matches("./"));
+        node.written = node.written.as_deref().map(|written| rebased(written).into());
+        node.value = Value::Text(rebased(node.text()));
+    }
+    let parent = node.with(Value::Null);
+    match &mut node.value {
+        Value::List(items) => items.iter_mut().for_each(|item| tidy(item, folder)),
+        Value::Map(map) => {
+            if parent.path.ends_with(".build") && parent.place.origin.base != folder {
+                let path = format!("{}.context", parent.path).into();
+                let own_folder = Node { path, ..parent.with(Value::Text(".".to_owned())) };
+                map.entry("context".to_owned()).or_insert(own_folder);
+            }
+            map.retain(|_, value| !value.is_null() || may_be_null(&parent, value));
+            map.values_mut().for_each(|value| tidy(value, folder));
+        }
+        Value::Null | Value::Text(_) => {}
+    }
+}
+
+/// Compose wants a condition for each dependency, and none on a service that is left out.
+fn dependencies(node: &Node, project: &Project) -> Node {
+    let mut all = BTreeMap::new();
+    for (name, dependency) in node.entries().filter(|(name, _)| project.services.contains_key(*name)) {
+        let given = dependency.entries().filter(|(_, value)| !value.is_null());
+        let mut keys = BTreeMap::from_iter(given.map(|(key, value)| (key.clone(), value.clone())));
+        let started = Node { value: Value::Text("service_started".to_owned()), ..Node::default() };
+        keys.entry("condition".to_owned()).or_insert(started);
+        all.insert(name.clone(), dependency.with(Value::Map(keys)));
+    }
+    node.with(Value::Map(all))
+}
+
 /// With the variables of its `env_file` in `environment`.
-fn resolved(node: &Node, service: &Service) -> Node {
+fn resolved(node: &Node, service: &Service, project: &Project) -> Node {
     let variable = |value| Node { value, path: ".environment".into(), ..Node::default() };
     let set =
         service.environment.iter().map(|(name, text)| (name.clone(), variable(Value::Text(text.clone()))));
     let all = BTreeMap::from_iter(
         set.chain(service.unset.iter().map(|name| (name.clone(), variable(Value::Null)))),
     );
-    let others = node
-        .entries()
-        .filter(|(key, it)| !it.is_null() && !["env_file", "environment"].contains(&key.as_str()));
-    let environment = (!all.is_empty()).then(|| ("environment".to_owned(), variable(Value::Map(all))));
-    node.with(Value::Map(others.map(|(key, it)| (key.clone(), it.clone())).chain(environment).collect()))
+    let mut keys = BTreeMap::from_iter(node.entries().map(|(key, value)| (key.clone(), value.clone())));
+    keys.remove("env_file");
+    keys.remove("environment");
+    keys.extend((!all.is_empty()).then(|| ("environment".to_owned(), variable(Value::Map(all)))));
+    keys.extend(node.get("depends_on").map(|given| ("depends_on".to_owned(), dependencies(given, project))));
+    node.with(Value::Map(keys))
 }
 
 pub(crate) fn render(project: &Project, model: &Node, shows_values: bool) -> String {
-    let active = model
-        .map("services")
-        .filter_map(|(name, node)| Some((name.clone(), resolved(node, project.services.get(name)?))));
+    let active = model.map("services").filter_map(|(name, node)| {
+        Some((name.clone(), resolved(node, project.services.get(name)?, project)))
+    });
     let (jobs, services) = active.partition(|(_, node)| is_job(node));
     let (services, jobs) = (model.with(Value::Map(services)), model.with(Value::Map(jobs)));
     let others =
         model.entries().filter(|(key, _)| *key != "services").map(|(key, node)| (key.as_str(), node));
     let sections = [("services", &services), ("jobs", &jobs)].into_iter().chain(others);
-    let sections = sections.filter(|(_, node)| node.children().next().is_some());
-    let body: String =
-        sections.flat_map(|(key, node)| entry(key, node, shows_values)).map(|line| line + "\n").collect();
-    format!("name: {}\n{body}", scalar(&project.name))
+
+    let mut text = format!("name: {}\n", scalar(&project.name));
+    for (key, node) in sections.filter(|(_, node)| node.children().next().is_some()) {
+        let mut section = node.clone();
+        tidy(&mut section, &project.folder);
+        text.extend(entry(key, &section, shows_values).into_iter().map(|line| line + "\n"));
+    }
+    text
 }

@@ -6,6 +6,7 @@ mod parsers;
 mod protection;
 mod reference;
 mod refusals;
+mod rendering;
 mod root;
 mod routes;
 mod samples;
