@@ -165,6 +165,8 @@ pub struct ImageUpdates {
 /// How an image is built.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Build {
+    /// With one, `context` and the path of `dockerfile` begin at its root, which is `/`.
+    pub repository: Option<Repository>,
     pub context: PathBuf,
     pub dockerfile: Dockerfile,
     /// `additional_contexts`, by their names in the Dockerfile.
@@ -182,6 +184,20 @@ pub struct Build {
     pub secrets: BTreeMap<String, String>,
     pub no_cache: bool,
     pub pull: bool,
+}
+
+/// A Git repository as the context of a build. `Debug` does not show the URL, which may have a token.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Repository {
+    pub url: String,
+    /// A branch, a tag, a whole commit hash, or `HEAD`. It does not begin with `-`.
+    pub reference: String,
+}
+
+impl std::fmt::Debug for Repository {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Repository").field("reference", &self.reference).finish_non_exhaustive()
+    }
 }
 
 /// What a name in `FROM` or `--from` stands for.

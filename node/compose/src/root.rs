@@ -34,9 +34,8 @@ fn paths<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'static str, &
             .values()
             .filter_map(|it| if let NamedContext::Folder(path) = it { Some(path) } else { None });
         let secrets = build.secrets.values().filter_map(|key| file(project.secrets.get(key)));
-        all.extend(
-            folders.chain(secrets).chain(dockerfile).chain([&build.context]).map(|path| ("build", path)),
-        );
+        let own = dockerfile.into_iter().chain([&build.context]).filter(|_| build.repository.is_none());
+        all.extend(folders.chain(secrets).chain(own).map(|path| ("build", path)));
     }
     all
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use longshore_compose::{self as compose, Build, Dockerfile, NamedContext, Project};
 
+use super::clones::Clones;
 use super::mounts::Packer;
 use super::secrets::value_of;
 use crate::cli::build::{Packed, Replacements, images_of, is_same_image};
@@ -27,6 +28,7 @@ pub(super) struct Builds<'a> {
     planned: BTreeMap<&'a str, Vec<ServiceBuild>>,
     /// The services that are being planned.
     chain: Vec<&'a str>,
+    clones: Clones,
 }
 
 /// A service with a `build`.
@@ -48,7 +50,7 @@ fn add_new(builds: &mut Vec<ServiceBuild>, further: Vec<ServiceBuild>) {
 impl<'a> Builds<'a> {
     /// `is_forced`: `--build`.
     pub(super) fn new(project: &'a Project, is_forced: bool) -> Self {
-        Self { project, is_forced, planned: BTreeMap::new(), chain: Vec::new() }
+        Self { project, is_forced, planned: BTreeMap::new(), chain: Vec::new(), clones: Clones::default() }
     }
 
     fn builders(&self) -> impl Iterator<Item = Builder<'a>> + use<'a> {
@@ -90,7 +92,7 @@ impl<'a> Builds<'a> {
                 && is_pulled(builder.service)
                 && is_pulled(service);
             // A server often has the compose file without the source.
-            if !pull_first || builder.build.context.exists() {
+            if !pull_first || builder.build.repository.is_some() || builder.build.context.exists() {
                 request.earlier_builds = self.plan(session, packer, builder).await?;
                 request.build = request.earlier_builds.pop().map(|it| ServiceBuild { pull_first, ..it });
             } else {
@@ -133,7 +135,8 @@ impl<'a> Builds<'a> {
         }
         self.chain.push(builder.name);
         let (mut all, images) = self.plan_contexts(session, packer, builder).await?;
-        let mut own = self.request(session, packer, builder.build, images).await?;
+        let build = self.clones.localize(session, builder.build).await?;
+        let mut own = self.request(session, packer, &build, images).await?;
         own.build.tags = builder.service.image.iter().chain(&builder.build.tags).cloned().collect();
         (own.name, own.force) =
             (Some(self.image_of(builder)), self.is_forced || builder.service.always_builds);

@@ -3,6 +3,7 @@
 mod absolute;
 mod automation;
 mod builds;
+mod clones;
 mod config;
 mod daily;
 mod data_notes;

@@ -60,7 +60,10 @@ fn used_by_project(
 }
 
 fn used_by_build(build: &Build, placeholders: &Placeholders) -> Vec<PathBuf> {
-    let mut used = placeholders_of_context(&build.context, &build.dockerfile, placeholders);
+    let mut used = Vec::new();
+    if build.repository.is_none() {
+        used = placeholders_of_context(&build.context, &build.dockerfile, placeholders);
+    }
     for context in build.contexts.values() {
         if let NamedContext::Folder(folder) = context {
             used.extend(placeholders_of_context(folder, &Dockerfile::Inline(String::new()), placeholders));
