@@ -48,3 +48,4 @@ pub use project::*;
 pub use protection::{Consistency, Offsite, Protection, Retention};
 pub use text::read_bounded;
 pub use web::*;
+pub use words::split_command;

@@ -105,6 +105,7 @@ fn read(input: &Input) -> Result<(Project, Node)> {
     drop_resets(&mut model);
     project.failover = protection::failover_without_data(&model)?;
     project.protection = protection::protection(&model)?;
+    project.profiles = model.map("services").flat_map(|(_, service)| service.strings("profiles")).collect();
     let active = active_services(&model, profiles, &input.services, &context.name_of(&files[0].path))?;
     let scope = Scope::new(context, &model, &folder, active);
     service::add_all(&scope, (&input.services, input.skips_dependencies), &mut project)?;

@@ -21,6 +21,8 @@ pub struct Project {
     pub others: BTreeSet<String>,
     /// Those of them that build an image which `services` may need.
     pub builders: BTreeMap<String, Service>,
+    /// All profiles in the files, active or not.
+    pub profiles: BTreeSet<String>,
     /// `COMPOSE_REMOVE_ORPHANS`.
     pub removes_orphans: bool,
     /// `COMPOSE_COMPATIBILITY`: `_` joins the parts of names, as in Compose 1.
@@ -450,6 +452,14 @@ pub struct Volume {
     pub labels: BTreeMap<String, String>,
     /// All hosts see the same data: NFS or CIFS in `driver_opts`, or `x-longshore: {shared: true}`.
     pub is_shared: bool,
+}
+
+impl Project {
+    /// Compose's name for the image of a service without `image`.
+    pub fn usual_image(&self, service: &str) -> String {
+        let separator = if self.has_old_names { '_' } else { '-' };
+        format!("{}{separator}{}", self.name, service.to_lowercase())
+    }
 }
 
 impl Service {

@@ -71,7 +71,8 @@ fn entry(key: &str, value: &Node, shows_values: bool) -> Vec<String> {
 /// Whether null is a value here: a name without settings, or a variable without a value. Elsewhere
 /// it stands for a key without effect, and Compose refuses it.
 fn may_be_null(map: &Node, value: &Node) -> bool {
-    map.path == value.path || map.path.ends_with("networks") || &*map.path == "volumes"
+    let is_pair = map.path.rsplit('.').next() == value.path.rsplit('.').next();
+    is_pair || map.path.ends_with("networks") || &*map.path == "volumes"
 }
 
 /// Whether a scalar is a path, or a mount, that begins at the folder of its file.

@@ -7,6 +7,11 @@ pub(crate) struct Words {
     pub cut_at: Option<char>,
 }
 
+/// The words of a command such as `sh -c 'a b'`. `None` if a quote is not closed.
+pub fn split_command(text: &str) -> Option<Vec<String>> {
+    split(text).map(|split| split.words)
+}
+
 /// Returns `None` if a quote is not closed, or the text ends with a backslash.
 pub(crate) fn split(text: &str) -> Option<Words> {
     let (mut result, mut word, mut closing) = (Words::default(), None::<String>, None);

@@ -171,7 +171,7 @@ fn a_drain_outlives_ctrl_c_and_its_deadline_and_ends_when_no_work_is_left() {
     let late = fleet.peers[client].cli(["node", "drain", &dead_name, "--deadline", "2s"]).run();
     let open = format!("1 sub-operation is open on {dead_name}");
     let stays = format!("{dead_name} stays drained");
-    late.fails(1, &["the deadline of 2s has passed", &open, &stays], &["--availability active"]);
+    late.fails(1, &["the deadline of 2s has passed", &open, &stays], &["node undrain"]);
 
     let drain = fleet.peers[client].cli(["node", "drain", &dead_name]).start();
     eventually("the open work to be printed", EFFECT_TIMEOUT, || drain.stderr().contains(&open));

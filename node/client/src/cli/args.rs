@@ -4,7 +4,15 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use super::error::{CliError, Exit};
 use longshore_api::config::Variables;
+
+/// The arguments of a command as if the user had typed `words`, for a command that builds on it.
+pub(super) fn args_of<T: Args>(words: &[&str]) -> Result<T, CliError> {
+    let command = T::augment_args(clap::Command::new("longshore").no_binary_name(true));
+    let args = command.try_get_matches_from(words).and_then(|matches| T::from_arg_matches(&matches));
+    args.map_err(|error| CliError::new(Exit::Usage, error.to_string()))
+}
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
@@ -18,6 +26,9 @@ pub(super) struct GlobalArgs {
     pub(super) fleet_context: Option<String>,
     #[arg(skip)]
     pub(super) is_for_this_host: bool,
+    /// The project that the working folder has added to the line, with its folder.
+    #[arg(skip)]
+    pub(super) implied_project: Option<(String, PathBuf)>,
     /// Data folder of the node [env: LONGSHORE_DATA_DIR] [default: /var/lib/longshore as root, else
     /// ~/.local/share/longshore]
     #[arg(long, global = true, value_name = "DIR")]

@@ -13,6 +13,7 @@ use super::error::{CliError, Exit};
 use super::session::Session;
 use super::signals::{self, ResizeSignal};
 use super::streams::{self, Printer, StreamEnd};
+use super::terminal::Terminal;
 use longshore_api::types::{AttachRequest, ExecRequest, InputView, TerminalSizeView};
 
 /// Maximum number of input pieces in flight.
@@ -30,6 +31,11 @@ pub(super) struct AttachOptions {
 }
 
 impl AttachOptions {
+    /// Always input, and a terminal if the user is at one.
+    pub(super) fn like_compose(terminal: &Terminal) -> Self {
+        Self { input: true, terminal: terminal.stdin_is_terminal && terminal.stdout_is_terminal }
+    }
+
     /// # Errors
     /// If a terminal is requested and standard input is not one.
     pub(super) fn check(self, session: &Session<'_>) -> Result<(), CliError> {

@@ -221,6 +221,33 @@ Examples:
   longshore forward web :80 :9090 --index 2"
     )]
     Forward(super::deploy::ForwardArgs),
+    /// Run a line of `docker compose`, with its options, defaults and exit codes
+    #[command(after_help = "\
+Examples:
+  longshore compose up -d --build
+  longshore compose -f compose.test.yaml up --exit-code-from tests
+  longshore compose run --rm web rake db:migrate
+  longshore compose exec -T db psql < dump.sql
+
+Exit codes: 1 for any failure; that of the container for exec, run, wait and --exit-code-from")]
+    Compose(Box<super::deploy::ComposeArgs>),
+    /// Back up a project's data now; the same as `point create`
+    #[command(after_help = "\
+Examples:
+  longshore backup
+  longshore backup shop --label before-migration
+
+`longshore point ls` lists the backups.")]
+    Backup(super::points::CreateArgs),
+    /// Return a project to a backup; the same as `point restore`
+    #[command(after_help = "\
+The present data stays for 24 hours: `longshore project undo` returns to it.
+
+Examples:
+  longshore restore
+  longshore restore pt-171-4211 --dry-run
+  longshore restore shop --as shop-test")]
+    Restore(super::points::RestoreArgs),
     #[command(flatten)]
     Docker(DockerVerb),
     #[command(flatten)]
@@ -256,7 +283,7 @@ Examples:
         subcommand,
         override_usage = "longshore scale <SERVICE> <REPLICAS>\n       longshore scale <COMMAND>",
         after_help = "\
-A service of a project is PROJECT-SERVICE. Without a policy, its next deploy sets its replicas again.
+Outside its project's folder, a service is PROJECT-SERVICE. Without a policy, its next deploy sets its replicas again.
 
 Examples:
   longshore scale web 5
@@ -413,4 +440,15 @@ Examples:
     Man(ManArgs),
     /// Show the version
     Version(FormatArgs),
+}
+
+impl Command {
+    /// Replaces a second name of a command by its first.
+    pub(super) fn long_form(self) -> Self {
+        match self {
+            Self::Backup(args) => Self::Point(PointCommand::Create(args)),
+            Self::Restore(args) => Self::Point(PointCommand::Restore(args)),
+            other => other,
+        }
+    }
 }

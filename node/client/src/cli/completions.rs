@@ -253,6 +253,7 @@ pub(super) fn global_args(words: &[OsString]) -> GlobalArgs {
         is_for_this_host: false,
         data_dir: values("--data-dir").pop(),
         config: values("--config").pop().map(PathBuf::from),
+        implied_project: None,
         color: ColourChoice::Never,
         verbose: false,
     }

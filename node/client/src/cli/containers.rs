@@ -29,7 +29,7 @@ use longshore_api::types::{
 pub(super) struct RunArgs {
     /// Image, such as nginx:1.27; pulled if it is missing
     #[arg(value_name = "IMAGE")]
-    image: String,
+    pub(super) image: String,
     /// Command to run, with its arguments [default: the image's command]
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
@@ -158,9 +158,9 @@ pub(super) struct StopArgs {
 pub(super) struct RemoveArgs {
     /// Also remove containers and services that are not stopped
     #[arg(long, short)]
-    force: bool,
+    pub(super) force: bool,
     #[command(flatten)]
-    containers: ContainersArgs,
+    pub(super) containers: ContainersArgs,
 }
 
 pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), CliError> {

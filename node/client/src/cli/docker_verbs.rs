@@ -101,12 +101,14 @@ Examples:
     ///
     /// Exits with the command's exit code.
     #[command(after_help = "\
-Without -i the command has no standard input. To leave it running in the background, \
-press Ctrl-C, or with -t Ctrl-P Ctrl-Q.
+In a service, the command gets standard input, and a terminal if you are at one. \
+In a container, that needs -i and -t. To leave it running in the background, \
+press Ctrl-C, or with a terminal Ctrl-P Ctrl-Q.
 
 Examples:
+  longshore exec web sh
+  longshore exec db psql < dump.sql
   longshore exec -it web.1 sh
-  longshore exec -i db psql < dump.sql
   longshore exec web.1 ls -l /
   longshore exec --user www web.1 sh -c 'echo $PATH'")]
     Exec(ExecArgs),
@@ -169,6 +171,9 @@ pub(super) async fn run_short(session: &mut Session<'_>, verb: DockerVerb) -> Re
         DockerVerb::Start(args) => deploy::start(session, args).await,
         DockerVerb::Exec(args) => deploy::exec(session, args).await,
         DockerVerb::Ps(args) => deploy::ps(session, args).await,
+        DockerVerb::Cp(args) => Box::pin(deploy::copy(session, args)).await,
+        DockerVerb::Stats(args) => Box::pin(deploy::stats(session, args)).await,
+        DockerVerb::Rm(args) => Box::pin(deploy::remove_containers(session, args)).await,
         verb => run(session, verb).await,
     }
 }

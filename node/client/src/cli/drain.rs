@@ -131,7 +131,7 @@ pub(super) async fn follow(
                 waits = service_waits(&client, work) => waits,
             };
             if explained.is_empty() && !waits.is_empty() {
-                let way_out = format!("longshore node update {name} --availability active");
+                let way_out = format!("longshore node undrain {name}");
                 session.terminal.report(&format!("note: `{way_out}` ends the drain\n"));
             }
             for wait in waits.difference(&explained) {
@@ -215,7 +215,7 @@ fn too_late(name: &str, deadline: Duration, last: Option<&NodeWorkView>) -> CliE
         format!("the deadline of {} has passed, and {what}; {name} stays drained", format_duration(deadline));
     CliError::new(Exit::Failed, message).hint(format!(
         "wait again with `longshore node drain {name}`, cancel open work with `longshore op cancel ID`, \
-         or end the drain with `longshore node update {name} --availability active`"
+         or end the drain with `longshore node undrain {name}`"
     ))
 }
 

@@ -41,6 +41,7 @@ mod guard;
 mod health;
 mod help;
 mod images;
+mod in_folder;
 mod incident;
 mod ingress;
 mod launch;
@@ -74,6 +75,7 @@ mod service;
 mod session;
 pub mod signals;
 mod sim;
+mod since;
 mod snapshot;
 mod stats;
 mod status;
@@ -93,7 +95,7 @@ mod what_if;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 
 pub use command::Cli;
 use command::Command;
@@ -123,9 +125,10 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
         deploy::hint_at_hidden_service(&args, &Cli::command(), &mut terminal);
     }
 
-    // clap prints help, version and usage errors itself, and exits with 0 or 2.
-    let cli = Cli::parse_from(args);
-    let exit = run(cli, &mut terminal, server);
+    let exit = match in_folder::parse(&args, &mut terminal) {
+        Ok(cli) => run(cli, &mut terminal, server),
+        Err(rejection) => conclude(Err(rejection.into_error()), &mut terminal),
+    };
     ExitCode::from(exit.code())
 }
 
@@ -141,7 +144,7 @@ pub async fn run_with(client: Client, cli: Cli, terminal: &mut Terminal) -> Exit
     terminal.set_colour(cli.global.color);
     let interrupt = Box::pin(std::future::pending());
     let mut session = Session { client, others: Vec::new(), terminal, interrupt };
-    let ended = Box::pin(with_node(&mut session, cli.command)).await;
+    let ended = Box::pin(with_node(&mut session, cli.command.long_form())).await;
     conclude(ended, terminal)
 }
 
@@ -157,7 +160,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
     // A context may lead to any of its nodes.
     global.is_for_this_host = matches!(command, Command::Leave(_));
     terminal.set_colour(global.color);
-    match command {
+    match command.long_form() {
         Command::Init(_)
         | Command::Join(_)
         | Command::Serve(_)
@@ -174,6 +177,7 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Serve(args) => server::run(&global, args, terminal, server),
         Command::Launch(args) => launch::launch(&global, &args, terminal),
         Command::Config(command) => config::config(&global, command, terminal),
+        Command::Compose(args) => deploy::compose(&global, *args, terminal),
         Command::Context(command) => contexts::context(command, terminal),
         Command::Sim(args) => sim::sim(args, terminal),
         Command::Snapshot(command) => snapshot::snapshot(&global, command, terminal, server),

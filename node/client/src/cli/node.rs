@@ -1,10 +1,10 @@
-//! `longshore node ls | inspect | update | drain | rm`.
+//! `longshore node ls | inspect | update | drain | undrain | rm`.
 
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
-use super::args::{FormatArgs, ListArgs};
+use super::args::{FormatArgs, ListArgs, args_of};
 use super::drain::{self, DrainArgs, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
@@ -57,14 +57,22 @@ Examples:
     /// Waits until the node has no open work. Other nodes take over the leadership of its groups.
     /// Copies of runs that have a named volume on the node keep running: the command lists them,
     /// and exits with code 5. The node keeps its data and still answers requests; only `longshore
-    /// leave` moves its data. To return the node to service: `longshore node update NODE
-    /// --availability active`. The last node that takes work cannot be drained.
+    /// leave` moves its data. `longshore node undrain NODE` returns the node to service. The
+    /// last node that takes work cannot be drained.
     #[command(after_help = "\
 Examples:
   longshore node drain web-2
   longshore node drain web-2 --deadline 10m -m 'new disk'
   longshore node drain web-2 --detach")]
     Drain(DrainArgs),
+    /// Let a drained or paused node take new work again; what has moved away stays there
+    #[command(after_help = "\
+Examples:
+  longshore node undrain web-2")]
+    Undrain {
+        /// Name or id of the node, or self
+        node: String,
+    },
     /// Remove a dead node permanently; a live node leaves with `longshore leave`
     #[command(
         alias = "remove",
@@ -202,12 +210,10 @@ pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Res
                 session.client.inspect_node(&node).await.map_err(|error| with_list_hint(error.into()))?;
             session.show(format.format, &view, |view, _| render(view))
         }
-        NodeCommand::Update(args) => {
-            let node = args.node.clone();
-            let update = args.update();
-            let updated = session.client.update_node(&node, &update).await;
-            let view = updated.map_err(|error| with_list_hint(error.into()))?;
-            session.print(&format!("{} ({}): {}\n", view.id, view.name, changed(&view, &update)))
+        NodeCommand::Update(args) => update(session, args).await.map_err(with_list_hint),
+        NodeCommand::Undrain { node } => {
+            let args = args_of(&["--availability", "active", "--", &node])?;
+            update(session, args).await.map_err(with_list_hint)
         }
         NodeCommand::Drain(args) => drain::drain(session, args).await.map_err(with_list_hint),
         NodeCommand::Fence(args) => super::points::fence(session, args).await,
@@ -227,6 +233,13 @@ pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Res
             super::rotate::offer(session, &node.name, !yes).await
         }
     }
+}
+
+async fn update(session: &mut Session<'_>, args: UpdateArgs) -> Result<(), CliError> {
+    let node = args.node.clone();
+    let update = args.update();
+    let view = session.client.update_node(&node, &update).await?;
+    session.print(&format!("{} ({}): {}\n", view.id, view.name, changed(&view, &update)))
 }
 
 /// The new values of what was updated.

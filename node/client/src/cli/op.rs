@@ -13,7 +13,7 @@ use super::engines::{self, EngineListArgs};
 use super::error::{CliError, Exit};
 use super::follow;
 use super::progress;
-use super::scale::{self, ResizeArgs};
+use super::scale::ResizeArgs;
 use super::session::Session;
 use super::streams::{self, LogsArgs};
 use super::submit::{self, RetryArgs};
@@ -157,7 +157,7 @@ fn parse_filter(text: &str) -> Result<Filter, String> {
 pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<(), CliError> {
     match command {
         OpCommand::Docker(verb) => docker_verbs::run(session, *verb).await,
-        OpCommand::Scale(args) => scale::resize(session, args).await,
+        OpCommand::Scale(args) => Box::pin(super::deploy::resize(session, args)).await,
         OpCommand::Logs(args) => streams::logs(session, args).await,
         OpCommand::Volumes(args) => engines::volumes(session, args).await,
         OpCommand::Runs(list) => engines::runs(session, list).await,

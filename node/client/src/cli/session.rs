@@ -45,7 +45,11 @@ impl<'a> Session<'a> {
         let verbose = global.verbose;
         let result = block_on(async {
             let interrupt = super::signals::interrupt();
-            command(&mut Session { client, others, terminal, interrupt }).await
+            let mut session = Session { client, others, terminal, interrupt };
+            if let Some((name, folder)) = &global.implied_project {
+                super::deploy::check_implied(&session, name, folder).await?;
+            }
+            command(&mut session).await
         })?;
         result.map_err(|error| match verbose {
             true => error,

@@ -19,9 +19,9 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 #[derive(Debug, Args)]
 pub(super) struct StatsArgs {
-    /// Names or ids of containers [default: all running containers]
+    /// Names or ids of containers, or services of this folder's project [default: all running containers]
     #[arg(value_name = "NAME")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Only containers on this node (name, id or self)
     #[arg(long, value_name = "NODE")]
     on: Option<String>,

@@ -10,8 +10,8 @@ use super::attach::{self, AttachOptions};
 use super::error::{CliError, Exit};
 use super::escapes::Tamer;
 use super::session::Session;
+use super::since::{parse_since, whole_seconds};
 use longshore_api::client::Watch;
-use longshore_api::config::units::parse_duration;
 use longshore_api::types::{ExecRequest, LogsQuery, OutputStream, OutputView};
 
 /// Colours of prefixes, used in turn. All are readable on dark and light backgrounds (ANSI 36, 33,
@@ -36,8 +36,8 @@ pub(super) struct LogOptions {
     /// Show only the last N lines of each container
     #[arg(long, short = 'n', value_name = "N")]
     tail: Option<u32>,
-    /// Show only output from within this duration
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Show only output from within a duration, or since a time such as 2026-03-01T14:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<Duration>,
     /// Show the time of each line
     #[arg(long, short)]
@@ -47,7 +47,7 @@ pub(super) struct LogOptions {
     on: Option<String>,
     /// Do not show the container's name before each line
     #[arg(long)]
-    no_prefix: bool,
+    pub(super) no_prefix: bool,
 }
 
 impl LogOptions {
@@ -56,7 +56,7 @@ impl LogOptions {
             follow: self.follow,
             tail: self.tail,
             since_ms: None,
-            last_s: self.since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX).max(1)),
+            last_s: self.since.map(whole_seconds),
             timestamps: self.timestamps,
             on: self.on.clone(),
         }
@@ -67,22 +67,22 @@ impl LogOptions {
 pub(super) struct ExecArgs {
     /// Set an environment variable; without a value, copy it from this environment; may be repeated
     #[arg(long, short, value_name = "NAME[=VALUE]")]
-    env: Vec<String>,
+    pub(super) env: Vec<String>,
     /// User, or user:group, that the command runs as
     #[arg(long, short)]
-    user: Option<String>,
+    pub(super) user: Option<String>,
     /// Working directory in the container
     #[arg(long, short, value_name = "PATH")]
-    workdir: Option<String>,
+    pub(super) workdir: Option<String>,
     /// Only containers on this node
     #[arg(long, value_name = "NODE")]
     pub(super) on: Option<String>,
     /// Pass standard input to the command
     #[arg(long, short)]
-    interactive: bool,
+    pub(super) interactive: bool,
     /// Allocate a terminal; Ctrl-P Ctrl-Q detaches and leaves the command running
     #[arg(long, short)]
-    tty: bool,
+    pub(super) tty: bool,
     /// Which container of the service, from 1 [default: a healthy one]
     #[arg(long, value_name = "N")]
     pub(super) index: Option<u32>,
@@ -112,8 +112,7 @@ pub(super) async fn print_logs(
     args: &LogOptions,
     watch: Watch<OutputView>,
 ) -> Result<(), CliError> {
-    let prefixes = if args.no_prefix { Prefixes::Never } else { Prefixes::Several { exact: name } };
-    let mut printer = Printer::new(prefixes, session.terminal.stdout_colour);
+    let mut printer = Printer::of_logs((!args.no_prefix).then_some(name), session.terminal.stdout_colour);
     match show(session, watch, &mut printer).await? {
         StreamEnd::All | StreamEnd::Exit(_) => Ok(()),
         StreamEnd::Interrupted => Err(CliError::quiet(Exit::Interrupted)),
@@ -195,14 +194,6 @@ pub(super) async fn show(
     printer: &mut Printer,
 ) -> Result<StreamEnd, CliError> {
     let mut end = StreamEnd::All;
-    let are_terminals = [session.terminal.stdout_is_terminal, session.terminal.stderr_is_terminal];
-    let mut tamers = are_terminals.map(|is_terminal| (is_terminal && !printer.is_raw).then(Tamer::default));
-    let mut pass = |session: &mut Session<'_>, stream, text: &[u8]| match &mut tamers
-        [usize::from(stream == OutputStream::Stderr)]
-    {
-        Some(tamer) => write(session, stream, tamer.pass(text).as_bytes()),
-        None => write(session, stream, text),
-    };
     loop {
         let next = tokio::select! {
             biased;
@@ -214,12 +205,7 @@ pub(super) async fn show(
         };
         match next {
             Some(OutputView::Piece { node, container, stream, data }) => {
-                let bytes = BASE64.decode(data.as_bytes()).map_err(|error| {
-                    CliError::new(Exit::Failed, format!("the node sent output that cannot be read: {error}"))
-                })?;
-                for (stream, text) in printer.take(&node, &container, stream, &bytes) {
-                    pass(session, stream, &text)?;
-                }
+                printer.print(session, &node, &container, stream, &data)?;
             }
             Some(OutputView::Exit { code }) => end = StreamEnd::Exit(code),
             Some(OutputView::Lost { node, container, why }) => {
@@ -228,12 +214,7 @@ pub(super) async fn show(
             None => break,
         }
     }
-    for (stream, text) in printer.rest() {
-        pass(session, stream, &text)?;
-    }
-    for (stream, tamer) in [OutputStream::Stdout, OutputStream::Stderr].into_iter().zip(tamers) {
-        write(session, stream, tamer.map(Tamer::finish).unwrap_or_default().as_bytes())?;
-    }
+    printer.finish(session)?;
     Ok(end)
 }
 
@@ -266,6 +247,8 @@ pub(super) struct Printer {
     colour: bool,
     known: BTreeMap<(String, String), usize>,
     lines: BTreeMap<(String, String, bool), Vec<u8>>,
+    /// For standard output and standard error.
+    tamers: [Tamer; 2],
 }
 
 impl Printer {
@@ -274,8 +257,63 @@ impl Printer {
         Self { only, is_raw: true, ..Self::new(Prefixes::Never, false) }
     }
 
+    /// With `asked`, the name that the user has typed, each other container's lines get a prefix.
+    pub(super) fn of_logs(asked: Option<String>, colour: bool) -> Self {
+        Self::new(asked.map_or(Prefixes::Never, |exact| Prefixes::Several { exact }), colour)
+    }
+
     fn new(prefixes: Prefixes, colour: bool) -> Self {
-        Self { prefixes, only: None, is_raw: false, colour, known: BTreeMap::new(), lines: BTreeMap::new() }
+        Self {
+            prefixes,
+            only: None,
+            is_raw: false,
+            colour,
+            known: BTreeMap::new(),
+            lines: BTreeMap::new(),
+            tamers: Default::default(),
+        }
+    }
+
+    /// Prints what it can of a piece. `data` is in base64.
+    pub(super) fn print(
+        &mut self,
+        session: &mut Session<'_>,
+        node: &str,
+        container: &str,
+        stream: OutputStream,
+        data: &str,
+    ) -> Result<(), CliError> {
+        let bytes = BASE64.decode(data.as_bytes()).map_err(|error| {
+            CliError::new(Exit::Failed, format!("the node sent output that cannot be read: {error}"))
+        })?;
+        for (stream, text) in self.take(node, container, stream, &bytes) {
+            self.pass(session, stream, &text)?;
+        }
+        Ok(())
+    }
+
+    /// Prints all that was held back.
+    pub(super) fn finish(&mut self, session: &mut Session<'_>) -> Result<(), CliError> {
+        for (stream, text) in self.rest() {
+            self.pass(session, stream, &text)?;
+        }
+        let tamers = std::mem::take(&mut self.tamers);
+        for (stream, tamer) in [OutputStream::Stdout, OutputStream::Stderr].into_iter().zip(tamers) {
+            write(session, stream, tamer.finish().as_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, session: &mut Session<'_>, stream: OutputStream, text: &[u8]) -> Result<(), CliError> {
+        let (is_terminal, tamer) = match stream {
+            OutputStream::Stdout => (session.terminal.stdout_is_terminal, &mut self.tamers[0]),
+            OutputStream::Stderr => (session.terminal.stderr_is_terminal, &mut self.tamers[1]),
+        };
+        if is_terminal && !self.is_raw {
+            write(session, stream, tamer.pass(text).as_bytes())
+        } else {
+            write(session, stream, text)
+        }
     }
 
     fn prefix(&mut self, node: &str, container: &str) -> String {

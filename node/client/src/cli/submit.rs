@@ -215,7 +215,7 @@ pub(super) struct OutputArgs {
 pub(super) struct PullArgs {
     /// Images to pull, such as nginx:1.27 or registry.example:5000/app@sha256:...
     #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<String>,
+    pub(super) images: Vec<String>,
     #[command(flatten)]
     place: PlacementArgs,
     #[command(flatten)]
@@ -226,7 +226,7 @@ pub(super) struct PullArgs {
 pub(super) struct PushArgs {
     /// Images to push, such as registry.example:5000/app:3
     #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<String>,
+    pub(super) images: Vec<String>,
     #[command(flatten)]
     place: PlacementArgs,
     #[command(flatten)]

@@ -95,7 +95,7 @@ fn the_ignore_option_of_an_error_works() {
         ("colour: red", "colour"),
         ("pre_start: [{command: a, per_replica: true}]", "services.web.pre_start.per_replica"),
         ("provider: {type: a}", "services.web.provider"),
-        ("build: 'https://example.org/a.git'", "services.web.build"),
+        ("build: 'https://example.org/a.tar.gz'", "services.web.build"),
         ("build: {ssh: [default]}", "services.web.build.ssh"),
         (
             "deploy: {placement: {constraints: ['node.hostname != a']}}",

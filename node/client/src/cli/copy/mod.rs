@@ -32,13 +32,13 @@ const DASH: &str = "-";
 pub(in crate::cli) struct CopyArgs {
     /// Local path or CONTAINER:PATH; - reads a tar from standard input
     #[arg(value_name = "FROM")]
-    from: String,
+    pub(in crate::cli) from: String,
     /// Local path or CONTAINER:PATH; - writes a tar to standard output
     #[arg(value_name = "TO")]
-    to: String,
+    pub(in crate::cli) to: String,
     /// Only a container on this node
     #[arg(long, value_name = "NODE")]
-    on: Option<String>,
+    pub(in crate::cli) on: Option<String>,
     /// Do not report what was copied
     #[arg(long, short)]
     quiet: bool,
@@ -46,7 +46,7 @@ pub(in crate::cli) struct CopyArgs {
 
 /// Splits `CONTAINER:PATH`. `None` for a local path, such as any text that begins with a dot or a
 /// slash.
-fn in_container(text: &str) -> Option<(&str, &str)> {
+pub(in crate::cli) fn in_container(text: &str) -> Option<(&str, &str)> {
     let (container, path) = text.split_once(':').filter(|_| !text.starts_with(['.', '/']))?;
     (!container.is_empty() && !path.is_empty()).then_some((container, path))
 }

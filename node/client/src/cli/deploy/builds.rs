@@ -59,14 +59,8 @@ impl<'a> Builds<'a> {
             .filter_map(|(name, service)| Some(Builder { name, service, build: service.build.as_ref()? }))
     }
 
-    /// Compose's name for the image of a service without `image`.
-    fn usual_name(&self, service: &str) -> String {
-        let separator = if self.project.has_old_names { '_' } else { '-' };
-        format!("{}{separator}{}", self.project.name, service.to_lowercase())
-    }
-
     fn image_of(&self, builder: Builder<'_>) -> String {
-        builder.service.image.clone().unwrap_or_else(|| self.usual_name(builder.name))
+        builder.service.image.clone().unwrap_or_else(|| self.project.usual_image(builder.name))
     }
 
     fn makes(&self, builder: Builder<'_>, image: &str) -> bool {
@@ -182,8 +176,11 @@ impl<'a> Builds<'a> {
                         platform: builder.build.platform.clone(),
                         ..Build::default()
                     };
-                    let name =
-                        Some(format!("{}:context-{}", self.usual_name(builder.name), builds.len() + 1));
+                    let name = Some(format!(
+                        "{}:context-{}",
+                        self.project.usual_image(builder.name),
+                        builds.len() + 1
+                    ));
                     let request = self.request(session, packer, &build, BTreeMap::new()).await?;
                     builds.push(ServiceBuild { name: name.clone(), ..request });
                     name

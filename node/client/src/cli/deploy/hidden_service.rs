@@ -28,7 +28,7 @@ fn subcommand_of_deploy<'a>(args: &'a [OsString], root: &Command) -> Option<&'a 
 }
 
 /// Most subcommands need no compose file, so a missing or invalid one is no error here.
-fn folder_has_service(name: &str, terminal: &mut Terminal) -> bool {
+pub(in crate::cli) fn folder_has_service(name: &str, terminal: &mut Terminal) -> bool {
     let Ok(input) = SourceArgs::default().input(terminal) else { return false };
     longshore_compose::load(&input)
         .is_ok_and(|project| project.services.contains_key(name) || project.others.contains(name))

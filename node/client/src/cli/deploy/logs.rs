@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::compose::show_logs;
 use super::last_known;
 use super::source::{SourceArgs, has_service, of_folder, refuse_a_cache};
 use crate::cli::error::{CliError, Exit};
@@ -36,6 +37,17 @@ pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> R
         && has_service(&own, word)
     {
         return of_project(session, own.name, name, options).await;
+    }
+    if let (Some(first), Some(second)) = (&name, &service)
+        && !options.previous
+        && let Some((own, _)) = of_folder(session).await
+        && has_service(&own, first)
+        && has_service(&own, second)
+        && last_known(session, first).await.is_err()
+    {
+        let services = [first.clone(), second.clone()];
+        let LogOptions { no_prefix, .. } = options.shown;
+        return Box::pin(show_logs(session, own, &services, options.shown.query(), no_prefix)).await;
     }
     let project = match name {
         None => {

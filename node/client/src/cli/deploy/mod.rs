@@ -4,6 +4,7 @@ mod absolute;
 mod automation;
 mod builds;
 mod clones;
+mod compose;
 mod config;
 mod daily;
 mod data_notes;
@@ -20,11 +21,13 @@ mod logs;
 mod mounts;
 mod one_off;
 mod placeholders;
+mod prebuilt;
 mod progress;
 mod protection;
 mod remove;
 mod request;
 mod secrets;
+mod service_names;
 mod short_forms;
 pub(super) mod show;
 mod source;
@@ -34,21 +37,23 @@ use clap::{Args, Subcommand};
 use longshore_compose::Failover;
 use longshore_compose::{Input, Project};
 
+pub(super) use self::compose::{ComposeArgs, compose, refusal, typed_line};
 pub(super) use self::config::{ConfigArgs, config};
 pub(super) use self::daily::ProjectVerb;
 use self::daily::{Change, ChangeArgs};
 use self::data_notes::DataNotes;
 pub(super) use self::forward::{ForwardArgs, forward};
 pub(super) use self::hand_back::{HandBackArgs, hand_back};
-pub(super) use self::hidden_service::hint_at_hidden_service;
+pub(super) use self::hidden_service::{folder_has_service, hint_at_hidden_service};
 use self::local_builds::LocalBuilds;
 pub(super) use self::logs::{LogsArgs, logs};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
+pub(super) use self::service_names::{copy, own_services, remove_containers, resize, stats};
 pub(super) use self::short_forms::{exec, ps, restart, start, stop};
 pub(super) use self::show::{LsArgs, ls, printable, warnings, whereabouts};
 use self::source::SourceArgs;
-pub(super) use self::source::project_or_own;
+pub(super) use self::source::{check_implied, own_project, project_or_own};
 use super::args::{Format, FormatArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
@@ -296,21 +301,37 @@ async fn last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, Cl
 
 pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<(), CliError> {
     let project = load(session, &mut args)?;
+    Box::pin(roll_out(session, project, args)).await
+}
+
+/// Deploys a project that has been read, and shows the result.
+async fn roll_out(session: &mut Session<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
     let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
-    protection::check_node(&session.client, &project.protection).await?;
     let has_plain_failover = project.protection.has_plain_failover;
-    let mut local = LocalBuilds::new(&project, dry_run);
+    let begun = Box::pin(put_on_record(session, project, args)).await?;
+    conclude(session, &begun, format, (dry_run, detach)).await?;
+    if !dry_run && !detach {
+        protection::report(session, &begun.project, has_plain_failover).await;
+    }
+    Ok(())
+}
+
+/// The result has the notes that the user has yet to see.
+async fn put_on_record(
+    session: &mut Session<'_>,
+    project: Project,
+    args: UpArgs,
+) -> Result<DeployView, CliError> {
+    let (format, detach) = (args.format.format, args.detach && !args.wait);
+    protection::check_node(&session.client, &project.protection).await?;
+    let mut local = LocalBuilds::new(&project, args.dry_run);
     let mut data_notes = DataNotes::new(args.yes);
     let begun = Box::pin(begin(session, project, args, &mut local, &mut data_notes)).await;
     local.release(session).await;
 
     let mut begun = begun?;
     data_notes.remove_printed(&mut begun, format, detach);
-    conclude(session, &begun, format, (dry_run, detach)).await?;
-    if !dry_run && !detach {
-        protection::report(session, &begun.project, has_plain_failover).await;
-    }
-    Ok(())
+    Ok(begun)
 }
 
 pub(super) async fn what_if(
@@ -371,6 +392,11 @@ async fn prepare(
     }
     let (mut services, notes) =
         request::services(session, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
+    if args.within.is_none() {
+        let host = prebuilt::BuildHost::new(&project.name, known.as_ref(), false);
+        let rebuilds = args.build.is_some() && !args.dry_run;
+        Box::pin(prebuilt::use_images(session, host, &mut services, rebuilds)).await?;
+    }
     for service in &mut services {
         service.recreate =
             args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));

@@ -43,11 +43,7 @@ pub(super) struct RunArgs {
 }
 
 pub(super) async fn run(session: &mut Session<'_>, mut args: RunArgs) -> Result<(), CliError> {
-    let (project, attached) = (
-        take_project(session, &mut args.words).await?,
-        AttachOptions { input: args.interactive, terminal: args.tty },
-    );
-    attached.check(session)?;
+    let project = take_project(session, &mut args.words).await?;
     let Some((service, command)) = args.words.split_first() else {
         return Err(CliError::new(Exit::Usage, "the service is missing")
             .hint("longshore deploy run PROJECT SERVICE [COMMAND]"));
@@ -63,14 +59,25 @@ pub(super) async fn run(session: &mut Session<'_>, mut args: RunArgs) -> Result<
         input: args.interactive,
         terminal: args.tty,
     };
-    let run = session.client.run_one_off(&project, &request).await?;
+    start(session, &project, request).await
+}
+
+/// Unless the request is detached, returns at the end of the container, with its exit code.
+pub(super) async fn start(
+    session: &mut Session<'_>,
+    project: &str,
+    request: OneOffRequest,
+) -> Result<(), CliError> {
+    let attached = AttachOptions { input: request.input, terminal: request.terminal };
+    attached.check(session)?;
+    let run = session.client.run_one_off(project, &request).await?;
     let number = run.number;
-    if args.detach {
+    if !request.attach {
         return session.print(&format!("run {number} is on record; see `longshore jobs {project}`\n"));
     }
-    match until_ended(session, &project, run, attached).await {
+    match until_ended(session, project, run, attached).await {
         Ok(StreamEnd::Interrupted) | Err(CliError { exit: Exit::Interrupted, .. }) => {
-            session.client.cancel_one_off(&project, &OneOffChoice { number }).await?;
+            session.client.cancel_one_off(project, &OneOffChoice { number }).await?;
             Err(CliError::new(Exit::Interrupted, format!("run {number} is cancelled")))
         }
         end => streams::ended(session, end?),

@@ -8,6 +8,7 @@ use super::daily::Change;
 use super::source::{check_origin, has_service, of_folder, refuse_a_cache, take_project};
 use super::{last_known, show};
 use crate::cli::args::Format;
+use crate::cli::attach::AttachOptions;
 use crate::cli::containers::{self, ContainersArgs, StopArgs};
 use crate::cli::engines::{self, PsArgs};
 use crate::cli::error::{CliError, Exit};
@@ -100,8 +101,13 @@ pub(in crate::cli) async fn start(session: &mut Session<'_>, args: ContainersArg
     }
 }
 
-pub(in crate::cli) async fn exec(session: &mut Session<'_>, args: ExecArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn exec(session: &mut Session<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() || means_a_project(session, Some(&args.name)).await? {
+        if !args.interactive && !args.tty {
+            let usual = AttachOptions::like_compose(session.terminal);
+            args.interactive = usual.input;
+            args.tty = usual.terminal;
+        }
         exec_in_service(session, args).await
     } else {
         streams::exec(session, args).await

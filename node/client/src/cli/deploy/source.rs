@@ -31,6 +31,14 @@ pub(super) struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// Takes the options that stand at a later place of the same line.
+    pub(super) fn append(&mut self, later: &mut Self) {
+        self.files.append(&mut later.files);
+        self.env_files.append(&mut later.env_files);
+        self.project = later.project.take().or(self.project.take());
+        self.project_directory = later.project_directory.take().or(self.project_directory.take());
+    }
+
     pub(super) fn input(&self, terminal: &mut Terminal) -> Result<Input, CliError> {
         let stdin = match self.files.iter().any(|file| file.as_os_str() == "-") {
             true => longshore_compose::read_bounded(&mut terminal.stdin).map_err(|error| {
@@ -119,9 +127,26 @@ pub(super) fn refuse_a_cache(project: &ProjectView, name: &str) -> Result<(), Cl
     }
 }
 
+/// The name and the folder of the project whose compose file is in the working folder, or above it.
+pub(in crate::cli) fn own_project(terminal: &mut Terminal) -> Option<(String, PathBuf)> {
+    SourceArgs::default().locate(terminal).ok()
+}
+
+/// Refuses a project that only shares its name with a folder. Other errors are the command's to report.
+pub(in crate::cli) async fn check_implied(
+    session: &Session<'_>,
+    name: &str,
+    folder: &Path,
+) -> Result<(), CliError> {
+    match super::last_known(session, name).await {
+        Ok(known) => check_origin(&known, folder),
+        Err(_) => Ok(()),
+    }
+}
+
 /// The project of the working folder with that folder, if the fleet has one of its name.
 pub(super) async fn of_folder(session: &mut Session<'_>) -> Option<(ProjectView, PathBuf)> {
-    let (name, folder) = SourceArgs::default().locate(session.terminal).ok()?;
+    let (name, folder) = own_project(session.terminal)?;
     Some((super::last_known(session, &name).await.ok()?, folder))
 }
 

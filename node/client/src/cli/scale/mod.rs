@@ -190,7 +190,27 @@ pub(super) fn scale(
     }
 }
 
-async fn in_fleet(session: &mut Session<'_>, command: FleetCommand) -> Result<(), CliError> {
+impl FleetCommand {
+    fn service(&mut self) -> Option<&mut String> {
+        match self {
+            Self::Set(SetArgs { run, .. })
+            | Self::History { run, .. }
+            | Self::Explain(run)
+            | Self::Pause(run)
+            | Self::Resume(run)
+            | Self::Rm(run) => Some(&mut run.run),
+            Self::Report { run, .. } => Some(run),
+            Self::Ls(_) => None,
+        }
+    }
+}
+
+async fn in_fleet(session: &mut Session<'_>, mut command: FleetCommand) -> Result<(), CliError> {
+    if let Some(name) = command.service()
+        && let Some(project) = super::deploy::own_services(session, std::slice::from_ref(name)).await
+    {
+        *name = format!("{}-{name}", project.name);
+    }
     let paused = |paused| ScaleEdit { paused: Some(paused), ..ScaleEdit::default() };
     match command {
         FleetCommand::Set(SetArgs { cpu, memory, requests, rule, warmup, run }) => {

@@ -19,12 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ResizeArgs {
-    /// Name or id of a service that was started with `run --restart-on-failure`
+    /// A service of this folder's project, or one that was started with `run --restart-on-failure`
     #[arg(value_name = "SERVICE")]
-    run: String,
+    pub(in crate::cli) run: String,
     /// Number of containers
     #[arg(value_name = "REPLICAS", value_parser = parse_copies)]
-    copies: u16,
+    pub(in crate::cli) copies: u16,
     /// Do not wait for new containers
     #[arg(long, short)]
     detach: bool,

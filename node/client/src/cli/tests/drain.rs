@@ -108,7 +108,7 @@ fn drain_deadline_names_open_work_and_node_stays_drained() {
     let ran = site.run(&["node", "drain", "beta", "--deadline", "1s"]);
     let says = "the deadline of 1s has passed, and 1 sub-operation is open on beta: op-1-2-0 (pull \
                 docker.io/library/nginx:1.27, running); beta stays drained";
-    ran.fails(Exit::Failed, says, "longshore node update beta --availability active");
+    ran.fails(Exit::Failed, says, "longshore node undrain beta");
     assert!(site.run(&["node", "inspect", "beta"]).ok().contains("availability:  draining"));
     site.fleet.fail("node_work", [ApiError::new(ErrorCode::NoQuorum, "group g3 has no quorum")]);
     let ran = site.run(&["node", "drain", "beta", "--deadline", "0s"]);

@@ -7,6 +7,7 @@ mod audit;
 mod build;
 mod cache;
 mod completions;
+mod compose;
 mod containers;
 mod credentials;
 mod drain;

@@ -25,9 +25,9 @@ fn unknown_commands_get_suggestions() {
         (&["containers"], "did you mean `longshore ps`?"),
         (&["node", "containers"], "did you mean `longshore ps`?"),
         (&["SERVICE"], "did you mean `longshore op runs`?"),
-        (&["compose", "up"], "did you mean `longshore up`?"),
+        (&["stack", "up"], "did you mean `longshore up`?"),
         (&["dashboard"], "did you mean `longshore ui`?"),
-        (&["backup"], "did you mean `longshore point`?"),
+        (&["undrain"], "did you mean `longshore node undrain`?"),
         (&["cron"], "did you mean `longshore jobs`?"),
         // Subcommands with the same or a similar name.
         (&["drain", "a"], "did you mean `longshore node drain`?"),

@@ -1,0 +1,260 @@
+//! `compose up` without `--detach`: shows the output of the containers, and stops them at the end.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use longshore_api::types::*;
+use longshore_compose::Project;
+
+use super::super::show::{self, printable};
+use super::super::{UpArgs, find, follow, put_on_record};
+use super::lifecycle::{exit_with, stop_services};
+use super::logs::{LogReader, POLL};
+use super::members::{exit_of_service, has_started_all, is_rolling, members};
+use super::up::report_notes;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::session::Session;
+use crate::cli::signals;
+
+/// The options that conflict with `--detach`.
+pub(super) const ONLY_ATTACHED: [&str; 5] = [
+    "abort_on_container_exit",
+    "abort_on_container_failure",
+    "exit_code_from",
+    "attach",
+    "attach_dependencies",
+];
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct AttachOptions {
+    /// Stop all containers when one exits, and exit with its code
+    #[arg(long)]
+    abort_on_container_exit: bool,
+    /// The same when one fails
+    #[arg(long, conflicts_with = "abort_on_container_exit")]
+    abort_on_container_failure: bool,
+    /// Like --abort-on-container-exit, with the exit code of this service
+    #[arg(long, value_name = "SERVICE")]
+    exit_code_from: Option<String>,
+    /// Show only the output of this service; may be repeated
+    #[arg(long, value_name = "SERVICE")]
+    attach: Vec<String>,
+    /// Also show the output of the services that the named ones depend on
+    #[arg(long)]
+    attach_dependencies: bool,
+    /// Do not show the output of this service; may be repeated
+    #[arg(long, value_name = "SERVICE")]
+    no_attach: Vec<String>,
+    /// Show the time of each line
+    #[arg(long)]
+    timestamps: bool,
+    /// Do not show the container's name before each line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Do not colour the names
+    #[arg(long)]
+    no_color: bool,
+    /// At the end, kill the containers that have not stopped after this time
+    #[arg(long, short, value_name = "SECONDS")]
+    timeout: Option<u32>,
+}
+
+/// The services of an attached `up`.
+pub(super) struct Attachment {
+    options: AttachOptions,
+    /// They are stopped at the end.
+    all: Vec<String>,
+    shown: Vec<String>,
+    /// Their exits end the command.
+    watched: Vec<String>,
+}
+
+impl AttachOptions {
+    pub(super) fn is_asked_for(&self) -> bool {
+        self.aborts_at(1) || self.attach_dependencies || !self.attach.is_empty()
+    }
+
+    fn aborts_at(&self, exit_code: i64) -> bool {
+        if self.abort_on_container_failure {
+            return exit_code != 0;
+        }
+        self.abort_on_container_exit || self.exit_code_from.is_some()
+    }
+
+    /// `named`: the services on the command line.
+    pub(super) fn plan(&self, project: &Project, named: &[String]) -> Result<Attachment, CliError> {
+        let all = Vec::from_iter(project.services.keys().cloned());
+        if let Some(name) = self.attach.iter().chain(&self.exit_code_from).find(|name| !all.contains(name)) {
+            return Err(CliError::new(Exit::Usage, format!("{name:?} is not a service of this deploy"))
+                .hint(format!("it has {}", all.join(", "))));
+        }
+        let mut shown = if !self.attach.is_empty() {
+            self.attach.clone()
+        } else if named.is_empty() || self.attach_dependencies {
+            all.clone()
+        } else {
+            named.to_vec()
+        };
+        shown.retain(|name| !self.no_attach.contains(name));
+        let mut watched = if named.is_empty() { shown.clone() } else { named.to_vec() };
+        watched.extend(self.exit_code_from.clone().filter(|name| !watched.contains(name)));
+        Ok(Attachment { options: self.clone(), all, shown, watched })
+    }
+}
+
+/// What has been seen of a deploy and its containers.
+struct Observer {
+    attachment: Attachment,
+    project: String,
+    logs: LogReader,
+    /// By service: what it last waited for, and its first exit code.
+    waits: BTreeMap<String, String>,
+    exits: BTreeMap<String, i64>,
+    has_reported_the_deploy: bool,
+}
+
+pub(super) async fn up(
+    session: &mut Session<'_>,
+    project: Project,
+    known: Option<ProjectView>,
+    args: UpArgs,
+    attachment: Attachment,
+) -> Result<(), CliError> {
+    let options = attachment.options.clone();
+    let query = LogsQuery { follow: true, timestamps: options.timestamps, ..LogsQuery::default() };
+    let colour = session.terminal.stdout_colour && !options.no_color;
+    let mut logs = LogReader::new(query, options.no_log_prefix, colour);
+    if let Some(view) = &known {
+        let earlier = members(&session.client, view, &attachment.shown).await?;
+        logs.skip_past_output(&session.client, &earlier).await?;
+    }
+
+    let begun = Box::pin(put_on_record(session, project, args)).await?;
+    report_notes(session, &begun);
+    let mut observer = Observer {
+        attachment,
+        project: begun.project,
+        logs,
+        waits: BTreeMap::new(),
+        exits: BTreeMap::new(),
+        has_reported_the_deploy: false,
+    };
+    // As under Compose, the end of a CI job or of a systemd unit stops the containers too.
+    session.interrupt = Box::pin(async {
+        if signals::stop_requested().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    });
+
+    match Box::pin(observer.until_the_end(session)).await {
+        Ok(None) => observer.logs.print_rest(session).await,
+        Ok(Some(first_code)) => {
+            Box::pin(observer.stop(session)).await?;
+            exit_with(observer.final_code(session, first_code).await?)
+        }
+        Err(error) if error.exit == Exit::Interrupted => {
+            session.interrupt = signals::interrupt();
+            session.terminal.report("stopping the containers; another Ctrl-C does not wait for that\n");
+            Box::pin(observer.stop(session)).await?;
+            Err(error)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl Observer {
+    /// Returns the exit code that aborts the command. `None`: all containers have ended.
+    async fn until_the_end(&mut self, session: &mut Session<'_>) -> Result<Option<i64>, CliError> {
+        loop {
+            let view = match find(session, &self.project).await {
+                Ok(Some(view)) => view,
+                Ok(None) => return Ok(None),
+                // The containers outlive an election, or a restart of the node.
+                Err(error) if error.is_transient() => {
+                    self.logs.print_for(session, POLL).await?;
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            let shown = members(&session.client, &view, &self.attachment.shown).await?;
+            self.logs.open(&session.client, &shown).await?;
+            self.report_progress(session, &view);
+            self.logs.print_for(session, POLL).await?;
+
+            if let Some(code) = self.note_exits(session, &view) {
+                self.report_lost_output(session, &view);
+                return Ok(Some(code));
+            }
+            if is_rolling(&view) {
+                continue;
+            }
+            if !std::mem::replace(&mut self.has_reported_the_deploy, true) {
+                self.report_deploy(session, &view)?;
+            }
+            let mut watched = view.services.iter().filter(|it| self.attachment.watched.contains(&it.name));
+            if watched.all(follow::has_stopped) {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn report_progress(&mut self, session: &mut Session<'_>, view: &ProjectView) {
+        for service in &view.services {
+            let Some(waiting) = &service.waiting else { continue };
+            // Numbers in brackets change all the time, and would bury the containers' output.
+            let words = waiting.split('(').next().unwrap_or_default().to_owned();
+            if self.waits.insert(service.name.clone(), words.clone()) != Some(words) {
+                session.terminal.report(&format!("{} {}\n", service.name, printable(waiting)));
+            }
+        }
+    }
+
+    fn report_deploy(&self, session: &mut Session<'_>, view: &ProjectView) -> Result<(), CliError> {
+        if has_started_all(view, &self.attachment.all) {
+            return Ok(());
+        }
+        follow::verdict(view, &mut |text| session.terminal.report(text))?;
+        session.terminal.report(&show::services(view, session.terminal.stderr_colour));
+        Ok(())
+    }
+
+    /// Returns the code of a new exit that aborts the command.
+    fn note_exits(&mut self, session: &mut Session<'_>, view: &ProjectView) -> Option<i64> {
+        let mut aborting = None;
+        for name in &self.attachment.watched {
+            let Some(code) = exit_of_service(view, name).filter(|_| !self.exits.contains_key(name)) else {
+                continue;
+            };
+            self.exits.insert(name.clone(), code);
+            session.terminal.report(&format!("{name} exited with code {code}\n"));
+            aborting = aborting.or(self.attachment.options.aborts_at(code).then_some(code));
+        }
+        aborting
+    }
+
+    /// A rollback can remove a container before its output was read.
+    fn report_lost_output(&self, session: &mut Session<'_>, view: &ProjectView) {
+        let unread = view.failure.iter().filter(|failure| !self.logs.has_read(&failure.service));
+        for line in unread.flat_map(|failure| failure.output.lines()) {
+            session.terminal.report(&format!("{}\n", printable(line)));
+        }
+    }
+
+    async fn stop(&mut self, session: &mut Session<'_>) -> Result<(), CliError> {
+        let Attachment { all, options, .. } = &self.attachment;
+        stop_services(session, &self.project, all, options.timeout).await?;
+        self.logs.print_rest(session).await
+    }
+
+    /// The service of `--exit-code-from` may have been stopped because another one has exited.
+    async fn final_code(&self, session: &Session<'_>, first_code: i64) -> Result<i64, CliError> {
+        let Some(name) = &self.attachment.options.exit_code_from else { return Ok(first_code) };
+        if let Some(code) = self.exits.get(name) {
+            return Ok(*code);
+        }
+        let view = session.client.inspect_project(&self.project).await?;
+        let stopped = members(&session.client, &view, std::slice::from_ref(name)).await?;
+        let code = exit_of_service(&view, name).or(stopped.iter().find_map(|it| it.container.exit_code));
+        code.ok_or_else(|| CliError::new(Exit::Failed, format!("{name} has not run")))
+    }
+}

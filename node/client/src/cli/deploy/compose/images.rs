@@ -1,0 +1,203 @@
+//! `compose build`, `pull` and `push`. They act on the project's host, where its next deploy looks.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use longshore_api::types::*;
+use longshore_compose::{Project, Service};
+
+use super::super::builds::Builds;
+use super::super::find;
+use super::super::mounts::Packer;
+use super::super::prebuilt::{BuildHost, BuildOverrides};
+use super::files::{Files, load};
+use crate::cli::error::{CliError, Exit, render_error};
+use crate::cli::session::Session;
+use crate::cli::streams::with_values;
+
+#[derive(Debug, Args)]
+pub(super) struct BuildOptions {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Set a build argument; without a value, copy it from this environment; may be repeated
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    build_arg: Vec<String>,
+    /// Do not use the build cache
+    #[arg(long)]
+    no_cache: bool,
+    /// Always pull newer versions of the base images
+    #[arg(long)]
+    pull: bool,
+    /// Push the images afterwards
+    #[arg(long)]
+    push: bool,
+    /// Also build the services that the named ones depend on
+    #[arg(long)]
+    with_dependencies: bool,
+    /// Show no progress
+    #[arg(long, short)]
+    quiet: bool,
+    /// Options of Compose 1, which have no effect in later versions either.
+    #[arg(long, hide = true, aliases = ["force-rm", "compress"])]
+    parallel: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PullOptions {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Leave out the images that can be built
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Succeed even if a pull fails
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Also the services that the named ones depend on
+    #[arg(long)]
+    include_deps: bool,
+    /// Show no progress
+    #[arg(long, short)]
+    quiet: bool,
+    /// Options of Compose 1, which have no effect in later versions either.
+    #[arg(long, hide = true, alias = "no-parallel")]
+    parallel: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PushOptions {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Succeed even if a push fails
+    #[arg(long)]
+    ignore_push_failures: bool,
+    /// Also the services that the named ones depend on
+    #[arg(long)]
+    include_deps: bool,
+    /// Show no progress
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+async fn host_of(session: &Session<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
+    let known = find(session, &project.name).await?;
+    Ok(BuildHost::new(&project.name, known.as_ref(), is_quiet))
+}
+
+pub(super) async fn build(
+    session: &mut Session<'_>,
+    files: &Files,
+    options: BuildOptions,
+) -> Result<(), CliError> {
+    let project = load(&files.input_for(&options.services, !options.with_dependencies))?;
+    let mut args = with_values(session, options.build_arg);
+    args.retain(|arg| arg.contains('='));
+    let overrides = BuildOverrides { args, no_cache: options.no_cache, pull: options.pull };
+
+    let mut host = host_of(session, &project, options.quiet).await?;
+    let limit = session.client.list_contexts().await?.context_max_bytes;
+    let mut packer = Packer::new(&project, None, limit, true);
+    let mut builds = Builds::new(&project, true);
+    for (name, service) in &project.services {
+        if service.build.is_some() {
+            let mut request = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
+            Box::pin(builds.add(session, &mut packer, service, &mut request)).await?;
+            Box::pin(host.build(session, &request, &overrides)).await?;
+        }
+    }
+    if options.push { push_images(session, &project, &host, false).await } else { Ok(()) }
+}
+
+pub(super) async fn pull(
+    session: &mut Session<'_>,
+    files: &Files,
+    options: PullOptions,
+) -> Result<(), CliError> {
+    let project = load(&files.input_for(&options.services, !options.include_deps))?;
+    let host = host_of(session, &project, options.quiet).await?;
+    let is_pulled = |service: &&Service| {
+        let never_pulls =
+            service.always_builds || service.options.get("pull").is_some_and(|it| *it == ["never"]);
+        let is_left_out = options.ignore_buildable && service.build.is_some();
+        !never_pulls && !is_left_out && service.cache.is_none()
+    };
+    let pulled = project.services.values().filter(is_pulled);
+    let images = BTreeSet::from_iter(pulled.filter_map(|service| service.image.clone()));
+    let built = built_images(&project);
+
+    let mut failures = Failures::default();
+    for image in images {
+        let may_fail = options.ignore_pull_failures || built.contains(&image);
+        let ended = Box::pin(host.submit(session, Action::Pull { images: vec![image] })).await;
+        failures.note(session, ended, may_fail)?;
+    }
+    failures.verdict("pulled")
+}
+
+pub(super) async fn push(
+    session: &mut Session<'_>,
+    files: &Files,
+    options: PushOptions,
+) -> Result<(), CliError> {
+    let project = load(&files.input_for(&options.services, !options.include_deps))?;
+    let host = host_of(session, &project, options.quiet).await?;
+    push_images(session, &project, &host, options.ignore_push_failures).await
+}
+
+/// The names that the file gives to the images which it builds.
+fn built_images(project: &Project) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for service in project.services.values() {
+        if let Some(build) = &service.build {
+            names.extend(service.image.iter().chain(&build.tags).cloned());
+        }
+    }
+    names
+}
+
+async fn push_images(
+    session: &mut Session<'_>,
+    project: &Project,
+    host: &BuildHost,
+    may_fail: bool,
+) -> Result<(), CliError> {
+    let mut failures = Failures::default();
+    for image in built_images(project) {
+        let ended = Box::pin(host.submit(session, Action::Push { images: vec![image] })).await;
+        failures.note(session, ended, may_fail)?;
+    }
+    failures.verdict("pushed")
+}
+
+/// Counts the images that have failed, so that the others are still tried.
+#[derive(Default)]
+struct Failures(usize);
+
+impl Failures {
+    fn note(
+        &mut self,
+        session: &mut Session<'_>,
+        ended: Result<(), CliError>,
+        may_fail: bool,
+    ) -> Result<(), CliError> {
+        match ended {
+            Err(error) if error.exit != Exit::Failed => return Err(error),
+            Err(error) if may_fail => session.terminal.report(&format!("warning: {error}\n")),
+            Err(error) => {
+                session.terminal.report(&render_error(&error, session.terminal.stderr_colour));
+                self.0 += 1;
+            }
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    fn verdict(self, done: &str) -> Result<(), CliError> {
+        match self.0 {
+            0 => Ok(()),
+            count => Err(CliError::new(Exit::Failed, format!("{count} of the images could not be {done}"))),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Prints lists in the formats of Docker: a table, JSON, or a template such as `{{.Name}}`.
+
+use serde_json::Value;
+
+use super::super::show::printable;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::output::{self, Text};
+
+const TEMPLATE_HINT: &str = "write table, json, or fields such as '{{.Name}} {{.Status}}'";
+
+fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), printable)
+}
+
+/// `rows` are JSON objects. `columns`: the fields of the usual table. JSON has a line for each row.
+pub(super) fn render(
+    format: &str,
+    columns: &[&str],
+    rows: &[Value],
+    colour: bool,
+) -> Result<String, CliError> {
+    let format = format.replace("\\t", "\t").replace("\\n", "\n");
+    let cells: Vec<String> = match format.as_str() {
+        "table" | "pretty" => columns.iter().map(|field| format!("{{{{.{field}}}}}")).collect(),
+        "json" => return Ok(rows.iter().map(|row| format!("{row}\n")).collect()),
+        other => match other.strip_prefix("table ") {
+            Some(templates) => templates.split('\t').map(str::to_owned).collect(),
+            None => return rows.iter().map(|row| Ok(fill(other, row)? + "\n")).collect(),
+        },
+    };
+
+    let head =
+        Vec::from_iter(cells.iter().map(|cell| cell.replace(['{', '}', '.'], "").trim().to_uppercase()));
+    let mut lines = Vec::new();
+    for row in rows {
+        let line: Result<Vec<Text>, CliError> =
+            cells.iter().map(|cell| fill(cell, row).map(Text::from)).collect();
+        lines.push(line?);
+    }
+    Ok(output::table(&Vec::from_iter(head.iter().map(String::as_str)), lines, colour))
+}
+
+/// Of Go's templates, this knows `{{.Field}}` and `{{json .}}`.
+fn fill(mut template: &str, row: &Value) -> Result<String, CliError> {
+    let unknown = |action: &str| {
+        CliError::new(Exit::Usage, format!("--format cannot print {action:?}")).hint(TEMPLATE_HINT)
+    };
+    let mut text = String::new();
+    while let Some((before, rest)) = template.split_once("{{") {
+        let (action, after) = rest.split_once("}}").ok_or_else(|| unknown(rest))?;
+        let value = match action.trim() {
+            "json ." => Some(row),
+            field => field.strip_prefix('.').and_then(|name| row.get(name)),
+        };
+        text += before;
+        text += &text_of(value.ok_or_else(|| unknown(action))?);
+        template = after;
+    }
+    Ok(text + template)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    fn printed(format: &str) -> Result<String, CliError> {
+        render(format, &["Name"], &[json!({"Name": "web\u{1b}", "ExitCode": 3})], false)
+    }
+
+    #[test]
+    fn rows_have_the_formats_of_docker() {
+        for (format, expected) in [
+            ("table", "NAME\nweb\n"),
+            ("{{ .ExitCode }}: {{.Name}}!", "3: web !\n"),
+            ("table {{.ExitCode}}\\t{{.Name}}", "EXITCODE   NAME\n3          web\n"),
+        ] {
+            assert_eq!(printed(format).unwrap(), expected);
+        }
+        assert_eq!(printed("{{json .}}"), printed("json"));
+        assert!(
+            printed("{{.Size}}").is_err() && printed("{{range .Name}}").is_err() && printed("{{").is_err()
+        );
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 256, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn no_template_lets_a_value_steer_the_terminal(format in "(table |\\{\\{|\\}\\}|\\.Name|json \\.|\t|é){0,8}") {
+            prop_assert!(!printed(&format).unwrap_or_default().contains('\u{1b}'), "an escape came through");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Images that `compose build` has made, and that a deploy runs instead of building its own.
+//!
+//! A deploy builds only when the files have changed. After `--no-cache` or `--build-arg` they have
+//! not, so such an image gets a tag with a hash of its files. Other files have another hash, and the
+//! deploy builds them as usual.
+
+use longshore_api::types::*;
+use longshore_model::image::ImageReference;
+
+use crate::cli::args::args_of;
+use crate::cli::error::CliError;
+use crate::cli::session::Session;
+use crate::cli::submit::{self, PlacementArgs, StrategyArg};
+
+/// Ends the name of a service that stands for another one during `compose run`.
+pub(super) const STAND_IN_SUFFIX: &str = ".run";
+
+/// The options of `compose build`.
+#[derive(Default)]
+pub(super) struct BuildOverrides {
+    /// As `NAME=VALUE`.
+    pub(super) args: Vec<String>,
+    pub(super) no_cache: bool,
+    pub(super) pull: bool,
+}
+
+/// The engine on which a project's next deploy looks for images.
+pub(super) struct BuildHost {
+    project: String,
+    /// `None`: the node that answers.
+    node: Option<String>,
+    is_quiet: bool,
+    built: Vec<ServiceBuild>,
+}
+
+impl BuildHost {
+    pub(super) fn new(project: &str, known: Option<&ProjectView>, is_quiet: bool) -> Self {
+        let node = known.and_then(|view| view.host.clone());
+        Self { project: project.to_owned(), node, is_quiet, built: Vec::new() }
+    }
+
+    pub(super) async fn submit(&self, session: &mut Session<'_>, action: Action) -> Result<(), CliError> {
+        let words = ["--session", &self.project, "--quiet"];
+        let how = args_of(if self.is_quiet { &words[..] } else { &words[..2] })?;
+        let place = PlacementArgs::on_node(self.node.clone());
+        submit::submit_and_wait(session, action, StrategyArg::Local, place, how).await.map(drop)
+    }
+
+    /// The names of its images. Without an engine, or the right to list them, there are none.
+    async fn tags(&self, session: &Session<'_>) -> Vec<String> {
+        let listed = session.client.list_images(Some(self.node.as_deref().unwrap_or("self"))).await;
+        listed.unwrap_or_default().images.into_iter().flat_map(|image| image.tags).collect()
+    }
+
+    /// Builds the image of a service, after those that it needs.
+    pub(super) async fn build(
+        &mut self,
+        session: &mut Session<'_>,
+        service: &ServiceRequest,
+        overrides: &BuildOverrides,
+    ) -> Result<(), CliError> {
+        let is_special = overrides.no_cache || !overrides.args.is_empty();
+        let tags = self.tags(session).await;
+        let chain = Vec::from_iter(service.earlier_builds.iter().chain(&service.build).cloned());
+        for planned in &chain {
+            if self.built.contains(planned) {
+                continue;
+            }
+            let mut request = planned.build.clone();
+            request.tags.extend(planned.name.clone().filter(|name| !planned.build.tags.contains(name)));
+            // A plain build replaces a special one of the same files.
+            request
+                .tags
+                .extend(tag_of(&self.project, planned).filter(|tag| is_special || tags.contains(tag)));
+            request.no_cache |= overrides.no_cache;
+            // No registry has the images of the project that a later build starts from.
+            request.pull |= overrides.pull && Some(planned) == chain.first();
+            let is_overridden = |arg: &String| overrides.args.iter().any(|it| name_of(it) == name_of(arg));
+            request.args.retain(|arg| !is_overridden(arg));
+            request.args.extend(overrides.args.iter().cloned());
+
+            self.submit(session, Action::Build(Box::new(request))).await?;
+            self.built.push(planned.clone());
+        }
+        Ok(())
+    }
+}
+
+fn name_of(argument: &str) -> Option<&str> {
+    argument.split('=').next()
+}
+
+/// `None`: the project's name makes no name of an image.
+fn tag_of(project: &str, planned: &ServiceBuild) -> Option<String> {
+    let name = planned.name.as_deref()?.trim_end_matches(STAND_IN_SUFFIX);
+    // The digest of the context changes with the times of its files.
+    let plain =
+        BuildRequest { context: planned.content.clone(), secrets: Vec::new(), ..planned.build.clone() };
+    let hash = blake3::hash(&serde_json::to_vec(&(name, plain)).ok()?).to_hex();
+    let tag = format!("{project}-prebuilt:{}", &hash[..12]);
+    tag.parse::<ImageReference>().is_ok().then_some(tag)
+}
+
+/// Replaces builds by the images that `compose build` has made of the same files. `rebuilds`: those
+/// are first built again, as `--build` asks.
+pub(super) async fn use_images(
+    session: &mut Session<'_>,
+    mut host: BuildHost,
+    services: &mut [ServiceRequest],
+    rebuilds: bool,
+) -> Result<(), CliError> {
+    if services.iter().all(|service| service.build.is_none()) {
+        return Ok(());
+    }
+    let tags = host.tags(session).await;
+    for service in services {
+        let tag = service.build.as_ref().and_then(|planned| tag_of(&host.project, planned));
+        let Some(tag) = tag.filter(|tag| tags.contains(tag)) else { continue };
+        if rebuilds {
+            host.build(session, service, &BuildOverrides::default()).await?;
+        }
+        service.build = None;
+        if service.mounted_images.is_empty() {
+            service.earlier_builds.clear();
+        }
+        service.container.image = tag;
+        service.container.options.insert("pull".to_owned(), vec!["never".to_owned()]);
+    }
+    Ok(())
+}

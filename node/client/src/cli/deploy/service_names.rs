@@ -1,0 +1,69 @@
+//! Lets `cp`, `stats`, `rm` and `scale` take the names of this folder's services.
+//!
+//! A container with the same name comes first, since these commands have always meant that one.
+
+use longshore_api::types::ProjectView;
+
+use super::compose::short_form;
+use super::source::{has_service, of_folder};
+use crate::cli::containers::{self, RemoveArgs};
+use crate::cli::copy::{CopyArgs, in_container};
+use crate::cli::error::CliError;
+use crate::cli::scale::ResizeArgs;
+use crate::cli::session::Session;
+use crate::cli::stats::StatsArgs;
+
+/// This folder's project, if all names are its services, and none is a container.
+pub(in crate::cli) async fn own_services(session: &mut Session<'_>, names: &[String]) -> Option<ProjectView> {
+    let (own, _) = of_folder(session).await?;
+    if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
+        return None;
+    }
+    let listed = session.client.list_containers(None).await.ok()?.containers;
+    let mut others = listed.iter().filter(|listed| {
+        own.services.iter().flat_map(|service| &service.containers).all(|it| it.name != listed.name)
+    });
+    let is_taken = others.any(|other| names.iter().any(|name| other.name.split('.').next() == Some(name)));
+    (!is_taken).then_some(own)
+}
+
+pub(in crate::cli) async fn copy(session: &mut Session<'_>, args: CopyArgs) -> Result<(), CliError> {
+    let place = in_container(&args.from).or(in_container(&args.to));
+    let names = Vec::from_iter(place.map(|(name, _)| name.to_owned()));
+    if args.on.is_none() && own_services(session, &names).await.is_some() {
+        return Box::pin(short_form(session, &["cp", "--", &args.from, &args.to])).await;
+    }
+    crate::cli::copy::copy(session, args).await
+}
+
+pub(in crate::cli) async fn stats(session: &mut Session<'_>, mut args: StatsArgs) -> Result<(), CliError> {
+    if let Some(own) = own_services(session, &args.names).await {
+        let services = own.services.into_iter().filter(|service| args.names.contains(&service.name));
+        let containers = Vec::from_iter(services.flat_map(|service| service.containers).map(|it| it.name));
+        // No names would mean all containers of the fleet.
+        if !containers.is_empty() {
+            args.names = containers;
+        }
+    }
+    crate::cli::stats::stats(session, args).await
+}
+
+pub(in crate::cli) async fn remove_containers(
+    session: &mut Session<'_>,
+    args: RemoveArgs,
+) -> Result<(), CliError> {
+    if args.containers.on.is_some() || own_services(session, &args.containers.names).await.is_none() {
+        return containers::remove(session, args).await;
+    }
+    let mut words = if args.force { vec!["rm", "--force"] } else { vec!["rm"] };
+    words.extend(args.containers.names.iter().map(String::as_str));
+    Box::pin(short_form(session, &words)).await
+}
+
+pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) -> Result<(), CliError> {
+    if own_services(session, std::slice::from_ref(&args.run)).await.is_none() {
+        return crate::cli::scale::resize(session, args).await;
+    }
+    let scale = format!("{}={}", args.run, args.copies);
+    Box::pin(short_form(session, &["scale", "--no-deps", &scale])).await
+}
