@@ -54,11 +54,22 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     if bytes < i64::MAX as f64 { Ok(bytes as u64) } else { Err(WRONG) }
 }
 
+/// Refuses a duration such as `15M`.
+///
+/// # Errors
+/// The rest of a sentence that begins with the text.
+pub fn refuse_capital_m(text: &str) -> Result<(), &'static str> {
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(
+            "is not a duration here, since M could be minutes or months; write m for minutes, or months",
+        );
+    }
+    Ok(())
+}
+
 /// Compose's syntax, or that of the command line, such as `30min` or `1h 30m`.
 pub(crate) fn duration(text: &str) -> Parsed<Duration> {
-    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
-        return Err("has the unit M, which could be minutes or months; write m for minutes, or months");
-    }
+    refuse_capital_m(text)?;
     go_duration(text).or_else(|wrong| {
         let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase()).ok();
         parsed.filter(|duration| i64::try_from(duration.as_nanos()).is_ok()).ok_or(wrong)

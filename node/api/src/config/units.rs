@@ -7,25 +7,12 @@ use std::time::Duration;
 
 use longshore_core::ring::GroupCount;
 
-/// Parses `500ms`, `1h 30m`, `2days`, `1H`. `6M` is six months, so see [`parse_interval`].
+/// Parses `500ms`, `1h 30m`, `2days`, `1H`. `6M` is six months.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let lowered = if has_capital_m(text) { text.to_owned() } else { text.to_ascii_lowercase() };
-    humantime::parse_duration(lowered.trim()).map_err(|_| {
+    let parse = |text: &str| humantime::parse_duration(text.trim());
+    parse(text).or_else(|_| parse(&text.to_ascii_lowercase())).map_err(|_| {
         format!("{text:?} is not a duration; write a number with a unit, such as 500ms, 10s or 1h")
     })
-}
-
-/// Like [`parse_duration`], for a time that is usually minutes. It refuses `15M`, which would
-/// silently be 15 months.
-pub fn parse_interval(text: &str) -> Result<Duration, String> {
-    if has_capital_m(text) {
-        return Err(format!("M in {text:?} could be minutes or months; write m for minutes, or months"));
-    }
-    parse_duration(text)
-}
-
-fn has_capital_m(text: &str) -> bool {
-    text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
 
 /// Formats a duration such as `1h30m`; parses back to the same value.
@@ -198,6 +185,7 @@ mod tests {
             ("1h30m", Some(5_400_000)),
             (" 2days ", Some(172_800_000)),
             ("1H", Some(3_600_000)),
+            ("1M", Some(2_630_016_000)),
             ("15MIN", Some(900_000)),
             ("0s", Some(0)),
             ("10", None),
@@ -207,17 +195,6 @@ mod tests {
             ("soon", None),
         ] {
             assert_eq!(parse_duration(text).ok().map(|d| d.as_millis()), ms, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn capital_m_is_months_only_where_months_are_usual() {
-        assert_eq!(parse_duration("6M"), parse_duration("6months"));
-        for text in ["15M", "1h 30M", "15 M", "1H30M"] {
-            assert!(parse_interval(text).unwrap_err().contains("minutes or months"), "{text}");
-        }
-        for text in ["15m", "15Min", "500MS", "1month"] {
-            assert_eq!(parse_interval(text), Ok(parse_duration(text).unwrap()), "{text}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use longshore_model::container::{PortMapping, Protocol};
 use serde_json::{Value, json};
 
-use crate::config::units::{parse_interval, parse_memory};
+use crate::config::units::{parse_duration, parse_memory};
 
 type Parsed = Result<Value, String>;
 
@@ -109,7 +109,7 @@ pub(super) fn size_or_unlimited(text: &str) -> Parsed {
 }
 
 pub(super) fn nanoseconds(text: &str) -> Parsed {
-    let duration = parse_interval(text)?;
+    let duration = parse_duration(text)?;
     let nanoseconds =
         i64::try_from(duration.as_nanos()).map_err(|_| "the duration is too long".to_owned())?;
     match nanoseconds {

@@ -1,11 +1,19 @@
 //! Arguments that several commands share.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use super::error::{CliError, Exit};
 use longshore_api::config::Variables;
+use longshore_api::config::units::parse_duration;
+
+/// Parses a duration that limits a loss. As 15 months, `15M` would silently lift that limit.
+pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
+    longshore_compose::refuse_capital_m(text).map_err(|why| format!("{text:?} {why}"))?;
+    parse_duration(text)
+}
 
 /// The arguments of a command as if the user had typed `words`, for a command that builds on it.
 pub(super) fn args_of<T: Args>(words: &[&str]) -> Result<T, CliError> {

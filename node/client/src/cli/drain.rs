@@ -14,7 +14,7 @@ use super::follow::RECONNECT_TIMEOUT;
 use super::output;
 use super::session::Session;
 use longshore_api::client::Client;
-use longshore_api::config::units::{format_duration, parse_interval};
+use longshore_api::config::units::{format_duration, parse_duration};
 use longshore_api::types::{
     NodeAvailability, NodeState, NodeUpdate, NodeWorkView, OpenPartView, StayingCopyView, SubOperationState,
 };
@@ -36,7 +36,7 @@ pub(super) struct DrainArgs {
     /// Name or id of the node, or self
     node: String,
     /// Stop waiting after this duration, with exit code 1; the node stays drained
-    #[arg(long, value_name = "DURATION", value_parser = parse_interval, conflicts_with = "detach")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "detach")]
     deadline: Option<Duration>,
     /// Do not wait for the node's open work
     #[arg(long, short)]

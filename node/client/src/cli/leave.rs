@@ -8,14 +8,14 @@ use super::drain::{named, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output;
 use super::session::Session;
-use longshore_api::config::units::parse_interval;
+use longshore_api::config::units::parse_duration;
 use longshore_api::types::{LeaveQuery, LeaveView};
 
 #[derive(Debug, Args)]
 pub(super) struct LeaveArgs {
     /// How long to wait for the node's open work; then the node leaves, and unfinished work fails.
     /// It stays if other nodes have not copied its recovery points by then
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     deadline: Duration,
     /// Leave even if runs have volumes on this node: those runs stay down, and the volumes remain
     /// in this host's Docker

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use longshore_api::client::ClientError;
-use longshore_api::config::units::parse_interval;
 use longshore_api::types::*;
 use longshore_api::what_if::{page, words};
 
 use super::args::FormatArgs;
+use super::args::parse_interval;
 use super::deploy::{self, UpArgs};
 use super::error::{CliError, Exit};
 use super::new_file::NewFile;

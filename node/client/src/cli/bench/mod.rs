@@ -31,7 +31,7 @@ use super::args::Format;
 use super::error::{CliError, Exit};
 use super::session::Session;
 use longshore_api::client::{Client, ClientError};
-use longshore_api::config::units::{parse_interval, parse_size};
+use longshore_api::config::units::{parse_duration, parse_size};
 use longshore_api::types::ErrorCode;
 
 /// Maximum number of clients. Each takes a connection here and at the node, which has a limit of
@@ -61,7 +61,7 @@ pub(super) struct BenchArgs {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = measured)]
     duration: Duration,
     /// Duration of the unmeasured warm-up
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
     warm_up: Duration,
     /// Size of a value
     #[arg(long, value_name = "SIZE", default_value = "256", value_parser = value_size)]
@@ -97,7 +97,7 @@ enum DistributionArg {
 }
 
 fn measured(text: &str) -> Result<Duration, String> {
-    let duration = parse_interval(text)?;
+    let duration = parse_duration(text)?;
     match duration.is_zero() || duration > DURATION_MAX {
         true => Err("the duration must be more than 0s, and at most 1h".to_owned()),
         false => Ok(duration),

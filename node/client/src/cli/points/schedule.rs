@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use crate::cli::args::parse_interval;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::span;
-use longshore_api::config::units::{parse_duration, parse_interval};
+use longshore_api::config::units::parse_duration;
 use longshore_api::schedule::{KEPT_MAX, ScheduleEdit, room_beside};
 use longshore_api::types::*;
 
@@ -171,8 +172,11 @@ impl<'a> Fields<'a> {
     }
 
     fn ms(&self, name: &str) -> Result<Option<u64>, String> {
-        let parse = if name == "keep" { parse_duration } else { parse_interval };
-        self.0.get(name).map(|text| parse(text).map(millis)).transpose()
+        self.0.get(name).map(|text| parse_duration(text).map(millis)).transpose()
+    }
+
+    fn every_ms(&self) -> Result<Option<u64>, String> {
+        self.0.get("every").map(|text| parse_interval(text).map(millis)).transpose()
     }
 
     /// Of hours, days and months.
@@ -195,7 +199,7 @@ fn parse(text: &str) -> Result<ScheduleEdit, String> {
     }
     let [hourly, daily, monthly] = fields.counts()?;
     Ok(ScheduleEdit {
-        every_ms: fields.ms("every")?,
+        every_ms: fields.every_ms()?,
         keep_ms: fields.ms("keep")?,
         pause_ms: fields.ms("pause")?,
         hourly,
@@ -211,7 +215,10 @@ fn parse_offsite(text: &str) -> Result<OffsiteSchedule, String> {
         return Err("with `none`, nothing is copied; remove the rest".to_owned());
     }
     let [hourly, daily, monthly] = fields.counts()?;
-    Ok(OffsiteSchedule { target, every_ms: fields.ms("every")?, hourly, daily, monthly })
+    // A copy to a target once a month is usual, and one each minute is not.
+    let is_monthly = fields.0.get("every") == Some(&"1M");
+    let every_ms = if is_monthly { fields.ms("every")? } else { fields.every_ms()? };
+    Ok(OffsiteSchedule { target, every_ms, hourly, daily, monthly })
 }
 
 #[cfg(test)]
@@ -262,6 +269,16 @@ mod tests {
         for (text, words) in [("keep=1h", "no schedule"), ("evry=1h", "evry"), ("1h,every=2h", "twice")] {
             assert!(minutes(text).unwrap_err().contains(words), "{text}");
         }
+    }
+
+    #[test]
+    fn capital_m_is_refused_only_where_it_may_mean_minutes() {
+        for text in ["every=15M", "1M", "every=1h 30M"] {
+            assert!(parse(text).unwrap_err().contains("minutes or months"), "{text}");
+        }
+        assert!(parse_offsite("vault,every=15M").unwrap_err().contains("minutes or months"));
+        assert_eq!(parse("every=15Min,keep=6M"), Ok(parse("every=15m,keep=6months").unwrap()));
+        assert_eq!(parse_offsite("vault,every=1M"), Ok(parse_offsite("vault,every=1month").unwrap()));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use longshore_api::config::units::parse_interval;
+use longshore_api::config::units::parse_duration;
 use longshore_api::types::{FailoverDetails, FailoverEdit, SessionView};
 use longshore_core::FormatLevel;
 use longshore_model::sessions::{Term, WAIT_MS};
@@ -13,7 +13,7 @@ use crate::cli::output::{self, one_line, span};
 use crate::cli::session::Session;
 
 pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
-    let wait = parse_interval(text).map_err(|error| error.to_string())?;
+    let wait = parse_duration(text).map_err(|error| error.to_string())?;
     if !u64::try_from(wait.as_millis()).is_ok_and(|ms| WAIT_MS.contains(&ms)) {
         return Err("the wait is 10s to 1h".to_owned());
     }

@@ -18,7 +18,7 @@ use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::error::{CliError, Exit};
 use super::session::Session;
 use super::terminal::Terminal;
-use longshore_api::config::units::{parse_duration, parse_interval};
+use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
@@ -112,10 +112,10 @@ struct RuleArgs {
     #[arg(long, value_name = "LOAD", value_parser = parse_load)]
     load: Option<f64>,
     /// Time between two steps up, unless the containers are full [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     up_after: Option<Duration>,
     /// Time for which fewer replicas must have been enough before a step down [default: 15m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     down_after: Option<Duration>,
     /// What forecasts do [default: watch]
     #[arg(long, value_enum, value_name = "MODE", ignore_case = true)]
@@ -136,7 +136,7 @@ pub(super) struct SetArgs {
     #[command(flatten)]
     rule: RuleArgs,
     /// Time after its start in which the usage of a container does not count [default: 1m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     warmup: Option<Duration>,
     #[command(flatten)]
     run: RunArgs,

@@ -18,7 +18,7 @@ use super::new_file::NewFile;
 use super::output;
 use super::session::Session;
 use super::terminal::Terminal;
-use longshore_api::config::units::parse_interval;
+use longshore_api::config::units::parse_duration;
 use longshore_api::validation::{self, Phase, Plan, Profile, Report, Verdict};
 
 const ENDURANCE: std::ops::RangeInclusive<Duration> =
@@ -77,7 +77,7 @@ Examples:
 }
 
 fn parse_endurance(text: &str) -> Result<Duration, String> {
-    Some(parse_interval(text)?)
+    Some(parse_duration(text)?)
         .filter(|it| ENDURANCE.contains(it))
         .ok_or_else(|| "it must be from 1m to 24h".to_owned())
 }
