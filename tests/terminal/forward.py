@@ -17,8 +17,8 @@ from layers import MIB, tar_of, write_layer
 
 ECHO, COUNT, CLOSE_FIRST, RESET, UNUSED = range(7000, 7005)
 USAGE, DENIED, INTERRUPTED = 2, 3, 130
-# Of one command, and of one node.
-COMMAND_LIMIT, NODE_LIMIT = 64, 128
+# Of one command, and of one user on a node.
+LIMIT = 64
 WAIT_S = 60
 
 
@@ -158,31 +158,25 @@ def check_container_in_the_network_of_its_host_is_refused(hosts):
 
 def check_connections_are_bounded(hosts):
     with contextlib.ExitStack() as stack:
-        first, second, third = (stack.enter_context(forwarding(hosts, f"shop db :{ECHO}")) for _ in range(3))
-        held = [stack.enter_context(connect(it.addresses[0])) for it in (first, second) for _ in range(COMMAND_LIMIT)]
+        first, second = (stack.enter_context(forwarding(hosts, f"shop db :{ECHO}")) for _ in range(2))
+        held = [stack.enter_context(connect(first.addresses[0])) for _ in range(LIMIT)]
         assert all(at_once(echoes, held))
-        assert is_reset(third.addresses[0])
-        says(third.stderr.readline(), f"already forwards {NODE_LIMIT} connections")
+        assert is_reset(second.addresses[0])
+        says(second.stderr.readline(), f"already forwards {LIMIT} connections for you")
         hosts.type("logs shop db")
+        with forwarding(hosts, f"shop db :{ECHO}", LONGSHORE_TOKEN_FILE=str(hosts.files / "ada")) as of_another_user:
+            same(exchange(of_another_user.addresses[0], b"x"), b"x")
 
         # The command's next connection waits for the end of another.
-        for connection in held[COMMAND_LIMIT:]:
-            connection.close()
-        eventually(lambda: not is_refused(third.addresses[0]))
         waiting = stack.enter_context(connect(first.addresses[0]))
         waiting.sendall(b"x")
         waiting.settimeout(1)
         with contextlib.suppress(TimeoutError):
             raise AssertionError(f"a connection above the limit got {waiting.recv(1)}")
-        held[0].close()
+        for connection in held:
+            connection.close()
         waiting.settimeout(WAIT_S)
         same(waiting.recv(1), b"x")
-
-
-def is_refused(address):
-    with connect(address) as connection, contextlib.suppress(ConnectionError):
-        return not echoes(connection)
-    return True
 
 
 def check_rights_are_those_of_exec_over_tls(hosts):

@@ -66,6 +66,8 @@ pub(crate) enum EngineCall {
     Forward {
         container: String,
         port: u16,
+        /// Whose share of connections it uses. `None`: root's.
+        user: Option<String>,
     },
     /// Sends a signal to a container's main process. Since release 0.29.0.
     Signal {

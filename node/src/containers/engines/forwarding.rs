@@ -3,9 +3,12 @@
 //! Each direction ends on its own, as in TCP. The end of the input closes the way to the container.
 //! An empty piece of output says that the container has closed the way back.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::calls::{CallError, CallErrorKind, StreamEnd};
@@ -14,8 +17,43 @@ use crate::ports::PortConnection;
 
 /// Most forwarded connections to the containers of one node. Half of its streams stay free for
 /// `logs` and `exec`.
-pub(super) const FORWARDS_MAX: usize = 128;
+const FORWARDS_MAX: usize = 128;
 const PIECE_BYTES: usize = 32 << 10;
+
+/// How many connections each user has to this node's containers. `None` stands for root.
+#[derive(Default)]
+pub(super) struct Forwards(Mutex<BTreeMap<Option<String>, usize>>);
+
+/// Counts as a connection until it is dropped.
+pub(super) struct Permit {
+    forwards: Arc<Forwards>,
+    user: Option<String>,
+}
+
+impl Forwards {
+    /// A user gets at most half of what the others have left, so nobody shuts the next one out.
+    pub(super) fn admit(self: &Arc<Self>, user: Option<String>) -> Result<Permit, CallError> {
+        let mut counts = self.0.lock();
+        let free = FORWARDS_MAX - counts.values().sum::<usize>();
+        let own = counts.get(&user).copied().unwrap_or(0);
+        if own >= free {
+            let message =
+                format!("the node already forwards {own} connections for you, your share; close some");
+            return Err(CallError { kind: CallErrorKind::Busy, message });
+        }
+        counts.insert(user.clone(), own + 1);
+        Ok(Permit { forwards: Arc::clone(self), user })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut counts = self.forwards.0.lock();
+        if let Some(count @ 2..) = counts.remove(&self.user) {
+            counts.insert(self.user.take(), count - 1);
+        }
+    }
+}
 
 pub(super) async fn relay(
     connection: Box<dyn PortConnection>,
@@ -83,6 +121,18 @@ mod tests {
                 return (all, end);
             }
         }
+    }
+
+    #[test]
+    fn no_user_takes_all_connections() {
+        let forwards = Arc::new(Forwards::default());
+        let fill =
+            |user: &str| Vec::from_iter(std::iter::from_fn(|| forwards.admit(Some(user.to_owned())).ok()));
+        let held = ["ada", "bob", "eve"].map(fill);
+        assert_eq!(held.each_ref().map(Vec::len), [64, 32, 16]);
+        assert!(forwards.admit(None).is_ok());
+        drop(held);
+        assert!(forwards.0.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]

@@ -60,7 +60,7 @@ fn calls() -> Vec<(&'static str, EngineCall)> {
         ("call.talk", EngineCall::Talk { container: container(), talk }),
         ("call.usage", EngineCall::Usage),
         ("call.access", EngineCall::Access { container: container() }),
-        ("call.forward", EngineCall::Forward { container: container(), port: 329 }),
+        ("call.forward", EngineCall::Forward { container: container(), port: 329, user: Some("t".into()) }),
         ("call.signal", EngineCall::Signal { container: container(), signal: "HUP".into() }),
         ("call.type", EngineCall::Type { stream: 314, number: 315, input, is_all: true }),
     ]

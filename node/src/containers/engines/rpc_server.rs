@@ -15,7 +15,7 @@ use super::calls::{
     NumberedCall, Staleness, StreamEnd,
 };
 use super::conversations::Conversations;
-use super::forwarding::{self, FORWARDS_MAX};
+use super::forwarding::{self, Forwards};
 use super::streams::Streams;
 use crate::containers::confinement::{self, ContainerAccess};
 use crate::core::Core;
@@ -43,7 +43,7 @@ pub(crate) struct EngineRpcServer {
     core: OnceLock<Arc<Core>>,
     host: OnceLock<Arc<dyn ProjectHost>>,
     streams: Streams,
-    forwards: Arc<Semaphore>,
+    forwards: Arc<Forwards>,
     conversations: Conversations,
     permits: Semaphore,
 }
@@ -122,7 +122,7 @@ impl EngineRpcServer {
             core: OnceLock::new(),
             host: OnceLock::new(),
             streams: Streams::new(),
-            forwards: Arc::new(Semaphore::new(FORWARDS_MAX)),
+            forwards: Arc::default(),
             conversations: Conversations::default(),
             permits: Semaphore::new(CALLS_MAX),
         })
@@ -139,12 +139,9 @@ impl EngineRpcServer {
     }
 
     /// Opens a stream with a connection to a container's port.
-    async fn forward(&self, container: &str, port: u16) -> Result<u64, CallError> {
+    async fn forward(&self, container: &str, port: u16, user: Option<String>) -> Result<u64, CallError> {
         let host = self.host.get().ok_or_else(starting)?;
-        let permit = Arc::clone(&self.forwards).try_acquire_owned().map_err(|_| CallError {
-            kind: CallErrorKind::Busy,
-            message: format!("the node already forwards {FORWARDS_MAX} connections, its limit; close some"),
-        })?;
+        let permit = self.forwards.admit(user)?;
         let connection = host.connect_to_port(container, port).await.map_err(|error| match error {
             EngineError::Host { reason } => CallError { kind: CallErrorKind::Conflict, message: reason },
             other => other.into(),
@@ -255,8 +252,8 @@ impl EngineRpcServer {
                 })?;
                 EngineReply::Opened { stream }
             }
-            EngineCall::Forward { container, port } => {
-                EngineReply::Opened { stream: self.forward(&container, port).await? }
+            EngineCall::Forward { container, port, user } => {
+                EngineReply::Opened { stream: self.forward(&container, port, user).await? }
             }
             EngineCall::Type { stream, number, input, is_all } => {
                 self.streams.write_input(stream, number, input, is_all).await?;

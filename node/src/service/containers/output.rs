@@ -164,7 +164,8 @@ impl OutputService for Service {
         }
 
         self.record_entry((EventKind::Exec, Subject::forward(&container.name, port))).await?;
-        let call = EngineCall::Forward { container: container.id.clone(), port };
+        let user = self.caller.actor.user().map(str::to_owned);
+        let call = EngineCall::Forward { container: container.id.clone(), port, user };
         let stream =
             self.work.engines.open(node, call, self.core.formats.agreed()).await.map_err(call_error)?;
         Runtime::run_task("forwarded input", forward_input(input, stream.typist()));
