@@ -14,7 +14,8 @@ use crate::types::{ApiError, ErrorCode};
 const SESSION: &str = "/v1/dashboard/session";
 const DOWNLOAD: &str = "/v1/dashboard/download";
 
-/// The changes that a session may ask for. None of them makes a credential that outlives it.
+/// The changes that a session may ask for. None of them makes a credential that outlives it. The
+/// service limits `run` to the jobs that a file declares.
 const BUTTONS: [(&str, &str); 7] = [
     ("POST", "/v1/projects/{project}/restart"),
     ("POST", "/v1/projects/{project}/rollback"),
@@ -66,6 +67,7 @@ fn opens(kind: PassKind, endpoint: &Endpoint) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::endpoints::table::needs::EXEC;
 
     fn opened_by(kind: PassKind) -> Vec<&'static Endpoint> {
         crate::endpoints::all().filter(|endpoint| opens(kind, endpoint)).collect()
@@ -77,6 +79,8 @@ mod tests {
         let session = opened_by(PassKind::Session);
         let changes = session.iter().filter(|endpoint| endpoint.method != Method::GET);
         assert_eq!(changes.count(), BUTTONS.len(), "each button has a route");
+        let may_enter = |endpoint: &&Endpoint| endpoint.need == EXEC || endpoint.method == Method::PUT;
+        assert!(!session.iter().any(may_enter), "a session enters no container, and deploys no file");
         for private in ["/v1/access", "/v1/audit", "/v1/tokens", "/v1/dashboard/links"] {
             assert!(!session.iter().any(|endpoint| endpoint.path.starts_with(private)), "{private}");
         }

@@ -110,9 +110,16 @@ impl DailyService for Service {
     async fn run_one_off(&self, name: String, request: OneOffRequest) -> Result<OneOffView, ApiError> {
         let (this, ProjectInfo { project, .. }) =
             self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;
+        let is_as_declared =
+            request == OneOffRequest { service: request.service.clone(), ..OneOffRequest::default() };
         let OneOffRequest { service, command, entrypoint, env, user, working_dir, attach, input, terminal } =
             request;
         let found = chosen(&project, std::slice::from_ref(&service))?[0];
+        // Anything else is `exec`, which a secret in a browser must not have.
+        if this.caller.pass.is_some() && !(is_as_declared && found.routine.job.is_some()) {
+            let message = "the dashboard's login runs only jobs, as their file declares them";
+            return Err(ApiError::new(ErrorCode::Denied, message).hint("use `longshore compose run`"));
+        }
         if found.routine.job.as_ref().is_some_and(|rules| rules.refuses_manual) {
             return Err(conflict(
                 format!("the job {service} has `manual: false`"),
