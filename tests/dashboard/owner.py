@@ -21,7 +21,11 @@ def set_up(hosts):
     server["deploy"] = {"update_config": {"monitor": "200ms"}}
     site = {"expose": [80], "x-longshore": {"routes": [{"domain": "shop.test", "tls": "off"}]}}
     hosts.up("shop", {"web": server | site | {"volumes": ["data:/data"]}}, "--on cedar")
-    hosts.up("quiet", {"web": server}, "--on birch")
+    job = {"image": server["image"], "command": ["true"], "triggers": {"manual": True}}
+    (file := hosts.files / "quiet.yaml").write_text(
+        json.dumps({"name": "quiet", "services": {"web": server}, "jobs": {"tidy": job}})
+    )
+    hosts.type(f"up -f {file} --on birch")
     hosts.until_copied("app")
 
 
@@ -36,6 +40,10 @@ def press(page, place, label):
     return page.locator("dialog")
 
 
+def on_a_terminal(hosts):
+    return hosts.run("script", "-qec", f"{hosts.longshore} --data-dir {hosts.folder / '1'} ui", "/dev/null").stdout
+
+
 def api(hosts, method, path, secret, body=None):
     return hosts.request(f"/v1/{path}", port=7400, method=method, secret=secret, body=json.dumps(body or {}))
 
@@ -43,7 +51,9 @@ def api(hosts, method, path, secret, body=None):
 def check_scripts_get_the_address_alone(hosts):
     printed = hosts.command("ui")
     same(printed.stdout, f"{ORIGIN}/ui/\n")
-    says(printed.stderr, f"{ORIGIN}/ui/#login=LSL1-", "once as root on ash", "ssh -N -L 7400:127.0.0.1:7400")
+    says(printed.stderr, "longshore ui --link", "ssh -N -L 7400:127.0.0.1:7400")
+    assert "LSL1" not in printed.stderr, printed.stderr
+    says(on_a_terminal(hosts), f"{ORIGIN}/ui/#login=LSL1-", "once as root on ash", "ssh -N -L 7400:127.0.0.1:7400")
 
 
 def check_link_logs_in_once(hosts):
@@ -70,6 +80,19 @@ def check_link_logs_in_once(hosts):
     same(api(hosts, "POST", "dashboard/links", None)[0], 403)
     assert link.split("=")[1] not in (hosts.folder / "1.log").read_text()
     says(hosts.type("audit ls"), "dashboard/login")
+
+
+def check_login_runs_only_declared_jobs(hosts):
+    with hosts.tab(hosts.link()) as page:
+        go_to(page, "quiet", "Overview")
+        secret = page.evaluate("sessionStorage.token")
+        changes = [{"command": ["true"]}, {"entrypoint": ["true"]}, {"env": ["A=1"]}, {"user": "0"}, {"service": "web"}]
+        for change in changes:
+            status, answer = api(hosts, "POST", "projects/quiet/run", secret, {"service": "tidy"} | change)
+            same((change, status), (change, 403))
+            says(answer, "runs only jobs")
+        press(page, page.locator("#jobs"), "Run now").get_by_role("button", name="Run now").click()
+        expect(page.locator("#jobs")).to_contain_text("code 0")
 
 
 def check_data_with_one_copy_is_not_well(hosts):
@@ -192,7 +215,7 @@ def check_buttons_follow_the_role(hosts):
 def check_login_ends_with_its_token(hosts):
     token = hosts.add_user("leaver", "--role admin")
     unused = hosts.link(token)
-    [secure] = re.findall(r"https://\S+", hosts.command("ui").stderr)
+    [secure] = re.findall(r"https://\S+", on_a_terminal(hosts))
     with hosts.tab(secure) as page:
         expect(page.locator("#user")).to_contain_text("root on ash")
     with hosts.tab(hosts.link(token)) as page:

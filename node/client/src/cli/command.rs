@@ -141,7 +141,7 @@ Examples:
     /// Print a link that logs in to the dashboard
     ///
     /// The link works once, within 10 minutes, and gives the browser your own rights. In a pipe,
-    /// standard output has the address without the login, and standard error has the link.
+    /// the command prints the address without a login, unless it has --link.
     #[command(after_help = "\
 Examples:
   longshore ui

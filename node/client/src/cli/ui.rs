@@ -22,37 +22,32 @@ pub(super) async fn ui(session: &mut Session<'_>, args: UiArgs) -> Result<(), Cl
     let status = session.client.status().await?;
     let host = status.address.rsplit_once(':').map_or(status.address.as_str(), |(host, _)| host);
     let loopback = format!("http://127.0.0.1:{}", args.port);
+    // Scripts append to the address, and their logs must not get a secret.
+    if !args.link && !session.terminal.stdout_is_terminal {
+        return show_address(
+            session,
+            &loopback,
+            host,
+            "`longshore ui --link` prints a link that logs in once",
+        );
+    }
     let link = match session.client.create_login_link().await {
         Ok(link) => link,
         Err(error) if args.link => return Err(error.into()),
         // The node is older, or the client uses the read-only port.
         Err(error) => {
-            session.print(&format!("{loopback}/ui/\n"))?;
-            session.terminal.report(&format!(
-                "this address only shows the fleet; the node gave no login link: {error}\n\
-                 to log in with an access token, once the fleet has users, open\n  \
-                 https://{host}:{API_TLS_PORT}/ui/\n{}",
-                tunnel(&loopback, host)
-            ));
-            return Ok(());
+            return show_address(session, &loopback, host, &format!("the node gave no login link: {error}"));
         }
     };
 
-    let origin = origin_of(session, &link, args.port).unwrap_or_else(|| loopback.clone());
+    let origin = origin_of(session, &link, args.port).unwrap_or(loopback);
     let url = |origin: &str| format!("{origin}/ui/#login={}", link.pass.secret);
+    session.print(&format!("{}\n", url(&origin)))?;
     if args.link {
-        return session.print(&format!("{}\n", url(&origin)));
+        return Ok(());
     }
     let minutes = link.pass.expires_in_ms / 60_000;
-    let mut notes = format!("this link logs in once as {}, within {minutes} minutes", link.user);
-    if session.terminal.stdout_is_terminal {
-        session.print(&format!("{}\n", url(&origin)))?;
-        notes.push('\n');
-    } else {
-        // Scripts append to this address, and store it.
-        session.print(&format!("{loopback}/ui/\n"))?;
-        notes.push_str(&format!(":\n  {}\n", url(&origin)));
-    }
+    let mut notes = format!("this link logs in once as {}, within {minutes} minutes\n", link.user);
     if origin.starts_with("http://") {
         notes.push_str(&tunnel(&origin, host));
         if let Some(secure) = &link.secure_origin {
@@ -60,6 +55,17 @@ pub(super) async fn ui(session: &mut Session<'_>, args: UiArgs) -> Result<(), Cl
         }
     }
     session.terminal.report(&notes);
+    Ok(())
+}
+
+/// Prints the address without a login.
+fn show_address(session: &mut Session<'_>, origin: &str, host: &str, note: &str) -> Result<(), CliError> {
+    session.print(&format!("{origin}/ui/\n"))?;
+    session.terminal.report(&format!(
+        "{note}\nto log in with an access token, once the fleet has users, open\n  \
+         https://{host}:{API_TLS_PORT}/ui/\n{}",
+        tunnel(origin, host)
+    ));
     Ok(())
 }
 
