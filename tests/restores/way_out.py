@@ -25,7 +25,9 @@ def set_up(hosts):
 def project_with(hosts, name, mounts, volumes=None, folder=None, app="app"):
     declared = {mount.split(":")[0]: {} for mount in mounts if mount[0].isalpha()} | (volumes or {})
     services = {app: service(image=hosts.shell_image, volumes=mounts, stop_grace_period="1s")}
-    return write(hosts, f"{folder or name}/compose.yaml", json.dumps({"name": name, "services": services, "volumes": declared})).parent
+    return write(
+        hosts, f"{folder or name}/compose.yaml", json.dumps({"name": name, "services": services, "volumes": declared})
+    ).parent
 
 
 def command_in(hosts, line):
@@ -86,7 +88,9 @@ def purge_package(hosts):
     """Runs the package's script on the first node's folder, in a mount namespace that hides this machine's own."""
     script = """mount -t tmpfs none /var/lib && mkdir /var/lib/longshore && mount --bind "$1" /var/lib/longshore &&
         mount -t tmpfs none /run && mount -t tmpfs none /etc && sh "$2" purge"""
-    return hosts.run("unshare", "--mount", "sh", "-c", script, "-", hosts.folder / "1", SCRIPTS.parent / "packaging/debian/postrm").stdout
+    return hosts.run(
+        "unshare", "--mount", "sh", "-c", script, "-", hosts.folder / "1", SCRIPTS.parent / "packaging/debian/postrm"
+    ).stdout
 
 
 def check_every_row_returns_to_compose_from_another_host(hosts):
@@ -204,9 +208,13 @@ def check_interrupted_command_is_repeated(hosts):
     type_in(hosts, folder, "up")
     shell(hosts, "broken", adding("a", places))
     hosts.type(f"point restore {point(hosts, 'broken')}")
-    shell(hosts, "broken", adding("b", places) + "; for at in folder named; do busybox head -c 300m /dev/zero >/data/$at/film; done")
+    shell(
+        hosts, "broken", adding("b", places) + "; for at in folder named; do busybox head -c 300m /dev/zero >/data/$at/film; done"
+    )
     for doing, ends_the_node in [("copying volume", True), ("copying folder", False)]:
-        with subprocess.Popen(command_in(hosts, "hand-back"), cwd=folder, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as running:
+        with subprocess.Popen(
+            command_in(hosts, "hand-back"), cwd=folder, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+        ) as running:
             assert any(doing in line for line in running.stderr), f"it has ended without {doing!r}"
             running.send_signal(signal.SIGKILL)
         if ends_the_node:
