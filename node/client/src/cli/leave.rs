@@ -27,6 +27,8 @@ pub(super) struct LeaveArgs {
 }
 
 pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<(), CliError> {
+    let warnings = unreturned_data(session).await;
+    session.terminal.report(&warnings);
     let question = format!(
         "Remove the node at {} from its fleet for good and stop it? Its data folder stays, but no node can start on it again.",
         session.client.place()
@@ -49,6 +51,29 @@ pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<
     session.terminal.report(&given_up(&left));
     let leader = left.new_leader.map_or(String::new(), |leader| format!("; {leader} leads now"));
     session.print(&format!("{} has left the fleet{leader}\n", left.node))
+}
+
+/// Warns of removed projects whose data on this node Compose would not find. Only a member of the
+/// fleet can hand that back. The check must not keep a node from leaving, so errors count as none.
+async fn unreturned_data(session: &Session<'_>) -> String {
+    let client = &session.client;
+    let mut warnings = String::new();
+    for project in client.list_projects().await.unwrap_or_default().iter().filter(|it| it.services.is_empty())
+    {
+        let (Ok(data), Ok(node)) =
+            (client.project_data(&project.name).await, client.inspect_node("self").await)
+        else {
+            continue;
+        };
+        if data.places.iter().any(|place| place.is_renamed && place.node == node.name) {
+            warnings += &format!(
+                "warning: Compose would not find the data of {} on this host; `longshore hand-back` works only \
+                 before the node leaves\n",
+                project.name
+            );
+        }
+    }
+    warnings
 }
 
 /// Warns of work that was still open on the node.

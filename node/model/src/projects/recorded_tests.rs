@@ -161,7 +161,7 @@ fn partings() -> Vec<(&'static str, Parting)> {
             "parting.handed_back",
             Parting::HandedBack { node: NODE, volumes: names("a"), originals: vec![(NODE, "b".into())] }
         ),
-        ("parting.deleted", Parting::Deleted { away: vec![NODE], renamed: names("a") }),
+        ("parting.deleted", Parting::Deleted { away: vec![NODE], renamed: names("a"), kept: names("b") }),
     ]
 }
 
@@ -401,7 +401,12 @@ fn projects_are_encoded_as_recorded() {
     records.check_standard(vec![("daily.commands", (changes, daily_values::steps(), from_git))]);
     let startup = Startup { is_test: true, has_ended: false, failures: [("db".into(), "ill".into())].into() };
     records.check_stored(vec![("project.startup", Project { startup: Some(startup).into(), ..project() })]);
-    let removal = Removal { project: SavedProject::default(), deployed_ms: 803, is_handed_back: true };
+    let removal = Removal {
+        project: SavedProject::default(),
+        deployed_ms: 803,
+        is_handed_back: true,
+        is_partly_deleted: false,
+    };
     records
         .check_stored(vec![("project.removal", Project { removal: Box::new(removal).into(), ..project() })]);
     records.check_standard(partings());

@@ -25,6 +25,8 @@ pub struct Removal {
     pub deployed_ms: u64,
     /// Its data belongs to Compose, until the next deploy.
     pub is_handed_back: bool,
+    /// `down --volumes` has left only some of its data.
+    pub is_partly_deleted: bool,
 }
 
 /// The present generation of one volume or folder of a project.
@@ -139,7 +141,7 @@ impl Project {
 
     /// The host with the data that the removed services have used, if a point of it can be taken.
     pub fn home_while_down(&self) -> Option<NodeId> {
-        if self.phase != Phase::Removed || self.removal.is_handed_back {
+        if self.phase != Phase::Removed || self.removal.is_handed_back || self.removal.is_partly_deleted {
             return None;
         }
         let services = self.last_services();
@@ -179,9 +181,17 @@ impl Project {
         let runs = Vec::from_iter(operations.of_project(&self.name));
         match SavedProject::of(self, &runs) {
             _ if self.data.is_empty() => Removal::default(),
-            Some(project) => Removal { project, deployed_ms: self.unix_ms, is_handed_back: false },
+            Some(project) => Removal { project, deployed_ms: self.unix_ms, ..Removal::default() },
             None => (**self.removal).clone(),
         }
+    }
+
+    /// Forgets the data that was deleted.
+    fn keep_only(&mut self, kept: &[String]) {
+        let pins = BTreeSet::from_iter(kept.iter().map(|given| Pin::of_volume(given)));
+        self.data.retain(|pin, _| pins.contains(pin));
+        self.stores.written.retain(|_, given| kept.contains(given));
+        self.removal.is_partly_deleted = true;
     }
 
     /// From here on it is like a project that was taken over on `node`, and removed again.
@@ -224,7 +234,8 @@ impl Projects {
         match parting {
             Parting::Begin { .. } => {}
             Parting::HandedBack { node, volumes, .. } => project.follow_hand_back(*node, volumes),
-            Parting::Deleted { .. } => drop(self.records.remove(name)),
+            Parting::Deleted { kept, .. } if kept.is_empty() => drop(self.records.remove(name)),
+            Parting::Deleted { kept, .. } => project.keep_only(kept),
         }
         Ok(revision)
     }

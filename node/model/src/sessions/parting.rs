@@ -7,8 +7,10 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::job::JobId;
 use super::names::generation_name;
-use super::record::{Generations, RETAINED_MS};
+use super::point::PointReason;
+use super::record::{Generations, RETAINED_MS, Retained, Session};
 use super::table::Stored;
+use crate::container::volume_folder;
 
 /// A step with which the fleet gives up the data of a removed project.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -20,7 +22,8 @@ pub enum Parting {
     HandedBack { node: NodeId, volumes: Vec<String>, originals: Vec<(NodeId, String)> },
     /// All nodes have deleted the data, except those that are `away` and have only replaced
     /// volumes. A later project gets other names for the `renamed` ones, so it cannot use those.
-    Deleted { away: Vec<NodeId>, renamed: Vec<String> },
+    /// The `kept` volumes and folders stay on record, by the names that users gave them.
+    Deleted { away: Vec<NodeId>, renamed: Vec<String>, kept: Vec<String> },
 }
 
 impl Stored {
@@ -45,23 +48,40 @@ impl Stored {
                     session.retain_volumes(*node, vec![volume.clone()], tomorrow);
                 }
                 session.home = Some(*node);
-                session.drop_warm(now);
             }
-            Parting::Deleted { away, renamed } => {
+            Parting::Deleted { away, renamed, kept } => {
                 self.archive.clear();
                 let session = &mut self.session;
-                session.retained.retain(|old| away.contains(&old.node));
-                session.retained.iter_mut().for_each(|old| old.until = Some(now));
+                let keeps_folders = kept.iter().any(|given| volume_folder(given).is_some());
+                let stays = |old: &Retained| keeps_folders && volume_folder(&old.volume).is_some();
+                session.retained.retain(|old| away.contains(&old.node) || stays(old));
+                session.retained.iter_mut().filter(|old| !stays(old)).for_each(|old| old.until = Some(now));
+
                 let generation = session.switches + 1;
                 let fresh = |given: &String| (given.clone(), generation_name(given, generation, id, level));
-                session.volumes = renamed.iter().map(fresh).collect();
-                session.folders.clear();
+                session.volumes.retain(|given, _| kept.contains(given));
+                session.volumes.extend(renamed.iter().map(fresh));
+                session.folders.retain(|given, _| kept.contains(given));
                 session.set_aside.clear();
                 **session.generations = Generations::default();
-                session.home = None;
-                session.drop_warm(now);
+                session.home.take_if(|_| kept.is_empty());
+                session.disown_points(now);
             }
         }
         self.session.changed = now;
+    }
+}
+
+impl Session {
+    /// The points of deleted data are no backups of a later project. As imports they can be
+    /// restored, but are never the newest point, and no schedule expires them.
+    fn disown_points(&mut self, now: LogTime) {
+        for point in self.points.iter_mut().filter(|point| point.reason.is_own()) {
+            point.reason = PointReason::Import;
+            point.label.get_or_insert_with(|| "before down --volumes".to_owned());
+        }
+        self.backup.last_points.clear();
+        self.failover.iter_mut().for_each(|auto| auto.points_from = now);
+        self.last_attempt = None;
     }
 }

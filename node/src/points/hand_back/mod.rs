@@ -81,8 +81,8 @@ impl Points {
     async fn copy_all(self: &Arc<Self>, transfer: &Arc<Transfer>, mut plan: Plan) -> Result<Plan, Failure> {
         let name = &transfer.order.project.name;
         // The keeper may have read the record while the destinations could still expire.
-        transfer.progress.begin("waiting for a check of the backups", 0);
         while self.working.lock().contains_key(&(name.clone(), Duty::Keep)) {
+            transfer.progress.begin("waiting for a check of the backups", 0);
             Runtime::sleep(KEEPER_POLL).await;
         }
 
@@ -146,10 +146,7 @@ impl Points {
             Ok(_) | Err(VolumeError::Exists(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        let users = self.lifecycle.hosting.other_users(name.as_str(), destination).await?;
-        if let Some(user) = users.iter().find(|user| user.is_up) {
-            return Err(Failure::lasting(format!("the container {} uses {destination}; stop it", user.name)));
-        }
+        self.check_unused(name, destination).await?;
 
         let present = host.open(destination).await?;
         let mut set_aside = None;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use longshore_api::overview::words::bytes;
 use longshore_model::container::volume_folder;
 use longshore_model::operations::SessionId;
-use longshore_model::projects::{DataItem, DataKind, Project};
+use longshore_model::projects::{DataItem, DataKind, Pin, Project};
 use longshore_model::sessions::{SPARE_BYTES, Session};
 use longshore_volumes::{Summary, written_after};
 
@@ -100,10 +100,6 @@ impl Points {
         volume: &str,
     ) -> Result<Option<Summary>, Failure> {
         let hosting = &self.lifecycle.hosting;
-        let files = match self.host()?.0.open(volume).await {
-            Err(VolumeError::Missing(_)) => return Ok(None),
-            files => files?,
-        };
         let source = match volume_folder(volume) {
             Some(_) => hosting.locate(volume).await?.path,
             None => volume.to_owned(),
@@ -116,6 +112,14 @@ impl Points {
                 )));
             }
         }
+        self.summary_of(volume).await
+    }
+
+    async fn summary_of(&self, volume: &str) -> Result<Option<Summary>, Failure> {
+        let files = match self.host()?.0.open(volume).await {
+            Err(VolumeError::Missing(_)) => return Ok(None),
+            files => files?,
+        };
         blocking(move || Summary::of(&*files)).await.map(Some)
     }
 
@@ -131,7 +135,7 @@ impl Points {
                 DataKind::HostPath if item.node == me => continue,
                 DataKind::HostPath => "the fleet copies only the absolute paths with `backup: true`",
                 _ if item.node != me && !knows_services => "a deploy must precede its hand-back",
-                DataKind::Anonymous { .. } if !is_needed => "no service uses it",
+                DataKind::Anonymous { .. } | DataKind::Folder(_) if !is_needed => "no service uses it",
                 _ if item.node != me && !is_needed => "no service uses it",
                 _ => match Box::pin(self.check_parcel(order, order.parcel(item, me))).await? {
                     Some(parcel) => {
@@ -156,7 +160,36 @@ impl Points {
                 container.name
             )));
         }
+        self.check_destinations(project, &plan.parcels).await?;
         self.check_room(&plan.parcels).await.map(|()| plan)
+    }
+
+    /// Fails if a volume that gets other files belongs to somebody else.
+    async fn check_destinations(&self, project: &Project, parcels: &[Parcel]) -> Result<(), Failure> {
+        let mut others = self.router.projects().await?;
+        others.retain(|other| other.project.name != project.name);
+        for Parcel { destination, .. } in parcels.iter().filter(|it| it.is_due && !it.is_folder()) {
+            let pin = Pin::of_volume(destination);
+            if let Some(other) = others.iter().find(|it| it.project.data.get(&pin) == Some(&self.core.me)) {
+                return Err(Failure::lasting(format!(
+                    "the volume {destination} of this host has the data of the project {}; use another host",
+                    other.project.name
+                )));
+            }
+            self.check_unused(&project.name, destination).await?;
+        }
+        Ok(())
+    }
+
+    /// A running container would keep the former files.
+    pub(super) async fn check_unused(&self, project: &SessionId, volume: &str) -> Result<(), Failure> {
+        let users = self.lifecycle.hosting.other_users(project.as_str(), volume).await?;
+        match users.iter().find(|user| user.is_up) {
+            Some(user) => {
+                Err(Failure::lasting(format!("the container {} uses {volume}; stop it", user.name)))
+            }
+            None => Ok(()),
+        }
     }
 
     /// `None`: its volume is missing.
@@ -171,18 +204,19 @@ impl Points {
         if is_here && !parcel.is_folder() && on_engine == parcel.destination {
             return Ok(Some(parcel));
         }
+        if is_here && parcel.is_folder() {
+            // Others may write to the user's own folder. It needs no copy if it stays where it is.
+            parcel.source = Some(self.lifecycle.hosting.locate(&on_engine).await?.path);
+            return Ok(self.summary_of(&on_engine).await?.map(|summary| Parcel { summary, ..parcel }));
+        }
         let call = Call::Summarize { project: name.clone(), volume: on_engine.clone() };
         let Some(summary) = self.ask::<Option<Summary>>(node, call).await? else { return Ok(None) };
         parcel.summary = summary;
         if parcel.is_folder() {
-            parcel.is_due = !is_here;
-            if is_here {
-                parcel.source = Some(self.lifecycle.hosting.locate(&on_engine).await?.path);
-            }
-            return Ok(Some(parcel));
+            return Ok(Some(Parcel { is_due: true, ..parcel }));
         }
 
-        let present = self.summarize(name, &parcel.destination).await?;
+        let present = self.summary_of(&parcel.destination).await?;
         parcel.is_due = present.is_none_or(|present| present.digest != summary.digest);
         longshore_core::mutant!("hand-back-stale-volumes" => parcel.is_due = present.is_none());
         if parcel.is_due && present.is_some() && !order.force {

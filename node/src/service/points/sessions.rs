@@ -290,7 +290,7 @@ impl Service {
         }
     }
 
-    pub(super) async fn record_in(&self, name: &SessionId, verb: &str) {
+    pub(in crate::service) async fn record_in(&self, name: &SessionId, verb: &str) {
         let mut event = self.event(EventKind::OperationValidated).about(Subject::change(verb));
         event.session = shown_session(name.as_str());
         self.audit.report(event).await;

@@ -138,7 +138,7 @@ impl ProjectService for Service {
         name: String,
         deletion: DataDeletion,
     ) -> Result<ProjectData, ApiError> {
-        Box::pin(self.delete_data(&name, deletion.dry_run)).await
+        Box::pin(self.delete_data(&name, deletion)).await
     }
 
     async fn hand_back(&self, name: String, request: HandBackRequest) -> Result<HandBackView, ApiError> {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_api::types::*;
+use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::container::{folder_volume, volume_folder};
@@ -16,6 +17,7 @@ use super::{conflict, project_error};
 use crate::containers::hosting::Found;
 use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Deletion, Fate};
+use crate::ports::FolderState;
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
 use crate::service::{Service, group_error};
@@ -47,16 +49,17 @@ fn why_to_keep(project: &Project, item: &DataItem) -> Option<&'static str> {
         DataKind::HostPath => Some("it is your own"),
         // The host removes only its link to the user's folder.
         DataKind::Folder(_) => None,
+        // After a restore, a volume of the fleet has its present data.
+        DataKind::External => Some("it is external"),
         _ if !has_given_name => None,
         _ if project.removal.is_handed_back => Some("it was handed back to Compose"),
-        DataKind::External => Some("it is external"),
         // It may have been external.
         DataKind::Volume if !item.is_used => Some("the last deploy has not used it"),
         DataKind::Volume | DataKind::Anonymous { .. } => None,
     }
 }
 
-fn candidates(project: &Project, session: &Session) -> Candidates {
+fn candidates(project: &Project, session: &Session, keeps_folders: bool) -> Candidates {
     let items = project.data_items(session);
     let named = |volume: &str| items.iter().find(|it| is_named(it) && it.given == volume);
     let replaced = |volume: &str, kept_because: Option<&str>| Candidate {
@@ -103,7 +106,24 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
         };
         all.insert((item.node, item.on_engine.clone()), present);
     }
+    if keeps_folders {
+        all.retain(|(_, volume), it| it.is_present || volume_folder(volume).is_none());
+        let why =
+            format!("Compose deletes no folder, but `longshore down --volumes -p {}` does", project.name);
+        let folders = all.iter_mut().filter(|((_, volume), _)| volume_folder(volume).is_some());
+        folders.for_each(|(_, folder)| folder.kept_because = Some(why.clone()));
+    }
     all
+}
+
+/// The given names of the data that stays, and that only the record lets a deploy find.
+fn still_needed(project: &Project, session: &Session, all: &Candidates) -> Vec<String> {
+    let is_needed = |item: &DataItem| {
+        let candidate = all.get(&(item.node, item.on_engine.clone()));
+        let is_hidden = item.given != item.on_engine || matches!(item.kind, DataKind::Folder(_));
+        is_hidden && candidate.is_some_and(|it| it.kept_because.is_some())
+    };
+    project.data_items(session).into_iter().filter(is_needed).map(|item| item.given).collect()
 }
 
 /// Without its places.
@@ -174,7 +194,7 @@ impl Service {
                 if self.work.points.responds(item.node)
                     && let Some(found) = self.work.projects.locate(item.node, item.on_engine).await
                 {
-                    place.is_renamed = found.state != crate::ports::FolderState::InPlace;
+                    place.is_renamed = found.state != FolderState::InPlace;
                     place.location = found.path;
                 }
             }
@@ -203,6 +223,13 @@ impl Service {
     ) -> Result<Fate, ApiError> {
         let name = &project.name;
         if let Some(why) = candidate.kept_because.clone() {
+            if volume_folder(volume).is_some()
+                && self.work.points.responds(node)
+                && let Some(found) = self.work.projects.locate(node, volume.to_owned()).await
+            {
+                let why = if found.state == FolderState::InPlace { "it is your own".to_owned() } else { why };
+                return Ok(Fate::Kept { location: found.path, why });
+            }
             let may_be_gone = !candidate.is_present && self.work.points.responds(node);
             let found = if may_be_gone {
                 self.work.projects.find_volumes(node, vec![volume.into()]).await
@@ -219,26 +246,37 @@ impl Service {
             has_common_name: candidate.has_common_name,
         };
         Box::pin(self.work.points.delete_at(node, deletion)).await.map_err(|failure| {
-            conflict(format!("cannot delete {volume}: {failure}"), format!("longshore down --volumes {name}"))
+            conflict(
+                format!("cannot delete {volume}: {failure}"),
+                format!("longshore down --volumes -p {name}"),
+            )
         })
     }
 
-    pub(super) async fn delete_data(&self, name: &str, dry_run: bool) -> Result<ProjectData, ApiError> {
+    pub(super) async fn delete_data(
+        &self,
+        name: &str,
+        deletion: DataDeletion,
+    ) -> Result<ProjectData, ApiError> {
+        let dry_run = deletion.dry_run;
         let needs = [Permission::Stop, Permission::Restore];
         let (this, project, session) = Box::pin(self.to_part_with(name, &needs)).await?;
         if !dry_run && !project.is_down() {
             return Err(conflict(
                 format!("{name} still has containers"),
-                format!("longshore down --volumes {name}"),
+                format!("longshore down --volumes -p {name}"),
             ));
         }
         let points = &this.work.points;
-        let mut all = candidates(&project, &session);
+        let mut all = candidates(&project, &session, deletion.keeps_folders);
         all.retain(|(node, _), _| points.is_member(*node));
         let nodes = BTreeSet::from_iter(all.keys().map(|(node, _)| *node));
         this.permit_nodes(Permission::Restore, Some(name), nodes.clone()).await?;
         this.spare_for_others(&project, &mut all).await?;
 
+        for node in nodes.iter().filter(|node| this.core.peer_state(**node) == PeerState::Suspect) {
+            this.until_alive_or_failed(*node).await;
+        }
         let away = Vec::from_iter(nodes.into_iter().filter(|node| !points.responds(*node)));
         let goes_later = |node: &NodeId, it: &Candidate| away.contains(node) && it.kept_because.is_none();
         if let Some(((node, _), _)) = all.iter().find(|((node, _), it)| it.is_present && goes_later(node, it))
@@ -248,6 +286,11 @@ impl Service {
                 format!("{node} has the data of {name}, and does not respond; nothing was deleted"),
                 format!("repeat the command when {node} is back, or after `longshore node rm {node}`"),
             ));
+        }
+
+        if !dry_run {
+            // The command may fail after its first deletion, and then never reaches the log.
+            this.record_in(&project.name, "delete data").await;
         }
 
         let mut data = data_of(&project, &session);
@@ -279,7 +322,8 @@ impl Service {
         if !dry_run {
             Box::pin(this.keep_owner(&project, !kept.is_empty())).await?;
             let renamed = renamed.difference(&kept).map(|volume| (*volume).clone()).collect();
-            Box::pin(this.part_with(&project, Parting::Deleted { away, renamed })).await?;
+            let parting = Parting::Deleted { away, renamed, kept: still_needed(&project, &session, &all) };
+            Box::pin(this.part_with(&project, parting)).await?;
         }
         Ok(data)
     }

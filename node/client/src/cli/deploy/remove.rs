@@ -30,6 +30,9 @@ pub(super) struct RemoveOptions {
     /// volumes and backups stay
     #[arg(long, short, conflicts_with = "forget_data")]
     volumes: bool,
+    /// With --volumes: keep all folders, as Compose does
+    #[arg(long, requires = "volumes")]
+    keep_folders: bool,
     /// Do not ask before data is deleted
     #[arg(long, short)]
     yes: bool,
@@ -125,6 +128,7 @@ async fn remove_with_data(
     let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
     let mut deletion = DataDeletion::default();
     deletion.dry_run = true;
+    deletion.keeps_folders = options.keep_folders;
     let planned = client.delete_project_data(name, &deletion).await?;
     let asks = session.terminal.stdin_is_terminal && !options.yes;
     if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {

@@ -62,10 +62,15 @@ impl SourceArgs {
 
     /// The project's name and folder.
     pub(super) fn locate(&self, terminal: &mut Terminal) -> Result<(String, PathBuf), CliError> {
-        longshore_compose::locate(&self.input(terminal)?).map_err(|error| {
-            CliError::new(Exit::Usage, error.to_string()).hint("or name a project; `longshore ls` lists them")
-        })
+        locate(&self.input(terminal)?)
     }
+}
+
+/// The same for files that were read already.
+pub(super) fn locate(input: &Input) -> Result<(String, PathBuf), CliError> {
+    longshore_compose::locate(input).map_err(|error| {
+        CliError::new(Exit::Usage, error.to_string()).hint("or name a project; `longshore ls` lists them")
+    })
 }
 
 /// Tells projects of the same name apart.

@@ -202,9 +202,10 @@ fn leave_passes_its_deadline_and_reports_open_work() {
         "warning: 1 sub-operation was still open on the node, and fails: op-1-2-0 (pull docker.io/library/nginx:1.27, \
          running)\n"
     );
-    assert_eq!(site.fleet.calls(), ["leave 60000", "leave 600000"]);
+    let leaves = || Vec::from_iter(site.fleet.calls().into_iter().filter(|call| call.starts_with("leave")));
+    assert_eq!(leaves(), ["leave 60000", "leave 600000"]);
     let forced = site.run(&["leave", "--force"]);
-    assert_eq!(site.fleet.calls()[2], "leave 60000 by force");
+    assert_eq!(leaves()[2], "leave 60000 by force");
     let lost = "warning: down for good, their volumes stay on this host: db (volume \"data\")\n";
     assert!(forced.stderr.ends_with(lost), "{}", forced.stderr);
 }

@@ -44,6 +44,8 @@ pub struct DataPlace {
 pub struct DataDeletion {
     /// Only lists what would go. The project may still run.
     pub dry_run: bool,
+    /// Deletes only volumes, as Compose does. The folders stay on record for the next deploy.
+    pub keeps_folders: bool,
 }
 
 /// The steps of a hand-back, in their order. Each can be repeated.

@@ -278,6 +278,7 @@ pub(super) async fn down(
     }
     let mut words = vec!["-p", name.as_str()];
     words.extend(options.volumes.then_some("--volumes"));
+    words.extend((options.volumes && !files.is_short).then_some("--keep-folders"));
     // Compose does not ask.
     words.extend((!files.is_short).then_some("--yes"));
     remove::down(session, args_of(&words)?).await

@@ -20,6 +20,7 @@ use longshore_volumes::{
 };
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
+use super::destinations::Destinations;
 use crate::cli::error::{CliError, Exit};
 
 /// Most files that a refusal names.
@@ -30,7 +31,7 @@ const INCOMPLETE: &str = "longshore-incomplete";
 const ARRIVING: &str = "longshore-arriving";
 
 /// A folder or a single file of a hand-back.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Folder {
     /// As the compose file has it.
     pub(super) written: String,
@@ -53,7 +54,7 @@ fn exists(path: &Path) -> bool {
 }
 
 /// Also for a path whose last parts are missing.
-fn without_links(path: &Path) -> PathBuf {
+pub(super) fn without_links(path: &Path) -> PathBuf {
     let resolved = |top: &Path| {
         let mut real = top.canonicalize().ok()?;
         real.extend(path.strip_prefix(top).ok()?);
@@ -312,10 +313,14 @@ impl Folder {
 /// that other projects need, each with who that is.
 pub(super) fn check(
     mut all: Vec<Folder>,
+    destinations: &Destinations,
     used: &[(String, PathBuf)],
     force: bool,
 ) -> Result<Vec<Folder>, CliError> {
     for folder in &mut all {
+        if folder.source.as_ref() != Some(&folder.path) {
+            destinations.check(&folder.written, &folder.path)?;
+        }
         folder.is_due = folder.differs().map_err(|error| {
             let is_denied = error.kind() == ErrorKind::PermissionDenied;
             let error = folder.failed(error);

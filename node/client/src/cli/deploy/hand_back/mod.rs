@@ -3,11 +3,12 @@
 //! The node copies the volumes. Its unit forbids it to write to the user's folders, so this process
 //! copies those. Until the last step the fleet's own data counts, so the command can be repeated.
 
+mod destinations;
 mod folders;
 mod placeholders;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use longshore_api::overview::words::bytes;
 use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
+use self::destinations::Destinations;
 use self::folders::Folder;
 use super::detached::FOLDER_TIMEOUT;
 use super::show::printable;
@@ -40,6 +42,10 @@ pub(in crate::cli) struct HandBackArgs {
     /// come along
     #[arg(long)]
     force: bool,
+    /// Also replace this folder or file, which is outside the project's folder or not in the
+    /// compose file; may be repeated
+    #[arg(long, value_name = "PATH")]
+    allow: Vec<PathBuf>,
     /// Check everything, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -55,6 +61,7 @@ struct HandBack<'a> {
     name: &'a str,
     /// That of the compose file.
     folder: &'a Path,
+    destinations: Destinations,
     client: Client,
     request: HandBackRequest,
     /// The last line of progress, and when it was printed.
@@ -113,7 +120,8 @@ impl HandBack<'_> {
             );
         }
         let force = self.request.force;
-        let checked = Runtime::blocking(move || folders::check(all, &used, force)).await;
+        let destinations = self.destinations.clone();
+        let checked = Runtime::blocking(move || folders::check(all, &destinations, &used, force)).await;
         checked.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?
     }
 
@@ -169,7 +177,8 @@ impl HandBack<'_> {
             view = self.step(HandBackStep::Progress).await?;
         }
         let mut copied = Vec::new();
-        for folder in self.check_folders(session, &view).await? {
+        let folders = self.check_folders(session, &view).await?;
+        for folder in folders.clone() {
             let written = folder.written.clone();
             self.request.folders.insert(written.clone(), folder.path.display().to_string());
             if folder.is_due {
@@ -183,7 +192,17 @@ impl HandBack<'_> {
             let item = view.items.iter_mut().find(|item| item.destination == written);
             item.into_iter().for_each(|item| item.set_aside.clone_from(&set_aside));
         }
+        show_paths(&folders, &mut view);
         Ok(view)
+    }
+}
+
+/// Replaces the paths of the compose file by those of this host.
+fn show_paths(folders: &[Folder], view: &mut HandBackView) {
+    for item in &mut view.items {
+        if let Some(folder) = folders.iter().find(|folder| folder.written == item.destination) {
+            item.destination = folder.path.display().to_string();
+        }
     }
 }
 
@@ -192,14 +211,16 @@ fn listed(view: &HandBackView, is_done: bool) -> String {
         let from = if item.node == view.node { String::new() } else { format!(", from {}", item.node) };
         let former = item.set_aside.as_ref().map(|place| format!("; its former files are in {place}"));
         let verb = if is_done { "handed back" } else { "to be handed back" };
-        format!("{verb}: {}{from}{}", item.data, former.unwrap_or_default())
+        let at = if item.folder.is_some() { format!(" at {}", item.destination) } else { String::new() };
+        format!("{verb}: {}{at}{from}{}", item.data, former.unwrap_or_default())
     };
     let left = view.left_behind.iter().map(|sentence| format!("warning: {sentence}"));
     view.items.iter().map(line).chain(left).map(|line| printable(&line) + "\n").collect()
 }
 
 pub(in crate::cli) async fn hand_back(session: &mut Session<'_>, args: HandBackArgs) -> Result<(), CliError> {
-    let (name, folder) = args.source.locate(session.terminal)?;
+    let input = args.source.input(session.terminal)?;
+    let (name, folder) = source::locate(&input)?;
     let known = session.client.inspect_project(&name).await?;
     let option = args.source.project.as_ref().map(|name| format!(" -p {name}")).unwrap_or_default();
     if option.is_empty() {
@@ -211,7 +232,8 @@ pub(in crate::cli) async fn hand_back(session: &mut Session<'_>, args: HandBackA
     request.checkout = Checkout::of(&folder);
     request.force = args.force;
     let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
-    let mut command = HandBack { name: &name, folder: &folder, client, request, shown: None };
+    let destinations = Destinations::new(input, &folder, &args.allow);
+    let mut command = HandBack { name: &name, folder: &folder, destinations, client, request, shown: None };
 
     let mut view = command.step(HandBackStep::Check).await?;
     let format = args.format.format;
@@ -224,7 +246,7 @@ pub(in crate::cli) async fn hand_back(session: &mut Session<'_>, args: HandBackA
         return Err(CliError::new(Exit::Failed, message)
             .hint("run the command as root on the host that will run Compose, in a folder outside /tmp"));
     }
-    command.check_folders(session, &view).await?;
+    show_paths(&command.check_folders(session, &view).await?, &mut view);
     placeholders::check(&session.terminal.variables, &view.items)?;
     let caches = known.services.iter().filter_map(|service| service.cache.as_ref());
     let caches =

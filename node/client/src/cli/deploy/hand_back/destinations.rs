@@ -1,0 +1,60 @@
+//! Decides which paths of this host a hand-back may replace.
+//!
+//! The project's record names them, and whoever may deploy writes that record. This process is root.
+
+use std::path::{Path, PathBuf};
+
+use longshore_compose::{Input, Source};
+
+use super::folders::without_links;
+use crate::cli::error::{CliError, Exit};
+
+/// All paths are without links.
+#[derive(Debug, Clone)]
+pub(super) struct Destinations {
+    /// That of the compose file.
+    folder: PathBuf,
+    /// What the compose file mounts, or why it cannot be read.
+    mounted: Result<Vec<PathBuf>, String>,
+    /// What the user has named.
+    allowed: Vec<PathBuf>,
+    is_under_sudo: bool,
+}
+
+impl Destinations {
+    pub(super) fn new(input: Input, folder: &Path, allowed: &[PathBuf]) -> Self {
+        let input = Input { profiles: vec!["*".to_owned()], ..input };
+        let mounted = longshore_compose::load(&input).map_err(|error| error.to_string()).map(|project| {
+            let mounts = project.services.values().flat_map(|service| &service.mounts);
+            let paths = mounts.filter_map(|mount| match &mount.source {
+                Source::Local { path, .. } => Some(without_links(path)),
+                Source::Host(path) => Some(without_links(Path::new(path))),
+                _ => None,
+            });
+            paths.collect()
+        });
+        Self {
+            folder: without_links(folder),
+            mounted,
+            allowed: allowed.iter().map(|path| without_links(&input.folder.join(path))).collect(),
+            is_under_sudo: input.variables.contains_key("SUDO_USER"),
+        }
+    }
+
+    /// `written`: as the project's record has it.
+    pub(super) fn check(&self, written: &str, path: &Path) -> Result<(), CliError> {
+        let why = match &self.mounted {
+            _ if self.allowed.iter().any(|allowed| allowed == path) => return Ok(()),
+            _ if !path.starts_with(&self.folder) => "that is outside the project's folder".to_owned(),
+            Ok(mounted) if mounted.iter().any(|mounted| mounted == path) => return Ok(()),
+            Ok(_) => "the compose file here does not mount that".to_owned(),
+            Err(error) => format!("the compose file cannot be read: {error}"),
+        };
+        let path = path.display().to_string();
+        let mut hint = format!("if that is the right place, add `--allow '{}'`", path.replace('\'', r"'\''"));
+        if written.starts_with('~') && self.is_under_sudo {
+            hint += "; if `~` means your own home, begin the command with `sudo HOME=\"$HOME\"`";
+        }
+        Err(CliError::new(Exit::Failed, format!("{written} would replace {path}, but {why}")).hint(hint))
+    }
+}
