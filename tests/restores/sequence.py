@@ -224,7 +224,7 @@ class Sequence(Production):
         self.retained[replaced] = dataclasses.replace(self.retained[replaced], version=self.ledger.present.version)
 
     def lose_volumes(self):
-        """Follows the hint of `down -v`, and returns when all points are older than the schedule keeps them."""
+        """Deletes the volumes behind the fleet's back, and returns when all points are older than the schedule keeps them."""
         self.backup("pause")
         containers = self.containers()
         home = self.front().host

@@ -22,9 +22,11 @@ def set_up(hosts):
     hosts.shell_image = hosts.publish("data:1", "1").name
 
 
-def project_with(hosts, name, mounts, volumes=None, folder=None, app="app"):
+def project_with(hosts, name, mounts, volumes=None, folder=None, app="app", **keys):
     declared = {mount.split(":")[0]: {} for mount in mounts if mount[0].isalpha()} | (volumes or {})
-    services = {app: service(image=hosts.shell_image, volumes=mounts, stop_grace_period="1s")}
+    services = {app: service(image=hosts.shell_image, volumes=mounts, stop_grace_period="1s", **keys)}
+    if "ports" in keys:
+        del services[app]["network_mode"]
     return write(
         hosts, f"{folder or name}/compose.yaml", json.dumps({"name": name, "services": services, "volumes": declared})
     ).parent
@@ -94,7 +96,7 @@ def purge_package(hosts):
 
 
 def check_every_row_returns_to_compose_from_another_host(hosts):
-    folder = project_with(hosts, "notes", MOUNTS)
+    folder = project_with(hosts, "notes", MOUNTS, ports=["8080:80"])
     write(hosts, "notes/note", "")
     compose(hosts, folder, "up", "--detach")
     in_compose(hosts, folder, adding("a"))
@@ -189,11 +191,12 @@ def check_project_folder_and_mount_point_get_their_files_and_a_full_disk_is_refu
         shell(hosts, "whole", adding("a", places))
         hosts.type(f"point restore {point(hosts, 'whole')}")
         shell(hosts, "whole", adding("b", places) + "; busybox head -c 150m /dev/zero >/data/disk/film")
-        says(type_in(hosts, folder, "hand-back", 1), "are free")
+        says(type_in(hosts, folder, "hand-back", 1), f"would replace {disk}, but that is outside", f"--allow '{disk}'")
+        says(type_in(hosts, folder, "hand-back --allow ../disk", 1), "are free")
         shell(hosts, "whole", "busybox rm /data/disk/film")
 
         inode = folder.stat().st_ino
-        type_in(hosts, folder, "hand-back")
+        says(type_in(hosts, folder, f"hand-back --allow {disk}"), f"folder ../disk at {disk}")
         same((rows_of_compose(hosts, folder, places), folder.stat().st_ino), ({"ab"}, inode))
         former = [*hosts.files.glob("whole.before-*/rows"), *disk.glob(".longshore-aside.before-*/rows")]
         same([it.read_text() for it in former], ["a", "a"])
@@ -238,19 +241,70 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
     shell(hosts, "shop", adding("a", PLACES[:3]) + "; echo mine >/lent/rows")
     hosts.type(f"point restore {point(hosts, 'shop')}")
     hosts.type("project move shop --to p2")
+    shell(hosts, "shop", "echo later >/lent/rows")
 
     says(on_terminal(hosts, "down shop -v", "n", code=1), "to be deleted: volume shop_rows on p2", "replaced data on p1")
     same(shell(hosts, "shop", "cat /data/named/rows"), "a")
-    says(type_in(hosts, folder, "down -v"), "deleted: folder ./data on p2", "session rm shop --force")
+    said = type_in(hosts, folder, "down -v")
+    says(said, "deleted: folder ./data on p2", "stays: volume lent on p2 (as lent.g", "session rm shop --force")
     same([volumes(hosts, number, "shop") for number in (1, 2)], [["shop_rows_of_a_user"]] * 2)
     same([list((hosts.folder / f"{number}/projects/shop/data").glob("*")) for number in (1, 2)], [[], []])
     same([(folder / "data/rows").read_text(), (path_of(hosts, "lent") / "rows").read_text()], ["a", "mine\n"])
-    assert "shop" not in hosts.type("ls -q").split()
+    eventually(lambda: "delete data" in hosts.type("audit ls --session shop"))
 
+    assert "begins anew" not in type_in(hosts, folder, "up")
+    same([shell(hosts, "shop", f"busybox cat {it} || true") for it in ("/data/named/rows", "/lent/rows")], ["", "later"])
+    # The backups of the deleted data are none of the new project.
+    same(hosts.view("project inspect shop")["newest"], None)
+    says(hosts.attempt_on(1, "health").stdout, "shop", "only one copy")
+    hosts.type(f"point restore {hosts.view('point ls shop')[0]['id']} --force")
+    same(shell(hosts, "shop", "cat /data/named/rows"), "a")
+    hosts.type("down shop")
+
+
+def check_line_of_compose_deletes_no_folder(hosts):
+    folder = project_with(hosts, "mixed", MOUNTS[:3])
+    type_in(hosts, folder, "up --on p2")
+    shell(hosts, "mixed", adding("a", PLACES[:3]))
+    hosts.type(f"point restore {point(hosts, 'mixed')}")
+    shell(hosts, "mixed", adding("b", PLACES[:3]))
+    says(type_in(hosts, folder, "compose down -v"), "stays: folder ./data on p2", "`longshore down --volumes -p mixed`")
+    same(volumes(hosts, 2, "mixed"), [])
     type_in(hosts, folder, "up")
-    same(files(hosts, "shop"), {"folder/rows": "a"})
-    says(type_in(hosts, folder, "down -v"), "lent on p1; it is external", "it is your own")
-    hosts.type("session rm shop --force")
+    same(files(hosts, "mixed"), {"folder/rows": "ab"})
+    type_in(hosts, folder, "down --volumes -p mixed")
+    same(list((hosts.folder / "2/projects/mixed/data").glob("*")), [])
+    assert "mixed" not in hosts.type("ls -q").split()
+
+
+def check_hand_back_replaces_nothing_of_others(hosts):
+    named = {"rows": {"name": "common"}}
+    resident = project_with(hosts, "resident", ["rows:/data"], named)
+    type_in(hosts, resident, "up --on p1")
+    shell(hosts, "resident", "echo mine >/data/rows")
+    type_in(hosts, resident, "down")
+    guest = project_with(hosts, "guest", ["rows:/data"], named)
+    type_in(hosts, guest, "up --on p2")
+    says(type_in(hosts, guest, "hand-back --force", 1), "has the data of the project resident")
+    same((path_of(hosts, "common") / "rows").read_text(), "mine\n")
+
+    # The record names paths that the compose file of the admin does not have.
+    deployed = project_with(hosts, "stray", ["./hooks:/data"])
+    type_in(hosts, deployed, "up --on p2")
+    shell(hosts, "stray", "echo theirs >/data/rows")
+    own = project_with(hosts, "stray", ["./data:/data"], folder="checkout")
+    says(type_in(hosts, own, "hand-back -p stray --force", 1), "the compose file here does not mount that")
+    assert not (own / "hooks").exists()
+
+    home = project_with(hosts, "home", ["~/kept:/data"])
+    write(hosts, "user/kept/rows", "old")
+    hosts.run("env", f"HOME={hosts.files}/user", *command_in(hosts, "up --on p1"), cwd=home)
+    shell(hosts, "home", "echo new >/data/rows")
+    hosts.type(f"point restore {point(hosts, 'home')}")
+    refused = hosts.run("env", f"HOME={hosts.files}/root", "SUDO_USER=user", *command_in(hosts, "hand-back"), cwd=home, code=1)
+    says(refused.stderr, f"would replace {hosts.files}/root/kept", 'sudo HOME="$HOME"')
+    for project in ("guest", "stray", "home"):
+        hosts.type(f"down {project}")
 
 
 def check_volumes_that_others_use_or_have_taken_stay(hosts):
@@ -318,3 +372,11 @@ def check_host_that_returns_spares_a_newer_project_of_the_same_name(hosts):
     eventually(lambda: not hosts.view("project inspect again")["retained"])
     type_in(hosts, folder, "up")
     same((files(hosts, "again"), volumes(hosts, 3, "stuck")), ({"rows": "new"}, ["stuck_rows"]))
+
+
+def check_leave_warns_of_data_that_compose_would_not_find(hosts):
+    folder = project_with(hosts, "left", ["rows:/data"])
+    type_in(hosts, folder, "up --on p1")
+    hosts.type(f"point restore {point(hosts, 'left')}")
+    type_in(hosts, folder, "down")
+    says(on_terminal(hosts, "leave", "n", code=1), "Compose would not find the data of left")
