@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::incident::Outage;
 use super::problems::{Code, Problem};
-use crate::service::Service;
+use crate::service::{LISTING_TIMEOUT, Service};
 
 /// How long a document counts as new.
 const FRESH: Duration = Duration::from_millis(900);
@@ -114,8 +114,9 @@ impl Service {
         self.refresh_slow_answers().await;
         let active =
             OperationQuery { limit: Some(OPERATIONS_MAX), active: true, ..OperationQuery::default() };
-        let (nodes, ring, operations) =
-            tokio::join!(self.list_nodes(), self.ring(), self.list_operations(active));
+        // Without a quorum, this listing would wait for longer than the page does.
+        let operations = Runtime::timeout(LISTING_TIMEOUT, self.list_operations(active));
+        let (nodes, ring, operations) = tokio::join!(self.list_nodes(), self.ring(), operations);
         let mut problems = self.problems_here();
         problems.extend(self.overviews.slow.lock().volumes.iter().cloned());
         let problems = self.with_mutes(problems);
@@ -129,7 +130,7 @@ impl Service {
             status: Some(self.status_with(&problems)),
             nodes: nodes.ok(),
             ring: ring.ok(),
-            operations: operations.ok(),
+            operations: operations.ok().and_then(Result::ok),
         };
         let (containers, runs, events) = {
             let known = self.overviews.slow.lock();
