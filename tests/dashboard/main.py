@@ -24,7 +24,7 @@ def main(longshore, name, *chosen):
         with hosts.browser():
             run_checks(importlib.import_module(name), hosts, chosen)
 
-    with running_hosts(os.path.abspath(longshore), kind=Desk) as hosts, ThreadPoolExecutor(1) as thread:
+    with running_hosts(os.path.abspath(longshore), disk_gib=10, kind=Desk) as hosts, ThreadPoolExecutor(1) as thread:
         thread.submit(at_the_desk).result()
 
 

@@ -20,6 +20,7 @@ HOMES = {"notes": "ash", "wordpress": "birch", "php": "cedar", "edge": "cedar"}
 SITES = {"notes": ("web", 8000), "wordpress": ("wordpress", 80), "edge": ("proxy", 80)}
 # The charts then have ten points.
 VISITS_S = 300
+BUSY_PERCENT = 60
 
 
 def set_up(hosts):
@@ -40,9 +41,14 @@ def set_up(hosts):
         hosts.type(f"project set {application.projects[0]} --points every=5m,keep=24h --failover auto --max-loss 10m")
 
 
+def is_busy(hosts):
+    """The hosts share this machine's processors with whatever else runs on it."""
+    return any(int(host["used"][0].rstrip("%")) > BUSY_PERCENT for host in hosts.ask_node("/v1/overview")["hosts"])
+
+
 def check_picture_is_taken(hosts):
     began = time.monotonic()
-    while (elapsed := time.monotonic() - began) < VISITS_S:
+    while (elapsed := time.monotonic() - began) < VISITS_S or (elapsed < 2 * VISITS_S and is_busy(hosts)):
         for phase, (project, path) in enumerate({"notes": "/notes", "edge": "/notes", "wordpress": "/wp-login.php"}.items()):
             for _ in range(round(3 + 3 * math.sin(elapsed / 30 + 2 * phase))):
                 hosts.request(path, f"{project}.localhost")

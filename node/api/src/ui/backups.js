@@ -19,8 +19,9 @@ const nameOf = (job) => (job.kind === "point" ? "backup" : job.kind);
 
 export function jobProgress(job) {
   const within = job.total_bytes ? job.done_bytes / job.total_bytes : 0;
+  const step = job.steps.length > 1 && `step ${job.step + 1} of ${job.steps.length}`;
   return h("div.progress",
-    h("p", joined(`The ${nameOf(job)} is at step ${job.step + 1} of ${job.steps.length}, on ${job.node}`, job.doing, job.error)),
+    h("p", joined(`The ${nameOf(job)} is under way on ${job.node}`, step, job.doing, job.error)),
     bar((job.step + within) / job.steps.length, "active"),
   );
 }

@@ -15,7 +15,7 @@ const decimalTop = (value) => [1, 2, 4, 6, 10].map((factor) => factor * 10 ** Ma
 
 /** `top`: a round number for the upper end of the axis. */
 const MEASURES = [
-  { name: "Processor", of: (it) => it.processors * 100, text: (it) => `${rounded(it)} %`, top: (it) => decimalTop(Math.max(it, 1)), unit: "of one core" },
+  { name: "Processor", of: (it) => it.processors * 100, text: (it) => `${rounded(Math.round(it * 10) / 10)} %`, top: (it) => decimalTop(Math.max(it, 1)), unit: "of one core" },
   { name: "Memory", of: (it) => it.memory_bytes, text: bytes, top: (it) => 2 ** Math.ceil(Math.log2(Math.max(it, MIB))), unit: "" },
   { name: "Requests", of: (it) => it.requests_per_s, text: rounded, top: (it) => decimalTop(Math.max(it, 1)), unit: "a second" },
 ];

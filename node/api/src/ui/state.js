@@ -66,7 +66,7 @@ export function costOfHost({ projects, findings, lost_groups, verdict }) {
     return names.length && (names.length > 1 ? `${count(names.length, "project")} ${many}` : `${names[0]} ${one}`);
   };
   const most = (value) => Math.max(0, ...projects.map((project) => value(project) ?? 0));
-  const down = span(most((project) => project.down_ms?.[1]));
+  const down = atMost(most((project) => project.down_ms?.[1]));
   const loss = most((project) => project.loss_ms);
   const parts = [
     lost_groups.length && "no majority",
@@ -90,7 +90,7 @@ export function costForProject(project, away) {
   if (fate.loses_all.length) return [`If ${host} dies: its data is lost`, "bad"];
   const comeback = {
     never_stops: "it keeps running",
-    by_itself: `back in about ${span(fate.down_ms?.[1] ?? 0)}`,
+    by_itself: `back in about ${atMost(fate.down_ms?.[1] ?? 0)}`,
     perhaps: "it may stay down",
     when_you_act: "down until you act",
   }[fate.comeback];
