@@ -34,7 +34,7 @@ fn paths<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'static str, &
             .values()
             .filter_map(|it| if let NamedContext::Folder(path) = it { Some(path) } else { None });
         let secrets = build.secrets.values().filter_map(|key| file(project.secrets.get(key)));
-        let own = dockerfile.into_iter().chain([&build.context]).filter(|_| build.repository.is_none());
+        let own = dockerfile.into_iter().chain([&build.context]);
         all.extend(folders.chain(secrets).chain(own).map(|path| ("build", path)));
     }
     all
@@ -42,6 +42,13 @@ fn paths<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'static str, &
 
 pub(crate) fn check(project: &Project, root: &Path) -> Result<()> {
     for service in project.services.values().chain(project.builders.values()) {
+        // Only the fetch of the repository itself has the project's token or key, and its pinned server.
+        if service.build.as_ref().is_some_and(|build| build.repository.is_some()) {
+            let place = service.place_of("build", "");
+            return Err(Error::new(format!(
+                "{place}: build: a project that follows a repository cannot build from a Git URL; add that as a submodule, and name its folder"
+            )));
+        }
         if let Some((key, path)) =
             paths(project, service).into_iter().find(|(_, path)| !clean(path).starts_with(root))
         {

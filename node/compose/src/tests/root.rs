@@ -18,6 +18,11 @@ fn logins_of_a_route_must_be_in_the_repository() {
 }
 
 #[test]
+fn context_cannot_be_another_repository() {
+    checkout("build: https://git.test/a.git", "").fails_with("cannot build from a Git URL");
+}
+
+#[test]
 fn error_names_the_placeholder_that_has_a_file_of_the_project() {
     for (keys, rest) in [
         ("env_file: lib/a.env", ""),
