@@ -36,6 +36,16 @@ impl AttachOptions {
         Self { input: true, terminal: terminal.stdin_is_terminal && terminal.stdout_is_terminal }
     }
 
+    /// Input from a pipe or a file, and a terminal only where it takes nothing away: it would merge
+    /// redirected errors into the output, and stop a job in the background.
+    pub(super) fn implied(terminal: &Terminal) -> Self {
+        let is_at_terminal = terminal.stdin_is_terminal
+            && terminal.stdout_is_terminal
+            && terminal.stderr_is_terminal
+            && rustix::termios::tcgetpgrp(std::io::stdin()) == Ok(rustix::process::getpgrp());
+        Self { input: is_at_terminal || !terminal.stdin_is_terminal, terminal: is_at_terminal }
+    }
+
     /// # Errors
     /// If a terminal is requested and standard input is not one.
     pub(super) fn check(self, session: &Session<'_>) -> Result<(), CliError> {

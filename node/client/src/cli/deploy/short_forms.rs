@@ -104,7 +104,7 @@ pub(in crate::cli) async fn start(session: &mut Session<'_>, args: ContainersArg
 pub(in crate::cli) async fn exec(session: &mut Session<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() || means_a_project(session, Some(&args.name)).await? {
         if !args.interactive && !args.tty {
-            let usual = AttachOptions::like_compose(session.terminal);
+            let usual = AttachOptions::implied(session.terminal);
             args.interactive = usual.input;
             args.tty = usual.terminal;
         }
