@@ -2,7 +2,8 @@
 //!
 //! A container with the same name comes first, since these commands have always meant that one.
 
-use longshore_api::types::ProjectView;
+use longshore_api::client::ClientError;
+use longshore_api::types::{ErrorCode, ProjectView};
 
 use super::compose::short_form;
 use super::source::{has_service, of_folder};
@@ -61,7 +62,13 @@ pub(in crate::cli) async fn remove_containers(
 }
 
 pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) -> Result<(), CliError> {
-    if own_services(session, std::slice::from_ref(&args.run)).await.is_none() {
+    // A run that waits for a host or an image has no container.
+    let is_service = own_services(session, std::slice::from_ref(&args.run)).await.is_some()
+        && matches!(
+            session.client.inspect_run(&args.run).await,
+            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound
+        );
+    if !is_service {
         return crate::cli::scale::resize(session, args).await;
     }
     let scale = format!("{}={}", args.run, args.copies);
