@@ -15,6 +15,9 @@ use crate::cli::session::Session;
 use crate::cli::streams::{self, ExecArgs};
 use crate::cli::terminal::Terminal;
 
+/// How a host says that a command has started, and that the client has left it running.
+const HAS_LEFT: &str = "the client closed the command's output";
+
 /// The options that `exec` and `run` share.
 #[derive(Debug, Args)]
 pub(super) struct ProcessOptions {
@@ -102,7 +105,9 @@ pub(super) async fn exec(
     let mut watch = session.client.attach(&name, &request, stream::iter([InputView::Leave])).await?;
     // The stream ends once the command has started.
     while let Some(view) = watch.next().await? {
-        if let OutputView::Lost { why, .. } = view {
+        if let OutputView::Lost { why, .. } = view
+            && !why.ends_with(HAS_LEFT)
+        {
             return Err(CliError::new(Exit::Failed, why));
         }
     }

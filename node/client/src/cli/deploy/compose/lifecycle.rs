@@ -21,6 +21,8 @@ use crate::cli::session::Session;
 
 const KILL: &str = "SIGKILL";
 const POLL: Duration = Duration::from_millis(200);
+/// Without a majority, a stop gets no answer.
+const FROZEN_MAX: Duration = Duration::from_secs(3);
 /// Docker's time between the stop signal and SIGKILL.
 const USUAL_GRACE_S: u32 = 10;
 
@@ -229,12 +231,27 @@ pub(super) async fn kill(
 ) -> Result<(), CliError> {
     let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
     let signal = options.signal.to_uppercase();
+    let is_final = [KILL, "KILL", "9"].contains(&signal.as_str());
+    if is_final {
+        // Whatever this says, the containers must be killed; the stop below reports its failures.
+        let _ = freeze_and_stop(&session.client, &selection).await;
+    }
     let signalled = send_signal(&session.client, &selection.view, &selection.services, &signal).await?;
     if signalled.is_empty() {
         session.terminal.report("no container runs\n");
-    } else if [KILL, "KILL", "9"].contains(&signal.as_str()) {
-        // Docker does not restart a container that a user has killed.
+    } else if is_final {
         stop_services(session, &selection.view.name, &signalled, Some(0)).await?;
+    }
+    Ok(())
+}
+
+/// Docker does not restart a container that a user has killed, so the stop is put on record first. A
+/// frozen process cannot act on its stop signal.
+async fn freeze_and_stop(client: &Client, selection: &Selection) -> Result<(), ClientError> {
+    let services = send_signal(client, &selection.view, &selection.services, "SIGSTOP").await?;
+    if !services.is_empty() {
+        let client = client.clone().with_reply_timeout(FROZEN_MAX);
+        client.stop_project(&selection.view.name, &ServiceChoice { services }).await?;
     }
     Ok(())
 }
