@@ -22,7 +22,7 @@ from engine import COMPOSE, TIMEOUT_S, Facts
 from tools import Host, Longshore, import_busybox, running_hosts, until
 
 HERE = Path(__file__).resolve().parent
-REFUSED_SHARE_MAX = 0.05
+SAME_SHARE_MIN = 0.95
 # Compose returns before a container has done its work.
 SETTLE_S = 30
 PROBE = "cat /version /www/index.html /data/rows 2> /dev/null; echo $MODE"
@@ -92,7 +92,7 @@ class Side:
             log.write(f"$ {line}\n{ended.stdout}{ended.stderr}[exit code {code}]\n")
         return ended
 
-    def observe(self) -> tuple[Facts, set[tuple[str, str]]]:
+    def observe(self, tells_age: bool) -> tuple[Facts, set[tuple[str, str]]]:
         """The volumes, and of each service: states, what has started anew, and what it has."""
         engine, starts = self.host.engine, set()
         found: dict[str, list[str]] = {}
@@ -103,7 +103,7 @@ class Side:
                     continue
                 start = (container["Id"], state["StartedAt"])
                 starts.add(start)
-                words = ["as before" if start in self.starts else "new"]
+                words = ["as before" if start in self.starts else "new"] if tells_age else []
                 if state["Running"]:
                     words += engine.execute(container["Id"], PROBE).split()
                 else:
@@ -125,13 +125,16 @@ def write_program(path: Path, words: list[str]) -> None:
     path.chmod(0o755)
 
 
-def differences_of_effects(ours: Side, theirs: Side) -> list[str]:
+def differences_of_effects(ours: Side, theirs: Side, tells_age: bool) -> list[str]:
     differences = ["the containers keep changing"]
     starts = [ours.starts, theirs.starts]
 
     def are_equal() -> bool:
         try:
-            (found, starts[0]), (expected, starts[1]) = ours.observe(), theirs.observe()
+            (found, starts[0]), (expected, starts[1]) = (
+                ours.observe(tells_age),
+                theirs.observe(tells_age),
+            )
         except LookupError:  # A container has ended during the look.
             return False
         differences[:] = [
@@ -153,12 +156,14 @@ def judge(kind: str, line: str, ours: Side, theirs: Side) -> tuple[str, list[str
     if kind == ">":
         return "passed", [f"exit code {found.code}"] if found.code else []
 
-    verdict = "prepared" if kind == "+" else "same"
-    if hint := re.search(r"is not supported: .*\nhint: longshore (compose .*)", found.stderr):
+    verdict = {"+": "prepared", "~": "replaced"}.get(kind, "same")
+    if hint := re.search(
+        r"is not supported: .*\nhint: longshore --data-dir \S+ (compose .*)", found.stderr
+    ):
         verdict, line = "refused", hint[1]
         found = ours.type(line)
     expected = theirs.type(line, interrupt_at)
-    differences = differences_of_effects(ours, theirs)
+    differences = differences_of_effects(ours, theirs, tells_age=kind != "~")
     if found.code != expected.code:
         differences.append(f"exit code {found.code} instead of {expected.code}")
     if kind == "=" and found.stdout != expected.stdout:
@@ -229,9 +234,9 @@ def main() -> int:
         del verdicts["prepared"]
         (of_short_forms if name.startswith("short") else of_compose).update(verdicts)
     print(f"longshore compose: {dict(of_compose)}\nshort forms: {dict(of_short_forms)}")
-    refused_max = REFUSED_SHARE_MAX * (of_compose["same"] + of_compose["refused"])
-    refuses_too_many = not options.sections and of_compose["refused"] > refused_max
-    if refuses_too_many or (of_compose + of_short_forms)["DIFFERENT"]:
+    same_share = of_compose["same"] / max(of_compose.total() - of_compose["passed"], 1)
+    is_too_few = not options.sections and same_share < SAME_SHARE_MIN
+    if is_too_few or (of_compose + of_short_forms)["DIFFERENT"]:
         print(f"the output of all lines is in {folder}/host-*/*.log")
         return 1
     shutil.rmtree(folder)

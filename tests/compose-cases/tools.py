@@ -155,7 +155,9 @@ class Longshore(Tool):
     def running_node(self) -> Iterator[None]:
         host = self.host
         listen = ["--listen", f"{host.address}:7400", "--api", "none", "--api-tls", "none"]
-        init = self.command("init", *listen, "--default-backups", "off", "--docker", f"unix://{host.engine.path}")
+        init = self.command(
+            "init", *listen, "--default-backups", "off", "--docker", f"unix://{host.engine.path}"
+        )
         # The node must not outlive a test that is killed.
         command = [*host.enter(), "setpriv", "--pdeathsig", "TERM", *init]
         with (host.folder / "node.log").open("w") as log:
