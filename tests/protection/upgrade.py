@@ -15,8 +15,9 @@ COMMAND = "project defaults --backups on"
 
 def check_upgraded_fleet_waits_for_one_command(hosts):
     hosts.publish("app:1", "1")
-    hosts.deploy("shop")
-    hosts.deploy("ended")
+    hosts.deploy("shop", options="--on p3")
+    hosts.deploy("ended", options="--on p1")
+    hosts.type("node drain p3", 5)
     hosts.type("project set ended --points every=1h")
     eventually(lambda: hosts.session("ended")["points"])
     hosts.type("project set ended --no-points")
@@ -27,6 +28,7 @@ def check_upgraded_fleet_waits_for_one_command(hosts):
     formats = hosts.view("status")["formats"]
     hosts.upgrade(newer)
     eventually(lambda: hosts.view("status")["formats"] != formats)
+    hosts.deploy("site", mounts=[], command=["sleep", "999"], init=True, deploy={"update_config": {"monitor": "5s"}})
     printed = hosts.deploy("shop")
     says(printed, f"`longshore {COMMAND}`")
     says(last_line(printed), "no other host has a backup of volume shop_data")
@@ -34,7 +36,12 @@ def check_upgraded_fleet_waits_for_one_command(hosts):
     says(hosts.type("health"), "one-copy")
     same(hosts.session("shop")["schedule"], None)
 
+    # Leaders have looked at their projects many times during the first of these deploys.
+    same((hosts.home("shop"), hosts.session("shop")["jobs"]), (3, []))
+    hosts.type("node drain p3 --deadline 90s")
+    assert hosts.home("shop") != 3
+
     hosts.type(COMMAND)
-    eventually(lambda: hosts.session("shop")["points"])
+    eventually(lambda: any(point["reason"] == "policy" for point in hosts.view("point ls shop")))
     same(hosts.session("ended")["schedule"], None)
-    eventually(lambda: not hosts.problems())
+    same(hosts.problems().get("one-copy"), None)

@@ -180,7 +180,9 @@ impl<'a> Course<'a> {
         let session = self.copy.session().unwrap_or(&unrecorded);
         let (runs, now) = (self.copy.stateful(), self.copy.at.time);
         if self.hosts.state(common_home(&runs)?) == HostState::Leaving {
-            return Some(self.move_to(session.drain_target(self, &runs, now)?));
+            let target =
+                session.drain_target(self, &runs, now).filter(|_| session.moves_in_a_drain(&runs, true));
+            return Some(self.move_to(target?));
         }
         let SessionChange::Begin(request) = session.failover_change(self, &runs, now)? else { return None };
         let is_held = request.source.as_ref()?.complete().any(|node| self.situation.can_serve(node));

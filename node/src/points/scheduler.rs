@@ -51,6 +51,8 @@ pub(crate) struct Scheduler {
 struct Nodes {
     members: BTreeSet<NodeId>,
     draining: BTreeSet<NodeId>,
+    /// Those of them that projects without a schedule leave too.
+    moving_drains: BTreeSet<NodeId>,
     /// Nodes that are leaving, and dead ones that the ring has replaced.
     lost: BTreeSet<NodeId>,
     failovers_per_group: usize,
@@ -106,7 +108,7 @@ impl Scheduler {
     }
 
     fn has_drain(&self) -> bool {
-        self.points.core.group.with_state(|state| state.membership.members().any(|node| node.is_draining()))
+        self.points.core.group.with_state(|state| !state.moving_drains.is_empty())
     }
 
     /// What is due besides jobs: the default, chores, a warm standby, and the points of deploys.
@@ -137,6 +139,7 @@ impl Scheduler {
         let (core, mut nodes) = (&self.points.core, Nodes::default());
         core.group.with_state(|state| {
             let groups = state.ring.as_ref().map_or(1, |ring| ring.groups().get() as usize);
+            nodes.moving_drains.clone_from(&state.moving_drains);
             nodes.failovers_per_group = FAILOVERS_IN_FLEET.div_ceil(groups);
             for node in state.membership.members() {
                 nodes.members.insert(node.id);
@@ -301,7 +304,8 @@ impl Scheduler {
             return None;
         }
         let vantage = self.points.vantage(state.projects().get(&session.name));
-        let target = (nodes.draining.contains(&home) && !is_last)
+        let moves = session.moves_in_a_drain(&stateful, nodes.moving_drains.contains(&home));
+        let target = (nodes.draining.contains(&home) && moves && !is_last)
             .then(|| session.drain_target(&vantage, &stateful, now));
         let (target, label) = (target.flatten(), None);
         let consistency = session.policy.map(|policy| policy.consistency).unwrap_or_default();

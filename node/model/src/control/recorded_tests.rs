@@ -288,6 +288,7 @@ fn state() -> ControlState {
         wholes: Default::default(),
         owners: Default::default(),
         default_backups: false,
+        moving_drains: Default::default(),
         targets: Default::default(),
         fleet: Some(FleetRecord { id: FleetId([12; 16]), authority: authority() }),
         membership,
@@ -475,7 +476,14 @@ fn control_formats_match_the_records() {
     records.check_stored(vec![("notifications", notifications())]);
     records.check_standard(owner_commands());
     records.check_stored(vec![("owners", owners())]);
-    let protecting = vec![("state-0.29", ControlState { default_backups: true, ..ControlState::default() })];
+    let protecting = vec![(
+        "state-0.29",
+        ControlState {
+            default_backups: true,
+            moving_drains: [NodeId(805)].into(),
+            ..ControlState::default()
+        },
+    )];
     records.check(protecting, |state| state.snapshot(FormatLevel::V0_29), ControlState::restore);
     records.finish();
 }

@@ -1,12 +1,12 @@
 //! The state and `apply`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::{ApplyContext, LogTime, StateMachine};
 use longshore_core::membership::{MemberStatus, Membership};
 use longshore_core::ring::{Ring, RingError};
-use longshore_core::{FleetId, FormatLevel};
+use longshore_core::{FleetId, FormatLevel, NodeId};
 
 use super::access::{AccessCommand, AccessControl};
 use super::authority::AuthorityRecord;
@@ -90,6 +90,9 @@ pub struct ControlState {
     pub owners: Owners,
     /// Encoded since release 0.29.0. A fleet of an older release has it off.
     pub default_backups: bool,
+    /// The nodes whose drain also moves projects without a schedule. A drain that was ordered
+    /// before release 0.29.0 does not, so that no upgrade stops a database.
+    pub moving_drains: BTreeSet<NodeId>,
 }
 
 /// The encoded fields of a state of this level.
@@ -169,7 +172,11 @@ impl ControlState {
                 Ok(Reply::Done)
             }
             Command::UpdateNode { node, change } => {
+                let is_ordered = change.availability.is_some() && at.level >= FormatLevel::V0_29;
                 self.membership.update(node, *change)?;
+                if is_ordered {
+                    self.note_drain(node);
+                }
                 Ok(Reply::Done)
             }
             Command::StartLeaving { node } => {
@@ -323,6 +330,12 @@ impl ControlState {
         }
     }
 
+    fn note_drain(&mut self, node: NodeId) {
+        self.moving_drains.insert(node);
+        let drained = self.membership.members().filter(|member| member.is_draining());
+        self.moving_drains = &self.moving_drains & &drained.map(|member| member.id).collect();
+    }
+
     fn change_secret(&mut self, command: SecretCommand) -> Result<(), Refusal> {
         let (name, revision) = (command.name.clone(), self.secrets.revision());
         self.secrets.apply(command)?;
@@ -364,7 +377,7 @@ impl ControlState {
     }
 
     fn tidy_cache(&mut self) {
-        let members: std::collections::BTreeSet<_> = self.membership.members().map(|node| node.id).collect();
+        let members: BTreeSet<_> = self.membership.members().map(|node| node.id).collect();
         self.cache.retain(&self.namespaces, |node| members.contains(&node));
     }
 }
@@ -442,7 +455,7 @@ impl StateMachine for ControlState {
             codec::encode_into(&self.owners, &mut bytes);
         }
         if level >= FormatLevel::V0_29 {
-            codec::encode_into(&self.default_backups, &mut bytes);
+            codec::encode_into(&(self.default_backups, &self.moving_drains), &mut bytes);
         }
         bytes
     }
@@ -481,6 +494,7 @@ impl StateMachine for ControlState {
             wholes: fields.since(FormatLevel::V0_22)?,
             owners: fields.since(FormatLevel::V0_28)?,
             default_backups: fields.since(FormatLevel::V0_29)?,
+            moving_drains: fields.since(FormatLevel::V0_29)?,
         };
         match fields.rest.len() {
             0 => Ok(state),

@@ -57,18 +57,18 @@ impl Session {
         )
     }
 
-    /// Whether a drain moves it with these stateful runs. Plain containers need a schedule for that.
-    pub fn moves_in_a_drain(&self, runs: &[&Kept], level: FormatLevel) -> bool {
+    /// Whether a drain moves it with these stateful runs. `moves_projects`: the drain is among
+    /// [`moving_drains`](crate::control::ControlState::moving_drains).
+    pub fn moves_in_a_drain(&self, runs: &[&Kept], moves_projects: bool) -> bool {
         let is_project = runs.iter().any(|run| run.service().is_some());
-        self.policy.is_some() || (is_project && level >= FormatLevel::V0_29)
+        self.policy.is_some() || (is_project && moves_projects)
     }
 
-    /// The node to which it moves while its home is drained.
+    /// The node to which it moves while its home is drained, if it [moves](Self::moves_in_a_drain).
     pub fn drain_target(&self, fleet: &impl Vantage, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
         let has_failed =
             |it: &EndedJob| it.task == Task::Move && it.error.is_some() && now.0 < it.ended.0 + MOVE_RETRY_MS;
-        let may_move = self.moves_in_a_drain(runs, fleet.level()) && !self.ended.iter().any(has_failed);
-        let home = common_home(runs).filter(|_| may_move)?;
+        let home = common_home(runs).filter(|_| !self.ended.iter().any(has_failed))?;
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         fleet.targets_from(self, &runs, self.newest(), home).first().copied()
     }

@@ -78,21 +78,22 @@ impl PartitionRouter {
         }
     }
 
-    /// The sessions of the partition's group that move when their node is drained.
+    /// The sessions of the partition's group that move when `node` is drained.
     pub(super) async fn movable_at(
         &self,
         partition: PartitionId,
+        node: NodeId,
         projects: &[ProjectInfo],
         could_leave: CouldLeave<'_>,
     ) -> Result<Vec<SessionId>, PartitionRouterError> {
         if !self.knows(FormatLevel::V0_10) {
             return Ok(Vec::new());
         }
-        let level = if self.knows(FormatLevel::V0_29) { FormatLevel::V0_29 } else { FormatLevel::V0_10 };
+        let moves_projects = self.core.group.with_state(|state| state.moving_drains.contains(&node));
         let has_failed = |ended: &EndedJob| ended.task == Task::Move && ended.error.is_some();
         let moves = |info: &SessionInfo| {
             let project = projects.iter().find(|it| it.project.name == info.session.name);
-            info.session.moves_in_a_drain(&Vec::from_iter(&info.runs), level)
+            info.session.moves_in_a_drain(&Vec::from_iter(&info.runs), moves_projects)
                 && info.home().is_ok()
                 && !info.session.ended.last().is_some_and(has_failed)
                 && could_leave(info, project.map(|it| &*it.project))

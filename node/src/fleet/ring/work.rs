@@ -138,7 +138,7 @@ impl PartitionRouter {
                 self.knows(FormatLevel::V0_26) || kept.iter().any(|kept| kept.service().is_some());
             let projects = if may_have_projects { self.projects_at(partition).await? } else { Vec::new() };
             let movable = if kept.iter().any(has_volumes) {
-                self.movable_at(partition, &projects, could_leave).await?
+                self.movable_at(partition, node, &projects, could_leave).await?
             } else {
                 Vec::new()
             };
