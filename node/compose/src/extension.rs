@@ -16,7 +16,7 @@ pub(crate) const PROJECT: Table = &[
     (
         "backup",
         About(
-            "`false`: no backups. `true`, or a key of the schedule: backups whatever the fleet's default is, without its limits",
+            "`false`: no backups. `true`, or a key of the schedule other than `pause`: backups whatever the fleet's default is, without its limits",
             &TextOr(&Keys(BACKUP)),
         ),
     ),
@@ -38,7 +38,12 @@ const BACKUP: Table = &[
     ("hourly", text("Also keep the newest backup of so many hours")),
     ("daily", text("Also keep the newest backup of so many days")),
     ("monthly", text("Also keep the newest backup of so many months")),
-    ("pause", text("Longest pause of the containers, `1s` to `60s`. Default: `5s`")),
+    (
+        "pause",
+        text(
+            "Longest pause of the containers, `1s` to `60s`. Default: `1s`, and `5s` with a schedule of your own",
+        ),
+    ),
     (
         "consistency",
         text("`pause`, `stop` or `clone`: how the containers are kept from writing. Default: `pause`"),

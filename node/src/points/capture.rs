@@ -321,8 +321,13 @@ impl<'a> Capture<'a> {
     }
 
     fn pause_max(&self) -> Duration {
-        let own_ms = self.attempt.info.session.backup.settings.pause_ms;
-        Duration::from_millis(if self.attempt.is_default_backup() { DEFAULT_PAUSE_MS } else { own_ms })
+        let session = &self.attempt.info.session;
+        let own_ms = session.backup.settings.pause_ms;
+        Duration::from_millis(if self.attempt.is_default_backup() {
+            session.scheduled_pause_ms()
+        } else {
+            own_ms
+        })
     }
 
     fn other_methods(&self) -> &'static str {

@@ -59,7 +59,8 @@ pub(crate) use names::generation_name;
 pub use parting::Parting;
 pub use point::{Holder, HolderState, POINTS_MAX, Point, PointChange, PointId, PointReason, is_far_smaller};
 pub use protection::{
-    DEFAULT_PAUSE_MS, DEFAULT_POLICY, Declaration, Origins, ScheduleOrigin, default_budget,
+    BEFORE_UPDATE, DEFAULT_PAUSE_MS, DEFAULT_POLICY, Declaration, Origins, PAUSE_KEY, ScheduleOrigin,
+    default_budget,
 };
 pub use record::*;
 pub use set_aside::SetAside;

@@ -4,7 +4,7 @@
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 
-use super::backup::BackupSetting;
+use super::backup::{BackupSetting, PAUSE_USUAL_MS};
 use super::command::{SessionError, SessionReply, SessionUpdate, invalid};
 use super::failover::FailoverChange;
 use super::point::{Point, PointReason};
@@ -18,6 +18,10 @@ pub const DEFAULT_POLICY: PointPolicy =
 pub const DEFAULT_PAUSE_MS: u64 = 1_000;
 /// The older points of a default schedule may take one part in this many of a holder's free space.
 const HISTORY_PART: u64 = 4;
+/// Begins the label of the point that a deploy takes before a newer image.
+pub const BEFORE_UPDATE: &str = "before-update-";
+/// Among [`Origins::file_keys`], it lengthens the pause of a default schedule.
+pub const PAUSE_KEY: &str = "backup.pause";
 /// Limits of [`Origins::file_keys`]. A file has about 25 keys.
 const FILE_KEYS_MAX: usize = 64;
 const FILE_KEY_BYTES_MAX: usize = 64;
@@ -63,6 +67,14 @@ pub fn default_budget(room: u64, held: u64) -> u64 {
     room.saturating_add(held) / 2
 }
 
+impl Point {
+    /// Whether a user has asked for this very point. No default schedule removes such a one.
+    pub fn is_by_hand(&self) -> bool {
+        let is_of_a_deploy = self.label.as_ref().is_some_and(|label| label.starts_with(BEFORE_UPDATE));
+        self.reason == PointReason::Manual && !is_of_a_deploy
+    }
+}
+
 impl Session {
     pub fn origins(&self) -> &Origins {
         &self.backup.settings.origins
@@ -97,7 +109,10 @@ impl Session {
 
     /// The longest pause of its scheduled points.
     pub fn scheduled_pause_ms(&self) -> u64 {
-        if self.has_default_schedule() { DEFAULT_PAUSE_MS } else { self.backup.settings.pause_ms }
+        let own_ms = self.backup.settings.pause_ms;
+        let is_chosen =
+            own_ms != PAUSE_USUAL_MS || self.origins().file_keys.iter().any(|key| key == PAUSE_KEY);
+        if self.has_default_schedule() && !is_chosen { DEFAULT_PAUSE_MS } else { own_ms }
     }
 
     /// Whether the data of `home` has a copy that would outlast that host.
@@ -118,8 +133,8 @@ impl Session {
         let least_free = newest.complete().filter_map(free_bytes).min()?;
 
         // What a point has added is about what only its predecessor has.
-        let is_scheduled = |point: &&Point| point.reason == PointReason::Policy && !point.is_pinned;
-        let points = Vec::from_iter(self.own_points().filter(is_scheduled));
+        let is_automatic = |point: &&Point| !point.is_by_hand() && !point.is_pinned;
+        let points = Vec::from_iter(self.own_points().filter(is_automatic));
         let (oldest, later) = points.split_last()?;
         let history_bytes: u64 = later.iter().map(|point| point.new_bytes).sum();
         (oldest.id < newest.id && history_bytes > least_free / HISTORY_PART).then_some(*oldest)
@@ -213,6 +228,14 @@ mod tests {
     }
 
     #[test]
+    fn longer_pause_keeps_the_default_with_its_budget() {
+        let settings = vec![BackupSetting::Pause(PAUSE_USUAL_MS)];
+        let file = Declaration { settings, file_keys: vec![PAUSE_KEY.to_owned()], ..Declaration::default() };
+        let (session, _) = after(vec![SessionChange::Declare(Box::new(file)), ON]);
+        assert_eq!((session.has_default_schedule(), session.scheduled_pause_ms()), (true, PAUSE_USUAL_MS));
+    }
+
+    #[test]
     fn declaration_is_applied_whole_or_not_at_all() {
         let declare = |wait_ms| {
             SessionChange::Declare(Box::new(Declaration {
@@ -243,6 +266,12 @@ mod tests {
         let dropped =
             |session: &Session, free| session.point_over_budget(|_| Some(free)).map(|it| it.id.0.index);
         assert_eq!([dropped(&session, 800), dropped(&session, 790)], [None, Some(1)]);
+
+        session.points[0].reason = PointReason::Manual;
+        session.points[0].label = Some("before-migration".to_owned());
+        assert_eq!(dropped(&session, 0), Some(2), "a user has taken the first");
+        session.points[0].label = Some(format!("{BEFORE_UPDATE}2"));
+        assert_eq!(dropped(&session, 0), Some(1));
 
         session.points.truncate(1);
         assert_eq!(dropped(&session, 0), None, "the newest point stays");

@@ -42,7 +42,7 @@ fn keys_of(file: &ProjectSettings) -> Vec<String> {
         ("backup", file.backup == Some(true)),
         ("backup.every", file.every_ms.is_some()),
         ("backup.keep", file.keep_ms.is_some()),
-        ("backup.pause", file.pause_ms.is_some()),
+        (PAUSE_KEY, file.pause_ms.is_some()),
         ("backup.hourly", file.hourly.is_some()),
         ("backup.daily", file.daily.is_some()),
         ("backup.monthly", file.monthly.is_some()),
@@ -65,8 +65,10 @@ fn schedule_edit(file: &ProjectSettings) -> ScheduleEdit {
     ScheduleEdit { every_ms, keep_ms, pause_ms, hourly, daily, monthly }
 }
 
+/// A longer pause alone leaves the default schedule in place, with its budget.
 fn names_a_schedule(file: &ProjectSettings) -> bool {
-    file.backup == Some(true) || file.consistency.is_some() || schedule_edit(file) != ScheduleEdit::default()
+    let schedule = ScheduleEdit { pause_ms: None, ..schedule_edit(file) };
+    file.backup == Some(true) || file.consistency.is_some() || schedule != ScheduleEdit::default()
 }
 
 fn needs_a_schedule(file: &ProjectSettings) -> bool {

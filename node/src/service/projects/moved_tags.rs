@@ -8,6 +8,7 @@ use longshore_model::container::VolumeSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
 use longshore_model::projects::{self as model, HostState, ProjectInfo};
+use longshore_model::sessions::BEFORE_UPDATE;
 
 use super::conflict;
 use crate::core::credentials::credentials_for;
@@ -116,7 +117,7 @@ impl Service {
         &self,
         info: &ProjectInfo,
     ) -> Result<Option<String>, ApiError> {
-        let label = Some(format!("before-update-{}", info.project.revision + 1));
+        let label = Some(format!("{BEFORE_UPDATE}{}", info.project.revision + 1));
         let submission = JobSubmission { label, ..JobSubmission::default() };
         Ok(Box::pin(self.submit_job(info.project.name.clone(), submission)).await?.job)
     }
