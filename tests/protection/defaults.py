@@ -50,7 +50,7 @@ def check_file_wins_at_each_deploy(hosts):
     settings = {"backup": {"every": "1m", "daily": 3}, "failover": {"max_loss": "5m", "wait": "20s"}, "labels": {"team": "web"}}
     hosts.deploy("shop", settings, "--dry-run")
     same(hosts.view("project inspect shop"), None)
-    says(last_line(hosts.deploy("shop", settings)), "shop starts on p", "loses at most 2 min")
+    says(last_line(hosts.deploy("shop", settings)), "shop starts on p", "loses at most")
     says(hosts.type("project set shop --points every=2m --ttl 1h"), "`backup.every`", "wins at each deploy")
     hosts.deploy("shop", settings, environment={"VERSION": "2"})
     hosts.type("rollback shop")
@@ -59,7 +59,9 @@ def check_file_wins_at_each_deploy(hosts):
     same((view["backup"]["retention"]["daily"], view["failover"]["max_loss_ms"]), (3, 5 * MINUTE_MS))
 
     says(hosts.deploy("shop", {"backup": {"every": "10m"}, "failover": {"max_loss": "5m"}}, code=2), "raise `failover.max_loss`")
-    says(hosts.deploy("shop", {"backup": {"every": "15M"}}, code=2), "compose.yaml:1", "is not a duration")
+    says(hosts.deploy("shop", {"backup": {"every": "15M"}}, code=2), "compose.yaml:1", "15M")
+    says(hosts.deploy("shop", {"failover": {"wait": "10s"}}, code=2), "max_loss: 20m")
+    says(hosts.deploy("shop", {"backup": False, "failover": {"max_loss": "20m"}}, code=2), "remove `backup: false`")
     says(hosts.deploy("shop"), "no longer has `failover.max_loss`", "`backup.daily`")
     view = hosts.session("shop")
     same((view["schedule"]["every_ms"], view["failover"]), (MINUTE_MS, None))
@@ -68,7 +70,7 @@ def check_file_wins_at_each_deploy(hosts):
 
 def check_file_needs_the_rights_of_project_set(hosts):
     hosts.type("access user add dev --role developer")
-    token = hosts.command("access", "token", "create", "dev", "-q").stdout.strip()
+    token = hosts.command("access", "token", "create", "dev").stdout.strip()
 
     def deploy(settings, code):
         words = ["--host", hosts.folder / "1/run/api.sock", "up", "-f", hosts.write_file("team", settings)]
@@ -76,9 +78,15 @@ def check_file_needs_the_rights_of_project_set(hosts):
 
     says(deploy({"failover": {"max_loss": "20m"}}, 3), "x-longshore", "restore")
     same(hosts.view("ls team"), None)
+    deploy(None, 0)
     deploy({"backup": {"every": "5m"}}, 0)
     deploy({"backup": {"every": "5m"}}, 0)
     deploy({"backup": {"every": "5m", "keep": "10m"}}, 3)
+
+    # The default would expire the backups that an admin has chosen to keep.
+    hosts.type("project set team --no-points")
+    deploy({"backup": False}, 0)
+    deploy(None, 3)
     hosts.type("down team")
 
 

@@ -119,7 +119,7 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
     let all = model.get("x-longshore").unwrap_or(&absent);
     let backup = all.get("backup").unwrap_or(&absent);
     let failover = all.get("failover").unwrap_or(&absent);
-    let protection = Protection {
+    Ok(Protection {
         backup: backup.is_text().then(|| backup.parse(wants_backups)).transpose()?,
         schedule: retention(backup)?,
         keep_ms: backup.parsed("keep", milliseconds)?,
@@ -135,14 +135,5 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         ttl_ms: all.parsed("ttl", milliseconds)?,
         labels: all.pairs("labels"),
         state: all.pairs("state"),
-    };
-
-    let needs_backups = protection.max_loss_ms.is_some() || protection.is_warm == Some(true);
-    if protection.backup == Some(false) && needs_backups {
-        return Err(failover.error("another host needs a backup to start on; remove `backup: false`"));
-    }
-    if protection.wait_ms.is_some() && protection.max_loss_ms.is_none() {
-        return Err(failover.error("`wait` is for an automatic failover; add `max_loss: 20m` beside it"));
-    }
-    Ok(protection)
+    })
 }

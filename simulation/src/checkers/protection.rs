@@ -30,6 +30,7 @@ impl Promise {
         match wish {
             Wish::PlainFile if self.file_declines && self.every_ms.is_none() => Self::default(),
             Wish::PlainFile => Self { max_loss_ms: None, file_declines: false, ..self },
+            Wish::OlderClient => self,
             Wish::FileWithoutBackups => Self { every_ms: None, max_loss_ms: None, file_declines: true },
             Wish::File { every_ms, max_loss_ms } => {
                 Self { every_ms: Some(every_ms), max_loss_ms: Some(max_loss_ms), file_declines: false }

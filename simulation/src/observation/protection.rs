@@ -7,6 +7,8 @@ use serde::Serialize;
 pub enum Wish {
     /// A deploy whose file has no settings.
     PlainFile,
+    /// A deploy on the route that cannot carry settings.
+    OlderClient,
     /// A deploy with `backup: false`.
     FileWithoutBackups,
     /// A deploy with `backup.every` and `failover.max_loss`.

@@ -23,12 +23,13 @@ const WISHES_PER_PROJECT: usize = 4;
 
 /// A project begins with one of the files.
 const FILES: usize = 3;
-const WISHES: [Wish; 5] = [
+const WISHES: [Wish; 6] = [
     Wish::PlainFile,
     Wish::FileWithoutBackups,
     Wish::File { every_ms: 20_000, max_loss_ms: 600_000 },
     Wish::SetSchedule { every_ms: 30_000 },
     Wish::SetNoBackups,
+    Wish::OlderClient,
 ];
 
 pub(super) async fn run(world: Arc<World>, stop: CancellationToken) {
@@ -70,15 +71,16 @@ async fn life_of(world: &World, client: &Client, project: &str, wishes: &[Wish])
 }
 
 async fn say(client: &Client, project: &str, wish: Wish) -> Result<(), ClientError> {
-    let mut order = DeployOrder::new(request(project));
+    let mut settings = ProjectSettings::default();
     let mut edit = SessionEdit::default();
     match wish {
         Wish::PlainFile => {}
-        Wish::FileWithoutBackups => order.settings.backup = Some(false),
+        Wish::OlderClient => return client.deploy(project, &request(project)).await.map(drop),
+        Wish::FileWithoutBackups => settings.backup = Some(false),
         Wish::File { every_ms, max_loss_ms } => {
-            order.settings.every_ms = Some(every_ms);
-            order.settings.keep_ms = Some(100 * every_ms);
-            order.settings.max_loss_ms = Some(max_loss_ms);
+            settings.every_ms = Some(every_ms);
+            settings.keep_ms = Some(100 * every_ms);
+            settings.max_loss_ms = Some(max_loss_ms);
         }
         Wish::SetSchedule { every_ms } => {
             let consistency = PointConsistency::Pause;
@@ -87,6 +89,8 @@ async fn say(client: &Client, project: &str, wish: Wish) -> Result<(), ClientErr
         Wish::SetNoBackups => edit.no_points = true,
     }
     if edit == SessionEdit::default() {
+        let mut order = DeployOrder::new(request(project));
+        order.settings = Some(settings);
         client.order_deploy(project, &order).await.map(drop)
     } else {
         client.edit_session(project, &edit).await.map(drop)

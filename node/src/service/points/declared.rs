@@ -139,16 +139,21 @@ fn keeps_fewer(new: Retention, old: Retention) -> bool {
 /// Whether the next backups delete points that would have stayed.
 fn deletes_backups(info: &SessionInfo, after: &Session) -> bool {
     let before = &info.session;
-    let is_expired = |new: PointPolicy| {
-        let is_shorter =
-            before.has_default_schedule() || before.policy.is_none_or(|old| new.keep_ms < old.keep_ms);
-        let mut unpinned = before.own_points().filter(|point| !point.is_pinned);
-        is_shorter
-            && unpinned.any(|point| info.now.0.saturating_sub(point.taken.0) > new.keep_ms + new.every_ms)
+    let resumes_default = before.has_declined_backups() && after.is_open_to_default();
+    let policy = after.policy.or(resumes_default.then_some(DEFAULT_POLICY));
+    let expires_by_hand = after.policy.is_some() && !after.has_default_schedule();
+    let is_doomed = |point: &Point| {
+        let Some(new) = policy.filter(|_| !point.is_pinned) else { return false };
+        if point.is_by_hand() && (before.has_default_schedule() || !expires_by_hand) {
+            return expires_by_hand;
+        }
+        let is_shorter = before.policy.is_none_or(|old| new.keep_ms < old.keep_ms);
+        is_shorter && info.now.0.saturating_sub(point.taken.0) > new.keep_ms
     };
+
     let (old, new) = (&before.backup.settings, &after.backup.settings);
     let offsite = new.offsite.as_ref().zip(old.offsite.as_ref()).filter(|_| before.backup.copy.is_some());
-    after.policy.filter(|_| !after.has_default_schedule()).is_some_and(is_expired)
+    before.own_points().any(is_doomed)
         || (!before.points.is_empty() && keeps_fewer(new.retention, old.retention))
         || offsite.is_some_and(|(new, old)| keeps_fewer(new.retention, old.retention))
 }
@@ -163,7 +168,10 @@ fn notes_on_removed_keys(session: &Session, keys: &[String]) -> Vec<String> {
             MAX_LOSS => {
                 notes.push(format!("the file no longer has `{key}`, so {name} waits for a dead host"))
             }
-            NO_BACKUP | WAIT => {}
+            NO_BACKUP => {
+                notes.push(format!("the file no longer has `{key}`, so {name} follows the fleet's default"))
+            }
+            WAIT => {}
             _ => staying.push(format!("`{key}`")),
         }
     }
@@ -180,14 +188,14 @@ impl Service {
     /// Checks the settings and the client's rights for them. Changes nothing.
     pub(in crate::service) async fn plan_settings(
         &self,
-        order: &DeployOrder,
+        file: Option<&ProjectSettings>,
         before: &SessionInfo,
     ) -> Result<Declared, ApiError> {
-        let (file, session) = (&order.settings, &before.session);
-        // Clients also make dry runs for other ends, without the settings.
-        if file.is_empty() && (session.origins().file_keys.is_empty() || order.request.dry_run) {
+        let session = &before.session;
+        let Some(file) = file.filter(|file| !file.is_empty() || !session.origins().file_keys.is_empty())
+        else {
             return Ok(Declared::default());
-        }
+        };
         until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
 
         let declaration = self.declaration_of(file, before).await?;
@@ -206,7 +214,7 @@ impl Service {
         copy.change_session(change.clone()).map_err(invalid)?;
         let data_note = copy.session().filter(|after| deletes_backups(before, after)).map(|_| {
             format!(
-                "the file keeps fewer backups than {} has, so its next backups delete older ones",
+                "the file keeps fewer backups than {} has, so later backups delete older ones",
                 session.name
             )
         });
@@ -235,19 +243,19 @@ impl Service {
         let has_wait =
             |ms: &u64| session.failover.as_ref().is_some_and(|auto| *auto.wait == Wait::Chosen(*ms));
         let wait_ms = file.wait_ms.filter(|ms| !has_wait(ms));
-        if needs_restore(&edit, Some(session))
-            || !settings.is_empty()
-            || failover.is_some()
-            || wait_ms.is_some()
-        {
+        let had_declined = session.origins().file_keys.iter().any(|key| key == NO_BACKUP);
+        let ends_decline = takes_default || (had_declined && file.backup != Some(false));
+        // The default that follows expires the points of an earlier schedule.
+        let may_expire = ends_decline && before.session.policy.is_none() && !session.points.is_empty();
+        let changes_backups = needs_restore(&edit, Some(session)) || !settings.is_empty() || may_expire;
+        if changes_backups || failover.is_some() || wait_ms.is_some() {
             let permitted = self.permit_in(Permission::Restore, &session.name).await;
             permitted
                 .map_err(|error| ApiError { message: format!("x-longshore: {}", error.message), ..error })?;
         }
 
-        let had_declined = session.origins().file_keys.iter().any(|key| key == NO_BACKUP);
         Ok(Declaration {
-            ends_decline: takes_default || (had_declined && file.backup != Some(false)),
+            ends_decline,
             takes_default,
             update: update_of(edit)?,
             failover,

@@ -125,7 +125,8 @@ impl SessionService for Service {
     }
 
     async fn fleet_defaults(&self) -> Result<FleetDefaults, ApiError> {
-        self.linearize().await?;
+        // Every `up` asks for this, and should not wait twice for a lost quorum.
+        self.linearize_briefly().await;
         Ok(self.present_defaults())
     }
 
@@ -167,6 +168,11 @@ fn blank(name: &SessionId) -> SessionInfo {
 pub(super) fn needs_restore(edit: &SessionEdit, before: Option<&Session>) -> bool {
     // A shorter `keep` deletes points.
     let may_delete = before.is_some_and(|session| match session.policy {
+        // Nobody has chosen it, so a first schedule of one's own may replace it.
+        Some(old) if session.has_only_default() => {
+            let is_shorter = edit.points.is_some_and(|new| new.keep_ms < old.keep_ms);
+            !edit.keep_schedule && (is_shorter || session.own_points().any(Point::is_by_hand))
+        }
         Some(_) => !edit.keep_schedule,
         None => !session.points.is_empty(),
     });

@@ -280,10 +280,11 @@ impl Service {
         )?;
         let notes = notes.chain(Box::pin(self.check_caches((name, request), &deployment, known)).await?);
         model::keep_replicas(known, &mut deployment.services);
-        let session = self.session_or_blank(name, !order.settings.state.is_empty()).await?;
+        let settings = order.settings.as_ref();
+        let session = self.session_or_blank(name, settings.is_some_and(|it| !it.state.is_empty())).await?;
         let of_comeback =
             Box::pin(self.check_comeback(&session.session, request, &mut deployment, info)).await?;
-        let declared = Box::pin(self.plan_settings(order, &session)).await?;
+        let declared = Box::pin(self.plan_settings(settings, &session)).await?;
         let beginnings =
             Box::pin(self.beginnings_of_deploy(name, known, &deployment, &request.folders)).await?;
         let mut data_notes = self.data_notes(known, &deployment, &beginnings);

@@ -323,7 +323,6 @@ async fn put_on_record(
     args: UpArgs,
 ) -> Result<DeployView, CliError> {
     let (format, detach) = (args.format.format, args.detach && !args.wait);
-    protection::check_node(&session.client, &project.protection).await?;
     let mut local = LocalBuilds::new(&project, args.dry_run);
     let mut data_notes = DataNotes::new(args.yes);
     let begun = Box::pin(begin(session, project, args, &mut local, &mut data_notes)).await;
@@ -362,13 +361,14 @@ async fn begin(
 ) -> Result<DeployView, CliError> {
     let returns_folders = args.in_place;
     let takes_a_point = !args.no_point;
+    let settings = protection::settings_for(&session.client, &project.protection).await?;
     let mut request = prepare(session, &mut project, args, local, data_notes).await?;
     if returns_folders {
         Box::pin(in_place::return_folders(session, &project.name, &mut request)).await?;
     }
     let mut order = DeployOrder::new(request);
     order.routes = web::route_options(&project);
-    order.settings = protection::settings(&project.protection);
+    order.settings = settings;
     order.point_first = takes_a_point;
     let mut begun = data_notes
         .deploy(session, &project.name, order)

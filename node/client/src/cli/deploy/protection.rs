@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(200);
 const LINE_TIMEOUT: Duration = Duration::from_secs(10);
 const COLUMN_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn settings(file: &Protection) -> ProjectSettings {
+fn settings(file: &Protection) -> ProjectSettings {
     let mut settings = ProjectSettings::default();
     settings.backup = file.backup;
     settings.every_ms = file.schedule.every_ms;
@@ -52,18 +52,22 @@ pub(super) fn settings(file: &Protection) -> ProjectSettings {
     settings
 }
 
-/// Fails if the node is older than the file's settings, which it would refuse as an unknown field.
-pub(super) async fn check_node(client: &Client, file: &Protection) -> Result<(), CliError> {
-    if settings(file).is_empty() {
-        return Ok(());
+/// The settings for a deploy. `None`: the file has none, and the node would refuse the field.
+pub(super) async fn settings_for(
+    client: &Client,
+    file: &Protection,
+) -> Result<Option<ProjectSettings>, CliError> {
+    let settings = settings(file);
+    let answer = client.fleet_defaults().await;
+    let is_older = matches!(answer, Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound);
+    if is_older && !settings.is_empty() {
+        return Err(CliError::new(
+            Exit::Failed,
+            "the top-level `x-longshore` of this file needs release 0.29.0",
+        )
+        .hint("upgrade the fleet; `longshore node ls` shows its versions"));
     }
-    match client.fleet_defaults().await {
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
-            Err(CliError::new(Exit::Failed, "the top-level `x-longshore` of this file needs release 0.29.0")
-                .hint("upgrade the fleet; `longshore node ls` shows its versions"))
-        }
-        _ => Ok(()),
-    }
+    Ok((!is_older).then_some(settings))
 }
 
 /// `None`: the project has no session, or the node is older than 0.29.0.

@@ -21,8 +21,9 @@ pub struct DeployOrder {
     pub stops_at_data_notes: bool,
     /// If a service with data would get a newer image of its tag, only a recovery point begins.
     pub point_first: bool,
-    #[serde(skip_serializing_if = "ProjectSettings::is_empty")]
-    pub settings: ProjectSettings,
+    /// All that the file has, also if that is nothing. `null` leaves every setting as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<ProjectSettings>,
 }
 
 impl DeployOrder {
