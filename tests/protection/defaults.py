@@ -24,7 +24,8 @@ def check_unchanged_file_is_backed_up(hosts):
     )
     view = hosts.session("plain")
     same((view["schedule"]["every_ms"], view["backup"]["pause_ms"], view["failover"]), (10 * MINUTE_MS, 1_000, None))
-    says(hosts.type("ls"), "IF IT DIES", "waits, loses 11 min")
+    says(hosts.type("ls"), "IF HOST DIES", "waits, loses 11 min")
+    same(last_line(hosts.type("ls plain")), line)
     same(hosts.problems(), {})
 
     says(last_line(hosts.deploy("site", options="--on p2", mounts=[], command=["sleep", "999"], init=True)), "loses nothing")
@@ -50,7 +51,9 @@ def check_file_wins_at_each_deploy(hosts):
     settings = {"backup": {"every": "1m", "daily": 3}, "failover": {"max_loss": "5m", "wait": "20s"}, "labels": {"team": "web"}}
     hosts.deploy("shop", settings, "--dry-run")
     same(hosts.view("project inspect shop"), None)
-    says(last_line(hosts.deploy("shop", settings)), "shop starts on p", "loses at most")
+    printed = hosts.deploy("shop", settings)
+    says(last_line(printed), "shop starts on p", "loses at most")
+    assert "waits for the backup" not in printed, printed
     says(hosts.type("project set shop --points every=2m --ttl 1h"), "`backup.every`", "wins at each deploy")
     hosts.deploy("shop", settings, environment={"VERSION": "2"})
     hosts.type("rollback shop")

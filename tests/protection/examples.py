@@ -44,8 +44,8 @@ def check_printed_command_brings_each_application_back(hosts):
     sites, commands = {}, []
     for name, application in APPLICATIONS.items():
         line = deploy(hosts, application)
-        says(line, f"If p1 dies: {name} is down until you act, and loses at most 11 min of writes")
-        commands.append(re.findall("`longshore (.*)`", line)[0])
+        # A folder becomes data with its first write.
+        says(line, f"If p1 dies: {name}", "first write to ./data" if name == "php" else "loses at most 11 min of writes")
         sites[name] = application.site(hosts.addresses[1], application.port)
         when_it_answers(sites[name].set_up)
         sites[name].write()
@@ -54,6 +54,10 @@ def check_printed_command_brings_each_application_back(hosts):
     waited_s = time.time() - written_at
     assert pause_ms <= PAUSE_MAX_MS, pause_ms
     same(hosts.problems().keys() & {"one-copy"}, set())
+    for name in sites:
+        line = last_line(hosts.type(f"ls {name}"))
+        says(line, f"If p1 dies: {name} is down until you act, and loses at most 11 min of writes")
+        commands.append(re.findall("`longshore (.*)`", line)[0])
 
     hosts.lose(1)
     eventually(lambda: "p1 does not respond" in hosts.attempt_on(2, "status").stdout)

@@ -8,7 +8,8 @@ use longshore_api::types::*;
 use longshore_api::what_if::host_loss;
 use longshore_api::what_if::words::summary;
 use longshore_core::NodeId;
-use longshore_model::projects::Project;
+use longshore_model::container::{Spot, written_path};
+use longshore_model::projects::{Project, spot_of};
 
 use crate::findings::{Limits, finding};
 use crate::fleet::{Fleet, containers};
@@ -52,12 +53,12 @@ pub fn answer_for_each(fleet: &Fleet, limits: &Limits, with_fixes: bool) -> What
 
 /// What the death of its host would do to each project, or to `only` one.
 pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
-    let mut by_host: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
+    let mut by_host: BTreeMap<NodeId, Vec<&Project>> = BTreeMap::new();
     for application in fleet.applications.iter().filter(|it| only.is_none_or(|name| name == it.name())) {
         let Some(project) = application.copy.project().filter(|it| !it.services.is_empty()) else { continue };
         let host = application.home().or(project.home).or_else(|| application.nodes().next());
         if let Some(host) = host.filter(|host| fleet.hosts.states.contains_key(host)) {
-            by_host.entry(host).or_default().push(application.name());
+            by_host.entry(host).or_default().push(project);
         }
     }
 
@@ -68,9 +69,25 @@ pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
         let mut forecast = forecast(fleet, &event, &Limits::default(), depth);
         // Hosts that are silent already count as dead too, but the sentence is about this one.
         forecast.hosts = fleet.names([host]);
-        all.extend(projects.into_iter().map(|project| host_loss(&forecast, project)));
+        let loss =
+            |project: &Project| host_loss(&forecast, project.name.as_str(), &unwritten_folders(project));
+        all.extend(projects.into_iter().map(loss));
     }
     all
+}
+
+/// The relative paths that its containers can write to, and have not yet.
+fn unwritten_folders(project: &Project) -> Vec<String> {
+    let mut paths = BTreeSet::new();
+    for setup in project.services.iter().map(|service| service.setup()) {
+        for source in setup.data.sources.iter().filter(|source| !source.is_file) {
+            let spot = Spot::Folder(source.path.clone());
+            if setup.writes_to(&spot) && !project.stores.written.contains_key(&spot_of("", &spot)) {
+                paths.insert(written_path(&source.path));
+            }
+        }
+    }
+    paths.into_iter().collect()
 }
 
 pub(crate) fn report(fleet: &Fleet, forecasts: Vec<Forecast>) -> WhatIfReport {

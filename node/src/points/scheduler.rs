@@ -289,7 +289,11 @@ impl Scheduler {
         }
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
         let is_last = session.awaits_last_point();
-        let is_due = is_last || self.is_point_due(session, &stateful, now);
+        // A file's schedule is there before its services. A point would hold up the later ones.
+        let is_first_deploy = session.points.is_empty()
+            && !session.origins().file_keys.is_empty()
+            && state.projects().get(&session.name).is_some_and(|project| project.phase.is_rolling());
+        let is_due = is_last || (!is_first_deploy && self.is_point_due(session, &stateful, now));
         if !is_due && nodes.draining.is_empty() {
             return None;
         }

@@ -3,15 +3,16 @@
 use super::words::{at_most, downtime, listed};
 use crate::types::*;
 
-/// `forecast`: that of the death of the project's host.
-pub fn host_loss(forecast: &Forecast, project: &str) -> HostLoss {
+/// `forecast`: that of the death of the project's host. `unwritten`: its folders that become data
+/// with their first write.
+pub fn host_loss(forecast: &Forecast, project: &str, unwritten: &[String]) -> HostLoss {
     let unnoticed = ProjectForecast::default();
     let view = forecast.projects.iter().find(|it| it.name == project).unwrap_or(&unnoticed);
     let host = listed(&forecast.hosts);
     let line = format!(
         "If {host} dies: {project} {}, and {}{}",
         outage(view, &host),
-        loss(view),
+        loss(view, unwritten),
         way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default()
     );
     HostLoss { project: project.to_owned(), host, line, brief: brief(view) }
@@ -29,14 +30,15 @@ fn outage(view: &ProjectForecast, host: &str) -> String {
     }
 }
 
-fn loss(view: &ProjectForecast) -> String {
+fn loss(view: &ProjectForecast, unwritten: &[String]) -> String {
     if !view.loses_all.is_empty() {
         return format!("no other host has a backup of {}", listed(&view.loses_all));
     }
     match (view.loss_max_ms, view.loss_ms) {
         (Some(most_ms), _) => format!("loses at most {} of writes", at_most(most_ms)),
         (None, Some(_)) => "loses all writes since its last backup".to_owned(),
-        (None, None) => "loses nothing".to_owned(),
+        (None, None) if unwritten.is_empty() => "loses nothing".to_owned(),
+        (None, None) => format!("loses nothing; that changes with its first write to {}", listed(unwritten)),
     }
 }
 
@@ -87,7 +89,7 @@ mod tests {
             findings: vec![finding],
             ..Forecast::default()
         };
-        let HostLoss { line, brief, .. } = host_loss(&forecast, "shop");
+        let HostLoss { line, brief, .. } = host_loss(&forecast, "shop", &[]);
         (line, brief)
     }
 

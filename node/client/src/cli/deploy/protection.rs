@@ -98,12 +98,16 @@ async fn notes(client: &Client, name: &str, has_plain_failover: bool) -> Option<
     Some(notes)
 }
 
-async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> String {
-    let notes = notes(&client, name, has_plain_failover).await.unwrap_or_default();
+async fn line_of(client: &Client, name: &str) -> Result<Option<String>, ClientError> {
     let mut query = HostLossQuery::default();
     query.project = Some(name.to_owned());
-    let line = match client.host_losses(&query).await {
-        Ok(losses) => losses.into_iter().next().map(|loss| loss.line),
+    Ok(client.host_losses(&query).await?.into_iter().next().map(|loss| loss.line))
+}
+
+async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> String {
+    let notes = notes(&client, name, has_plain_failover).await.unwrap_or_default();
+    let line = match line_of(&client, name).await {
+        Ok(line) => line,
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => None,
         Err(error) => Some(format!("If its host dies: unknown ({error}); ask `longshore what-if`")),
     };
@@ -125,6 +129,12 @@ pub(super) async fn report(session: &mut Session<'_>, name: &str, has_plain_fail
         text = Box::pin(last_lines(client, name, has_plain_failover)) => text,
     };
     session.terminal.report(&text);
+}
+
+/// The same for a listing. Empty if the node cannot tell it at once.
+pub(super) async fn line(client: &Client, name: &str) -> String {
+    let line = line_of(&client.clone().with_reply_timeout(COLUMN_TIMEOUT), name).await;
+    line.ok().flatten().map(|line| printable(&line) + "\n").unwrap_or_default()
 }
 
 /// By project: the same in a few words. Empty if the node cannot tell it at once.

@@ -199,13 +199,13 @@ fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bo
             state(view),
             ready_containers(view).into(),
             or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
-            or_none(losses.get(&view.name).cloned().unwrap_or_default()),
             published_ports(view),
             known(view.revision.to_string()),
             known(output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms))),
+            or_none(losses.get(&view.name).cloned().unwrap_or_default()),
         ]
     };
-    let head = ["PROJECT", "STATE", "READY", "HOST", "IF IT DIES", "PORTS", "DEPLOY", "WHEN"];
+    let head = ["PROJECT", "STATE", "READY", "HOST", "PORTS", "DEPLOY", "WHEN", "IF HOST DIES"];
     output::table(&head, views.iter().map(row).collect(), colour)
         + &views.iter().map(remarks).collect::<String>()
 }
@@ -287,10 +287,13 @@ pub(in crate::cli) async fn ls(
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
     if let Some(name) = project {
         let view = present_or_last_known(session, &name).await?;
+        let has_line = !list.quiet && !output::is_json(list.format) && !view.stale;
+        let line =
+            if has_line { super::protection::line(&session.client, &name).await } else { String::new() };
         match list.quiet {
             true => session
                 .print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?,
-            false => session.show(list.format, &view, containers)?,
+            false => session.show(list.format, &view, |view, colour| containers(view, colour) + &line)?,
         }
         return check_current(&[view]);
     }
