@@ -59,6 +59,16 @@ def leaves(value: Json, path: str = "") -> Iterator[tuple[str, Json]]:
         yield path, value
 
 
+def read_project(text: str) -> dict[str, Json]:
+    project = json.loads(text)
+    services = project.get("services", {})
+    # Compose prints an optional dependency on a service of another profile, and cannot read that.
+    for service in services.values():
+        needs = service.get("depends_on", {})
+        service["depends_on"] = {name: needs[name] for name in needs if name in services}
+    return dict(leaves(project))
+
+
 def judge(file: Path, longshore: str, compose: str) -> tuple[str, str]:
     """The verdict, and its details."""
     folder = file.parent
@@ -76,7 +86,7 @@ def judge(file: Path, longshore: str, compose: str) -> tuple[str, str]:
         if again.returncode:
             return "REFUSED", again.stderr.splitlines()[-1]
 
-    expected, found = (dict(leaves(json.loads(it.stdout))) for it in (original, again))
+    expected, found = read_project(original.stdout), read_project(again.stdout)
     differences = [
         f"{path}: {found.get(path)!r} instead of {expected.get(path)!r}"
         for path in sorted(expected.keys() | found.keys())
