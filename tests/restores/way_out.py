@@ -250,7 +250,7 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
     same([volumes(hosts, number, "shop") for number in (1, 2)], [["shop_rows_of_a_user"]] * 2)
     same([list((hosts.folder / f"{number}/projects/shop/data").glob("*")) for number in (1, 2)], [[], []])
     same([(folder / "data/rows").read_text(), (path_of(hosts, "lent") / "rows").read_text()], ["a", "mine\n"])
-    eventually(lambda: "delete data" in hosts.type("audit ls --session shop"))
+    eventually(lambda: "change delete in" in hosts.type("audit ls --session shop"))
 
     assert "begins anew" not in type_in(hosts, folder, "up")
     same([shell(hosts, "shop", f"busybox cat {it} || true") for it in ("/data/named/rows", "/lent/rows")], ["", "later"])

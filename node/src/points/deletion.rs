@@ -4,10 +4,11 @@
 //! request that arrives late cannot hit a newer project of the same name.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::container::{PROJECT_LABEL, SESSION_LABEL, volume_folder};
 use longshore_model::operations::SessionId;
 
@@ -16,6 +17,9 @@ use super::calls::Call;
 use super::failure::Failure;
 use crate::containers::hosting::COMPOSE_PROJECT_LABEL;
 use crate::ports::{FolderState, VolumeError};
+
+const CONTAINERS_GONE_WITHIN: Duration = Duration::from_secs(60);
+const CONTAINERS_POLL: Duration = Duration::from_millis(250);
 
 /// One volume that a project's record owns.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -53,9 +57,30 @@ impl Points {
         }
     }
 
+    /// Of the user's own folder, it removes only the node's link.
+    async fn remove_once_free(
+        &self,
+        name: &SessionId,
+        removed: LogTime,
+        volume: &str,
+    ) -> Result<(), Failure> {
+        let (host, _) = self.host()?;
+        let began = Instant::now();
+        loop {
+            self.check_still_down(name, removed).await?;
+            match host.remove(volume).await {
+                // `down` does not wait for the containers that a move has left on the former host.
+                Err(VolumeError::InUse(_)) if began.elapsed() < CONTAINERS_GONE_WITHIN => {
+                    self.expected.look();
+                    Runtime::sleep(CONTAINERS_POLL).await;
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+
     pub(super) async fn delete_here(&self, deletion: Deletion) -> Result<Fate, Failure> {
         let Deletion { project, removed, volume, has_common_name } = deletion;
-        let (host, _) = self.host()?;
         let hosting = &self.lifecycle.hosting;
         let mut location = volume.clone();
         let mut is_link = false;
@@ -85,12 +110,7 @@ impl Points {
         }
 
         if let Some(removed) = removed.filter(|_| objection.is_none()) {
-            self.check_still_down(&project, removed).await?;
-            // Of the user's own folder, this removes only the node's link.
-            match host.remove(&volume).await {
-                Err(VolumeError::InUse(_)) => objection = Some("a container uses it".to_owned()),
-                result => result?,
-            }
+            self.remove_once_free(&project, removed, &volume).await?;
         }
         if is_link {
             objection = Some("it is your own".to_owned());
