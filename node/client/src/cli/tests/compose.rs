@@ -9,7 +9,7 @@ use super::*;
 use crate::cli::in_folder::{self, Rejection};
 
 /// The line as it is understood beside a compose file with the service `web`, and what was noted.
-fn read(line: &str) -> (Result<Cli, Rejection>, String) {
+pub(super) fn read(line: &str) -> (Result<Cli, Rejection>, String) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("compose.yaml");
     std::fs::write(&file, "name: shop\nservices: {web: {image: a}}").unwrap();

@@ -56,6 +56,11 @@ fn words(command: &str) -> Vec<String> {
     words
 }
 
+/// In the folder of a compose file, the short forms also take Compose's lines.
+fn is_accepted_in_a_folder(command: &str) -> bool {
+    super::compose::read(&words(command)[1..].join(" ")).0.is_ok()
+}
+
 #[test]
 fn documented_commands_are_accepted() {
     let mut count = 0;
@@ -67,6 +72,9 @@ fn documented_commands_are_accepted() {
             }
             count += 1;
             let Err(error) = Cli::try_parse_from(words(&command)) else { continue };
+            if is_accepted_in_a_folder(&command) {
+                continue;
+            }
             // A text may name a command without its arguments.
             let is_short = matches!(
                 error.kind(),
