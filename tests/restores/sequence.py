@@ -91,7 +91,9 @@ class Sequence(Production):
             assert commands, "the hint cannot be typed"
             # For the last backup of a volume, the hint shows it, and the text says how to release it.
             for command in commands[:1] + hinted_commands(gap["what"]):
-                self.type(command)
+                # That one would change the other sequences. tests/protection/upgrade.py follows it.
+                if not command.startswith("project defaults"):
+                    self.type(command)
 
     # Switches.
 

@@ -48,7 +48,9 @@ def check_deploy_says_what_gets_worse_and_changes_nothing(hosts):
 def check_no_output_has_a_secret_and_the_scenario_has_no_name(hosts):
     page, scenario = hosts.files / "page.html", hosts.files / "fleet.toml"
     for question in ["--all", "dies p3", "cut p3", "drain p3", f"deploy -f {file_of_site(hosts, volumes=['data:/data'])}"]:
-        printed = [hosts.type(f"what-if {question} {option}", 1) for option in ("--format json", f"--html {page}")]
+        # A drain moves data that has no backup too.
+        code = 0 if question == "drain p3" else 1
+        printed = [hosts.type(f"what-if {question} {option}", code) for option in ("--format json", f"--html {page}")]
         for text in [*printed, page.read_text()]:
             assert "site" in text or "shop" in text, text
             assert MARKER not in text and "<script" not in text, text
