@@ -21,7 +21,7 @@ def set_up(hosts):
     server["deploy"] = {"update_config": {"monitor": "200ms"}}
     site = {"expose": [80], "x-longshore": {"routes": [{"domain": "shop.test", "tls": "off"}]}}
     hosts.up("shop", {"web": server | site | {"volumes": ["data:/data"]}}, "--on cedar")
-    job = {"image": server["image"], "command": ["true"], "triggers": {"manual": True}}
+    job = {"image": server["image"], "command": ["sh", "-c", "exit 0"], "triggers": {"manual": True}}
     (file := hosts.files / "quiet.yaml").write_text(
         json.dumps({"name": "quiet", "services": {"web": server}, "jobs": {"tidy": job}})
     )
