@@ -125,7 +125,7 @@ class ImageHosts(Hosts):
         return get_json(self.folder / str(self.alive()[0]) / "longshore.sock", path)
 
     def serve_git(self) -> str:
-        """Serves the first host's folders over ssh until that host ends, to the key in the secret `git-key`. Returns their URL."""
+        """Serves the first host's folders over ssh, to the key in the secret `git-key`. Returns their URL."""
         home, url = self.folder, f"ssh://root@{self.addresses[0]}"
         if (home / "git-key").exists():
             return url

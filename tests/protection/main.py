@@ -13,9 +13,10 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/harness"))
 
 
 def main(longshore, name, engines, *chosen):
+    from new_fleet import NewFleet
+
     from checks import run_checks
     from hosts import running_hosts
-    from new_fleet import NewFleet
 
     suite = importlib.import_module(name)
     kinds = engines.split(",")

@@ -42,6 +42,6 @@ def check_upgraded_fleet_waits_for_one_command(hosts):
     assert hosts.home("shop") != 3
 
     hosts.type(COMMAND)
-    eventually(lambda: any(point["reason"] == "policy" for point in hosts.view("point ls shop")))
+    same(eventually(lambda: hosts.session("shop")["schedule"])["every_ms"], 600_000)
     same(hosts.session("ended")["schedule"], None)
     same(hosts.problems().get("one-copy"), None)
