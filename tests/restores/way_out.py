@@ -126,6 +126,9 @@ def check_every_row_returns_to_compose_from_another_host(hosts):
     same({(place / "rows").read_text() for place in (former, path_of(hosts, former_volume))}, {"abX"})
     assert "notes_rows" not in [it["name"] for it in hosts.view("project inspect notes")["retained"] if it["node"] == "p1"]
 
+    for option in ("--dry-run", "--force", "--force --on p2"):
+        says(type_in(hosts, folder, f"restore {option}", 1), "Compose runs notes on p1", "`longshore up --take-over`")
+
     # The fleet must not prefer its own copies to what Compose has written since.
     in_compose(hosts, folder, adding("f"))
     type_in(hosts, folder, "up --take-over")
@@ -158,6 +161,28 @@ def check_down_names_the_data_and_a_backup_after_it_has_the_last_writes(hosts):
     same(volumes(hosts, 1, "diary_rows.g"), [])
     same(rows_of_compose(hosts, folder), {"abc"})
     compose(hosts, folder, "down")
+
+
+def check_take_over_does_not_choose_between_two_states_of_the_data(hosts):
+    places = ["folder/rows", "named/rows"]
+    for name, switch in {"forked": "restore", "strayed": "project move strayed --to p2"}.items():
+        folder = project_with(hosts, name, ["./data:/data/folder", "rows:/data/named"])
+        compose(hosts, folder, "up", "--detach")
+        type_in(hosts, folder, "up --take-over")
+        shell(hosts, name, adding("a", places))
+        point(hosts, name)
+        type_in(hosts, folder, switch)
+        shell(hosts, name, adding("X", places))
+        type_in(hosts, folder, "down")
+        compose(hosts, folder, "up", "--detach")
+        in_compose(hosts, folder, adding("b", places))
+
+        deletion = f"down --volumes -p {name}"
+        says(type_in(hosts, folder, "up --take-over", 1), "other data", "./data", f"{name}_rows", f"`longshore {deletion}`")
+        type_in(hosts, folder, deletion)
+        type_in(hosts, folder, "up --take-over")
+        same(files(hosts, name), dict.fromkeys(places, "ab"))
+        hosts.type(f"down {name}")
 
 
 def check_newer_files_are_refused_before_anything_stops(hosts):

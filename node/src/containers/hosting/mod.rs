@@ -60,7 +60,7 @@ pub(crate) use self::frozen::FrozenContainers;
 pub(crate) use longshore_model::container::PROJECT_LABEL;
 
 pub(crate) use self::agent::ProxyState;
-pub(crate) use self::data::{COMPOSE_PROJECT_LABEL, Found, Survey, VolumeOwner};
+pub(crate) use self::data::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, Found, Survey, VolumeOwner};
 pub(crate) use self::failed::ServiceNames;
 pub(crate) use self::ingress::{FrontState, RoutedName};
 pub(crate) use self::logs::{ContainerLog, LogFilter, newest_within};

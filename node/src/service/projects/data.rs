@@ -1,6 +1,7 @@
 //! What a deploy does with data outside named volumes, and with containers that are not the
 //! project's. It refuses before anything is touched.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use longshore_api::service::EngineService;
@@ -130,6 +131,40 @@ impl DataPlan<'_> {
             spec
         };
         services.iter().map(spec).collect()
+    }
+
+    /// Refuses a take-over that would drop what Compose has written. Compose knows only the names
+    /// of the compose file, and a restore or a move has given the project's data other ones.
+    fn check_same_data(
+        &self,
+        services: &[model::Service],
+        survey: &Survey,
+        node: &str,
+    ) -> Result<(), ApiError> {
+        let Some(session) = &self.session else { return Ok(()) };
+        let is_in_place = |path: &str| {
+            survey.folders.iter().any(|(it, found)| it == path && found.state == FolderState::InPlace)
+        };
+        let used = BTreeSet::from_iter(services.iter().flat_map(|service| service.container.named_volumes()));
+        let replaced = used.into_iter().filter(|given| session.engine_name(given) != *given);
+        let replaced = Vec::from_iter(replaced.filter_map(|given| match volume_folder(given) {
+            Some((_, path)) if is_in_place(path) => None,
+            Some((_, path)) => Some(written_path(path)),
+            None => Some(given.to_owned()),
+        }));
+        if replaced.is_empty() {
+            return Ok(());
+        }
+        let project = self.name;
+        let message = format!(
+            "since a restore or a move, the fleet has other data of {project} than Compose on {node}: {}",
+            names(&replaced)
+        );
+        let hint = format!(
+            "to go on with the fleet's data, run `docker compose down` and `longshore up`; to go on with \
+             Compose's, delete the fleet's with `longshore down --volumes -p {project}`, and repeat the command"
+        );
+        Err(conflict(message, hint))
     }
 
     /// Decides whether the containers use a folder of the host, now that the host has answered.
@@ -330,6 +365,11 @@ impl Service {
                     );
                     return Err(conflict(format!("Compose runs {project} on {there}: {}", names(all)), hint));
                 }
+                _ if plan.request.take_over => {
+                    // The fleet's data may be on another host, which alone is surveyed later.
+                    plan.check_same_data(services, &survey, &self.node_name(node))?;
+                    return Ok(Some(node));
+                }
                 _ => return Ok(Some(node)),
             }
         }
@@ -378,6 +418,9 @@ impl Service {
             // Constraints may take a service to another host.
             survey.missing_networks.retain(|_| services.iter().all(|it| it.places == Default::default()));
             self.refuse_others(plan, &survey, home)?;
+            if plan.request.take_over && !survey.of_compose.is_empty() {
+                plan.check_same_data(services, &survey, &self.node_name(home))?;
+            }
             *deployment.take_over = (!survey.of_compose.is_empty()).then_some(home);
         }
         let mounts =

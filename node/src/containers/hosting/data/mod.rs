@@ -39,7 +39,7 @@ use longshore_model::projects::ProjectInfo;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-pub(crate) use self::strangers::{COMPOSE_PROJECT_LABEL, Survey};
+pub(crate) use self::strangers::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL, Survey};
 pub(crate) use self::vanished::{Found, VolumeOwner};
 use super::Hosting;
 use crate::docker::EngineError;

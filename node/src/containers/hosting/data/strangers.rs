@@ -19,7 +19,7 @@ pub(crate) const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 const COMPOSE_REPLACE_LABEL: &str = "com.docker.compose.replace";
 /// A take-over frees the name of a container, which a service may have as its `container_name`.
 pub(super) const PARKED_SUFFIX: &str = ".replaced";
-pub(super) const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
+pub(crate) const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
 
 /// What a host has that concerns a deploy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]

@@ -1,5 +1,6 @@
 //! Begins the jobs of sessions, after it has checked all that can be checked beforehand.
 
+mod beside_compose;
 mod drafts;
 
 use std::collections::BTreeMap;
@@ -154,6 +155,7 @@ impl Service {
         let project = Box::pin(self.project_to_bring_back(&draft)).await?;
         draft.targets = self.possible_homes(&draft, project.as_ref(), &asked)?;
         let target = self.first_able(&draft).await?;
+        Box::pin(self.refuse_beside_compose(&draft, target)).await?;
         if draft.task != Task::Test
             && let Some(project) = &draft.project
         {
