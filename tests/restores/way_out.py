@@ -64,6 +64,10 @@ def volumes(hosts, number, word):
     return sorted(name for name in hosts.docker(number, "volume", "ls", "--quiet").split() if word in name)
 
 
+def home_of(hosts, project):
+    return hosts.view(f"ls {project}")["services"][0]["containers"][0]["node"]
+
+
 def path_of(hosts, volume, number=1):
     return hosts.host_folder(number) / "data/volumes" / volume / "_data"
 
@@ -282,7 +286,12 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
     # The backups of the deleted data are none of the new project.
     same(hosts.view("project inspect shop")["newest"], None)
     says(hosts.attempt_on(1, "health").stdout, "shop", "only one copy")
-    hosts.type(f"point restore {hosts.view('point ls shop')[0]['id']} --force")
+    [forecast] = [it for it in hosts.view(f"what-if dies {home_of(hosts, 'shop')}")["projects"] if it["name"] == "shop"]
+    assert forecast["loses_all"], forecast
+    says(type_in(hosts, folder, "project failover shop --dry-run", 1), "no backup since `down --volumes`", "--point pt-")
+    point(hosts, "shop")
+    [line] = re.findall(r"`longshore (.*)` brings back the deleted data", type_in(hosts, folder, "restore --dry-run"))
+    hosts.type(line)
     same(shell(hosts, "shop", "cat /data/named/rows"), "a")
     hosts.type("down shop")
 

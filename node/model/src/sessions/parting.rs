@@ -7,7 +7,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::job::JobId;
 use super::names::generation_name;
-use super::point::PointReason;
+use super::point::{Point, PointReason};
 use super::record::{Generations, RETAINED_MS, Retained, Session};
 use super::table::Stored;
 use crate::container::volume_folder;
@@ -73,11 +73,17 @@ impl Stored {
 }
 
 impl Session {
-    /// The points of deleted data are no backups of a later project. As imports they can be
-    /// restored, but are never the newest point, and no schedule expires them.
+    /// The newest intact point of the data that `down --volumes` has deleted.
+    pub fn last_before_deletion(&self) -> Option<&Point> {
+        let deleted = self.points.iter().filter(|it| it.reason == PointReason::Deleted && !it.is_damaged);
+        deleted.max_by_key(|point| point.unix_ms)
+    }
+
+    /// The points of deleted data are no backups of a later project. Like imports they can be
+    /// restored, and no schedule expires them. No failover takes one unless a user names it.
     fn disown_points(&mut self, now: LogTime) {
-        for point in self.points.iter_mut().filter(|point| point.reason.is_own()) {
-            point.reason = PointReason::Import;
+        for point in self.points.iter_mut().filter(|point| point.reason.has_data()) {
+            point.reason = PointReason::Deleted;
             point.label.get_or_insert_with(|| "before down --volumes".to_owned());
         }
         self.backup.last_points.clear();

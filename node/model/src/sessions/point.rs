@@ -53,6 +53,8 @@ pub enum PointReason {
     Import,
     /// It has a project without data, as of this revision. Since release 0.21.0.
     Deploy(u64),
+    /// `down --volumes` has deleted the data that it shows. Since release 0.29.0.
+    Deleted,
 }
 
 impl PointReason {
@@ -63,7 +65,12 @@ impl PointReason {
 
     /// Whether it shows the session's volumes at the time at which it entered the log.
     pub fn is_own(self) -> bool {
-        self.has_data() && self != Self::Import
+        self.has_data() && !self.is_import()
+    }
+
+    /// Whether it has other data than the session's: from a file or a target, or deleted data.
+    pub fn is_import(self) -> bool {
+        matches!(self, Self::Import | Self::Deleted)
     }
 }
 

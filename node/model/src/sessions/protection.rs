@@ -118,7 +118,7 @@ impl Session {
     /// Whether the data of `home` has a copy that would outlast that host.
     pub fn has_copy_beside(&self, home: NodeId, is_member: impl Fn(NodeId) -> bool) -> bool {
         let is_offsite = self.backup.copy.as_ref().is_some_and(|copy| copy.has_data);
-        // Other points are of data that `down --volumes` has deleted, or of another fleet.
+        // Other points may be of another fleet.
         let stems_from_a_point = self.own_points().next().is_some() || self.generations.start.is_some();
         stems_from_a_point && (is_offsite || self.point_on(|node| node != home && is_member(node)).is_some())
     }

@@ -319,6 +319,7 @@ fn formats_of_sessions_match_the_records() {
     let reasons = [PointReason::Policy, PointReason::Manual, PointReason::Move, PointReason::Import];
     let states = [HolderState::Complete, HolderState::Checking, HolderState::Copying];
     records.check_standard(vec![("words", (steps, reasons, states))]);
+    records.check_standard(vec![("reason.deleted", PointReason::Deleted)]);
     let errors = [Unknown, Changed, Busy, Outdated, NoVolumes, Scattered, Starting, HasPoints, NothingToUndo];
     let others = [NoPoint(PointId(JOB)), PointInUse(PointId(JOB)), Invalid("why".into())];
     records.check_standard(vec![("errors", (errors, others))]);

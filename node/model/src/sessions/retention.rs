@@ -142,7 +142,7 @@ impl Session {
         let restored = self.restore_since_newest();
         self.settle_last_points();
 
-        let previous = self.points.iter().rfind(|old| old.reason != PointReason::Import);
+        let previous = self.points.iter().rfind(|old| !old.reason.is_import());
         if !previous.is_some_and(|previous| previous.reason.has_data()) {
             return Ok(());
         }

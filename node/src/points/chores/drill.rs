@@ -96,7 +96,7 @@ impl Points {
         session: &Session,
         packs: Vec<PackInfo>,
     ) -> Result<(), Failure> {
-        let newest = session.points.iter().rfind(|point| point.reason != PointReason::Import);
+        let newest = session.points.iter().rfind(|point| !point.reason.is_import());
         let source =
             self.source(newest.ok_or_else(|| Failure::lasting("the fleet has no recovery point"))?).await?;
         for pack in packs {

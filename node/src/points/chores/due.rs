@@ -21,7 +21,7 @@ const COMPLETE_WITHIN_MS: u64 = 600_000;
 /// The point that belongs into the target, unless it is from before the session had one.
 pub(super) fn to_copy(session: &Session) -> Option<&Point> {
     let is_fit = |point: &&Point| *point.has_images || !point.reason.has_data();
-    session.points.iter().rev().filter(|it| it.reason != PointReason::Import && !it.is_damaged).find(is_fit)
+    session.points.iter().rev().filter(|it| !it.reason.is_import() && !it.is_damaged).find(is_fit)
 }
 
 fn has_no_data(project: &Project, runs: &[&Kept]) -> bool {

@@ -264,7 +264,7 @@ impl Service {
     async fn remove_lost_imports(&self, name: &SessionId) -> Result<(), ApiError> {
         let is_lost = |point: &&Point| {
             let is_held = point.holders.iter().any(|holder| self.work.points.is_member(holder.node));
-            point.reason == PointReason::Import && !is_held
+            point.reason.is_import() && !is_held
         };
         let Some(info) = self.session(name, false).await? else { return Ok(()) };
         let lost = Vec::from_iter(info.session.points.iter().filter(is_lost).map(|point| point.id));

@@ -61,6 +61,7 @@ impl PointService for Service {
         notes.last_points = backup.last_points.iter().map(view).collect();
         notes.omitted.clone_from(&backup.omitted);
         notes.inconclusive.clone_from(&backup.inconclusive);
+        notes.before_deletion = info.session.last_before_deletion().map(|point| point.id.to_string());
         Ok(notes)
     }
 

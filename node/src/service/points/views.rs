@@ -104,7 +104,7 @@ impl Service {
             PointReason::Move => ("move", age_ms),
             PointReason::Deploy(_) => ("deploy", age_ms),
             // The log only knows when it was imported.
-            PointReason::Import => {
+            PointReason::Import | PointReason::Deleted => {
                 ("import", longshore_core::Runtime::unix_time_ms().saturating_sub(point.unix_ms))
             }
         };

@@ -221,6 +221,9 @@ pub struct PointNotes {
     pub omitted: Option<String>,
     /// Why its last drill proved no restore. In the session of a test: why that test did not.
     pub inconclusive: Option<String>,
+    /// The newest point of the data that `down --volumes` has deleted.
+    #[serde(default)]
+    pub before_deletion: Option<String>,
 }
 
 /// A point that the fleet has pinned, because it is the last one with a volume's data.

@@ -38,7 +38,7 @@ pub(super) async fn check_choice(
         return Ok(());
     }
     let notes = notes_of(session, name).await?;
-    if notes.last_points.is_empty() {
+    if notes.last_points.is_empty() && notes.before_deletion.is_none() {
         return Ok(());
     }
     let newest = match target {
@@ -51,6 +51,11 @@ pub(super) async fn check_choice(
     let Some((newest, newest_at_ms)) = newest else { return Ok(()) };
 
     let mut options = copy.map_or_else(|| " --force".to_owned(), |copy| format!(" --as {copy}"));
+    if let Some(id) = notes.before_deletion.as_ref().filter(|id| **id != newest) {
+        session.terminal.report(&format!(
+            "warning: {newest} is from after `down --volumes`; `longshore restore {id}{options}` brings back the deleted data\n"
+        ));
+    }
     options.extend(target.map(|target| format!(" --target {target}")));
     for last in notes.last_points.iter().rev().filter(|last| last.taken_at_ms < newest_at_ms) {
         let id = &last.point;

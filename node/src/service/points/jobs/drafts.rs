@@ -185,8 +185,15 @@ impl Service {
             None => {
                 let info = self.known_session(name, false).await?;
                 let none = || conflict(format!("{name} has no intact recovery point"));
-                let newest =
-                    self.work.points.usual_point(&info.session).or(info.session.last_deploy()).cloned();
+                let deleted = info.session.last_before_deletion();
+                let usual = self.work.points.usual_point(&info.session);
+                if let (JobKind::Failover, None, Some(Point { id, .. })) = (asked.kind, usual, deleted) {
+                    let message = format!("{name} has no backup since `down --volumes` has deleted its data");
+                    return Err(conflict(message).hint(format!(
+                        "bring its host back; to go on with the deleted data instead, add `--point {id}`"
+                    )));
+                }
+                let newest = usual.or(deleted).or(info.session.last_deploy()).cloned();
                 let hint = if info.session.points.is_empty() {
                     "it has none at all: only the disk of its host has its data".to_owned()
                 } else {
