@@ -199,7 +199,7 @@ def check_newer_files_are_refused_before_anything_stops(hosts):
     mine = write(hosts, "newer/data/rows", "mine")
     says(type_in(hosts, folder, "hand-back", 1), 'newer files, which the project lacks: "rows"', "--force")
     (path_of(hosts, "newer_rows") / "late").write_text("mine")
-    says(type_in(hosts, folder, "hand-back", 1), "the volume newer_rows has newer files", '"late"')
+    says(type_in(hosts, folder, "hand-back", 1), "the volume newer_rows has newer files", '"late"', "data has newer files")
     same((mine.read_text(), files(hosts, "newer")), ("mine", dict.fromkeys(places, "ab")))
 
     type_in(hosts, folder, "hand-back --force")
@@ -394,6 +394,7 @@ def check_host_that_returns_spares_a_newer_project_of_the_same_name(hosts):
     hosts.nodes[3].send_signal(signal.SIGSTOP)
     try:
         eventually(lambda: (hosts.view("status") or {}).get("nodes_alive") == 2)
+        says(type_in(hosts, stuck, "hand-back --dry-run", 1), "its data is on p3, which does not respond", "bring p3 back")
         says(type_in(hosts, stuck, "down -v", 1), "p3 has the data of stuck", "nothing was deleted")
         says(type_in(hosts, folder, "down -v"), "p3 does not respond, and deletes it when it is back")
     finally:

@@ -49,6 +49,8 @@ pub(crate) struct Plan {
     pub(crate) parcels: Vec<Parcel>,
     /// Sentences about the data that does not come along.
     pub(crate) left_behind: Vec<String>,
+    /// Sentences about all that only `--force` permits. Such a plan must not be carried out.
+    pub(crate) objections: Vec<String>,
 }
 
 impl Parcel {
@@ -139,6 +141,7 @@ impl Points {
                 _ if item.node != me && !is_needed => "no service uses it",
                 _ => match Box::pin(self.check_parcel(order, order.parcel(item, me))).await? {
                     Some(parcel) => {
+                        plan.objections.extend(self.newer_files(order, &parcel).await?);
                         plan.parcels.push(parcel);
                         continue;
                     }
@@ -146,7 +149,7 @@ impl Points {
                 },
             };
             if is_needed && !force {
-                return Err(Failure::lasting(format!("{stays}: {why}; --force goes on without it")));
+                plan.objections.push(format!("{stays}, since {why}"));
             }
             plan.left_behind.push(format!("{stays}: {why}"));
         }
@@ -219,17 +222,25 @@ impl Points {
         let present = self.summary_of(&parcel.destination).await?;
         parcel.is_due = present.is_none_or(|present| present.digest != summary.digest);
         longshore_core::mutant!("hand-back-stale-volumes" => parcel.is_due = present.is_none());
-        if parcel.is_due && present.is_some() && !order.force {
-            let files = self.host()?.0.open(&parcel.destination).await?;
-            let left_ms = parcel.left_ms;
-            if let Some(file) = blocking(move || written_after(&*files, left_ms)).await?.first() {
-                return Err(Failure::lasting(format!(
-                    "the volume {} has newer files, which {name} lacks, such as {file:?}; --force sets them aside",
-                    parcel.destination
-                )));
-            }
-        }
         Ok(Some(parcel))
+    }
+
+    /// A sentence about the files of a destination that the project lacks. The client looks into
+    /// folders.
+    async fn newer_files(&self, order: &Order, parcel: &Parcel) -> Result<Option<String>, Failure> {
+        if order.force || !parcel.is_due || parcel.is_folder() {
+            return Ok(None);
+        }
+        let files = match self.host()?.0.open(&parcel.destination).await {
+            Err(VolumeError::Missing(_)) => return Ok(None),
+            files => files?,
+        };
+        let left_ms = parcel.left_ms;
+        let newer = blocking(move || written_after(&*files, left_ms)).await?;
+        let volume = &parcel.destination;
+        Ok(newer.first().map(|file| {
+            format!("the volume {volume} has newer files, which the project lacks, such as {file:?}")
+        }))
     }
 
     /// Fails unless this host has room for the copies that the node makes.

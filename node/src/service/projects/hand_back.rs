@@ -39,6 +39,35 @@ impl Service {
     fn show_plan(&self, plan: &Plan, view: &mut HandBackView) {
         view.items = plan.parcels.iter().map(|parcel| self.item_of(parcel)).collect();
         view.left_behind.clone_from(&plan.left_behind);
+        view.objections.clone_from(&plan.objections);
+    }
+
+    fn hand_back_error(&self, order: &Order, failure: &Failure) -> ApiError {
+        let Order { project, session, .. } = order;
+        let name = &project.name;
+        let points = &self.work.points;
+        let items = project.data_items(session);
+        let Some(away) = items.iter().find(|item| item.is_used && !points.responds(item.node)) else {
+            let hint = format!("no data of {name} was changed; remove the cause, and repeat the command");
+            return conflict(format!("cannot hand {name} back: {failure}"), hint);
+        };
+
+        let host = self.node_name(away.node);
+        let hint = match session.point_on(|node| points.responds(node)) {
+            None => format!("bring {host} back: no other node that responds has a backup"),
+            Some(point) => {
+                let command = if project.is_down() {
+                    format!("restore {}", point.id)
+                } else {
+                    format!("project failover {name} --point {} --confirmed-off", point.id)
+                };
+                format!(
+                    "bring {host} back; or make sure that it is off, return to the last backup with \
+                     `longshore {command}`, and repeat the command"
+                )
+            }
+        };
+        conflict(format!("cannot hand {name} back: its data is on {host}, which does not respond"), hint)
     }
 
     pub(super) async fn take_hand_back_step(
@@ -68,15 +97,15 @@ impl Service {
 
         let points = &this.work.points;
         let order = Order { project, session, origin: hashed(&request.origin), force: request.force };
-        let failed = |failure: Failure| {
-            let hint = format!("{name} has all its data; remove the cause, and repeat the command");
-            conflict(format!("cannot hand {name} back: {failure}"), hint)
-        };
+        let failed = |failure: Failure| this.hand_back_error(&order, &failure);
         if matches!(request.step, HandBackStep::Check | HandBackStep::Copy) {
             let plan = Box::pin(points.plan_hand_back(&order)).await.map_err(failed)?;
             if request.step == HandBackStep::Check {
                 this.show_plan(&plan, &mut view);
                 return Ok(view);
+            }
+            if !plan.objections.is_empty() {
+                return Err(failed(Failure::lasting(plan.objections.join("; "))));
             }
             Box::pin(this.part_with(&order.project, plan.beginning(me))).await?;
             points.begin_hand_back(order.clone(), plan);

@@ -91,6 +91,8 @@ pub struct HandBackView {
     pub items: Vec<HandBackItem>,
     /// Sentences about data that does not come along.
     pub left_behind: Vec<String>,
+    /// Sentences about what needs `force`. The step `copy` is refused while there are any.
+    pub objections: Vec<String>,
     /// What the node does at present, such as `copying volume shop_db`.
     pub doing: Option<String>,
     pub done_bytes: u64,

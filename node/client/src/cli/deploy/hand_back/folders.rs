@@ -155,8 +155,9 @@ impl Folder {
         Ok(blake3::Hash::from(Summary::of(&*open(&self.path)?)?.digest).to_string() != self.digest)
     }
 
-    /// `used`: the paths that others need, each with who that is.
-    fn check(&self, used: &[(String, PathBuf)], force: bool) -> Result<(), CliError> {
+    /// `used`: the paths that others need, each with who that is. Returns a sentence about
+    /// the files that the project lacks.
+    fn check(&self, used: &[(String, PathBuf)], force: bool) -> Result<Option<String>, CliError> {
         let failed = |error: io::Error| self.failed(error);
         if !rustix::process::geteuid().is_root() {
             return Err(self.failed("only root can give files their owners").hint("run the command as root"));
@@ -167,7 +168,7 @@ impl Folder {
             return Err(error.hint("run the command in another copy of the project's folder"));
         }
         if !exists(&self.path) {
-            return Ok(());
+            return Ok(None);
         }
         if self.is_file && is_mount_point(&self.path) {
             return Err(self.failed("the file is a mount point").hint("unmount it, and repeat the command"));
@@ -190,23 +191,23 @@ impl Folder {
         }
         // An interrupted attempt has passed this check, and has brought some of the project's files.
         if force || exists(&self.beside(ARRIVING)) {
-            return Ok(());
+            return Ok(None);
         }
         let newer = written_after(&*present, self.left_at_ms).map_err(failed)?;
         if newer.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let mut names =
             Vec::from_iter(newer.iter().take(NAMED_MAX).map(|name| format!("{name:?}"))).join(", ");
         if newer.len() > NAMED_MAX {
             names += &format!(" and {} more", newer.len() - NAMED_MAX);
         }
-        let why = if self.path.is_dir() {
-            format!("it has newer files, which the project lacks: {names}")
+        let path = self.path.display();
+        Ok(Some(if self.path.is_dir() {
+            format!("{path} has newer files, which the project lacks: {names}")
         } else {
-            "it is newer than the project's file".to_owned()
-        };
-        Err(self.failed(why).hint("nothing was overwritten; with --force, the present files are set aside"))
+            format!("{path} is newer than the project's file")
+        }))
     }
 
     fn check_room(&self, needed: u64) -> Result<(), CliError> {
@@ -310,12 +311,14 @@ impl Folder {
 }
 
 /// Finds which folders are due, and fails if one of those cannot be replaced. `used`: the paths
-/// that other projects need, each with who that is.
+/// that other projects need, each with who that is. `objections`: those of the node, so that one
+/// refusal names all that `--force` would pass over.
 pub(super) fn check(
     mut all: Vec<Folder>,
     destinations: &Destinations,
     used: &[(String, PathBuf)],
     force: bool,
+    mut objections: Vec<String>,
 ) -> Result<Vec<Folder>, CliError> {
     for folder in &mut all {
         if folder.source.as_ref() != Some(&folder.path) {
@@ -334,11 +337,15 @@ pub(super) fn check(
             let error = folder.failed(format!("it contains {}, which has data of its own", inner.written));
             return Err(error.hint("copy both with `longshore point export`"));
         }
-        folder.check(used, force)?;
+        objections.extend(folder.check(used, force)?);
         let on_same_disk = all.iter().filter(|other| other.is_due && device(other) == device(folder));
         folder.check_room(on_same_disk.map(|other| other.bytes).sum())?;
     }
-    Ok(all)
+    if objections.is_empty() {
+        return Ok(all);
+    }
+    Err(CliError::new(Exit::Failed, format!("cannot hand the data back: {}", objections.join("; ")))
+        .hint("nothing was overwritten; --force sets newer files aside, and goes on without data that stays"))
 }
 
 #[cfg(test)]

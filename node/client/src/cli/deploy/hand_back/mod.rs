@@ -109,7 +109,7 @@ impl HandBack<'_> {
         let home = session.terminal.variables.get("HOME").map(Path::new);
         let all = view.items.iter().filter_map(|item| Folder::of(item, self.folder, home).transpose());
         let all: Vec<Folder> = all.collect::<Result<_, _>>()?;
-        if all.is_empty() {
+        if all.is_empty() && view.objections.is_empty() {
             return Ok(all);
         }
         let mut used = Vec::new();
@@ -121,7 +121,9 @@ impl HandBack<'_> {
         }
         let force = self.request.force;
         let destinations = self.destinations.clone();
-        let checked = Runtime::blocking(move || folders::check(all, &destinations, &used, force)).await;
+        let objections = view.objections.clone();
+        let checked =
+            Runtime::blocking(move || folders::check(all, &destinations, &used, force, objections)).await;
         checked.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?
     }
 
