@@ -409,6 +409,26 @@ def check_host_that_returns_spares_a_newer_project_of_the_same_name(hosts):
     same((files(hosts, "again"), volumes(hosts, 3, "stuck")), ({"rows": "new"}, ["stuck_rows"]))
 
 
+def check_wrong_words_and_a_silent_host_are_named(hosts):
+    folder = project_with(hosts, "typed", ["rows:/data"])
+    says(type_in(hosts, folder, "backup", 1), "typed is not deployed", "`longshore up -d`")
+    type_in(hosts, folder, "up --on p3")
+    says(type_in(hosts, folder, "backup app", 1), "app is a service", "`longshore backup typed`")
+    says(type_in(hosts, folder, "backup ls", 1), "`longshore point ls`")
+    says(type_in(hosts, folder, "restore latest", 1), "`longshore restore typed`")
+    says(type_in(hosts, folder, "logs app wbe", 1), 'typed has no service "wbe"')
+
+    backup = point(hosts, "typed")
+    hosts.nodes[3].send_signal(signal.SIGSTOP)
+    try:
+        eventually(lambda: (hosts.view("status") or {}).get("nodes_alive") == 2)
+        says(type_in(hosts, folder, "logs app", 1), "the service app of typed", "p3 did not answer")
+        says(type_in(hosts, folder, "hand-back --dry-run", 1), f"`longshore project failover typed --point {backup} --confirmed-off`")
+    finally:
+        hosts.nodes[3].send_signal(signal.SIGCONT)
+    hosts.until_all_are_alive()
+
+
 def check_leave_warns_of_data_that_compose_would_not_find(hosts):
     folder = project_with(hosts, "left", ["rows:/data"])
     type_in(hosts, folder, "up --on p1")

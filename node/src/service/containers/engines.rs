@@ -338,7 +338,18 @@ impl Service {
 
     fn no_match(&self, name: &str, on: Option<&str>, missing: &[(NodeId, String)]) -> ApiError {
         let place = on.map_or("on any node that answered".to_owned(), |on| format!("on {on}"));
-        let message = format!("there is no container {name:?} {place}");
+        let message = match name.strip_prefix(OF_PROJECT) {
+            None => format!("there is no container {name:?} {place}"),
+            Some(wanted) => {
+                let owner = wanted.split_once(':').map_or_else(
+                    || wanted.to_owned(),
+                    |(project, service)| format!("the service {service} of {project}"),
+                );
+                let silent =
+                    missing.iter().map(|(node, _)| format!("; {} did not answer", self.node_name(*node)));
+                format!("{owner} has no container {place}{}", String::from_iter(silent))
+            }
+        };
         let error = ApiError::new(ErrorCode::NotFound, message);
         match missing {
             [] => error.hint("`longshore ps` lists the containers"),

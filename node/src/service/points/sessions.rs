@@ -205,7 +205,11 @@ pub(in crate::service) fn session_error(name: &SessionId, error: SessionError) -
     let inspect = format!("see `longshore project inspect {name}`");
     let (code, hint) = match &error {
         SessionError::Unknown => {
-            (ErrorCode::NotFound, "`longshore session ls` lists the sessions".to_owned())
+            return ApiError::new(
+                ErrorCode::NotFound,
+                format!("no session or project with data is named {name}"),
+            )
+            .hint("`longshore ls` lists the projects, and `longshore session ls` the sessions");
         }
         SessionError::NoPoint(_) => (ErrorCode::NotFound, format!("see `longshore point ls {name}`")),
         SessionError::Busy | SessionError::Starting => (ErrorCode::Busy, inspect),

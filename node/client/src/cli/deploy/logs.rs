@@ -39,12 +39,17 @@ pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> R
         return of_project(session, own.name, name, options).await;
     }
     if let (Some(first), Some(second)) = (&name, &service)
-        && !options.previous
         && let Some((own, _)) = of_folder(session).await
         && has_service(&own, first)
-        && has_service(&own, second)
         && last_known(session, first).await.is_err()
     {
+        if !has_service(&own, second) {
+            return Err(no_service(&own.name, second));
+        }
+        if options.previous {
+            return Err(CliError::new(Exit::Failed, "--previous takes one service, or the whole project")
+                .hint(format!("longshore logs {} --previous", own.name)));
+        }
         let services = [first.clone(), second.clone()];
         let LogOptions { no_prefix, .. } = options.shown;
         return Box::pin(show_logs(session, own, &services, options.shown.query(), no_prefix)).await;
@@ -66,6 +71,11 @@ pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> R
     of_project(session, project, service, options).await
 }
 
+fn no_service(project: &str, name: &str) -> CliError {
+    CliError::new(Exit::Failed, format!("{project} has no service {name:?}"))
+        .hint(format!("longshore ls {project}"))
+}
+
 fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.code == ErrorCode::NotFound)
 }
@@ -84,8 +94,7 @@ pub(super) async fn of_project(
         return saved(session, &project, service, &options.shown).await;
     }
     if let Some(name) = service.as_ref().filter(|name| !has_service(&view, name)) {
-        let error = CliError::new(Exit::Failed, format!("{project} has no service {name:?}"));
-        return Err(error.hint(format!("longshore ls {project}")));
+        return Err(no_service(&project, name));
     }
     service.iter().try_for_each(|name| refuse_a_cache(&view, name))?;
     let hint =

@@ -12,6 +12,7 @@ mod render;
 mod replacing;
 mod schedule;
 mod sessions;
+mod unknown;
 pub(super) mod waits;
 
 use std::time::Duration;
@@ -205,7 +206,32 @@ pub(super) struct RestoreArgs {
     from: TargetArgs,
 }
 
+impl PointCommand {
+    /// The words of a command about the fleet's points of one project, and the name that follows.
+    fn subject(&self) -> Option<(&'static str, String)> {
+        let is_in_fleet = |from: &TargetArgs| matches!(from.name(), Ok(None));
+        match self {
+            Self::Create(args) => Some(("backup", args.session.clone())),
+            Self::Restore(args) if is_in_fleet(&args.from) => Some(("restore", args.source.point.clone())),
+            Self::Ls { session, from, .. } if is_in_fleet(from) => Some(("point ls", session.clone()?)),
+            Self::Test(args) => Some(("point test", args.point.clone())),
+            Self::Verify(args) => Some(("point verify", args.point.clone())),
+            _ => None,
+        }
+    }
+}
+
 pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
+    let subject = command.subject();
+    match (Box::pin(run(session, command)).await, subject) {
+        (Err(error), Some((verb, name))) if error.exit == Exit::Failed => {
+            Err(Box::pin(unknown::explain(session, verb, &name, error)).await)
+        }
+        (ended, _) => ended,
+    }
+}
+
+async fn run(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
     match command {
         PointCommand::Create(CreateArgs { session: name, generation: Some(number), job, .. }) => {
             generations::save(session, &name, number, job).await
