@@ -80,7 +80,7 @@ impl Session {
     }
 
     /// The points of deleted data are no backups of a later project. Like imports they can be
-    /// restored, and no schedule expires them. No failover takes one unless a user names it.
+    /// restored, and the newest never expires. No failover takes one unless a user names it.
     fn disown_points(&mut self, now: LogTime) {
         for point in self.points.iter_mut().filter(|point| point.reason.has_data()) {
             point.reason = PointReason::Deleted;

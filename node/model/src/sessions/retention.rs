@@ -123,6 +123,7 @@ impl Session {
             _ if old.is_pinned || chore == Some(ChoreKind::Copy(old.id)) => false,
             // Without a schedule it would stay, and nobody has asked for this one.
             _ if old.is_by_hand() && self.has_default_schedule() => false,
+            PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,
             PointReason::Deploy(_) => new.reason != PointReason::Import,
             reason if reason.is_own() && periodic.contains(&old.unix_ms) => false,
             _ => too_old.contains(&old.id),
