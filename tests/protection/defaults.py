@@ -29,6 +29,8 @@ def check_unchanged_file_is_backed_up(hosts):
     same(hosts.problems(), {})
 
     says(last_line(hosts.deploy("site", options="--on p2", mounts=[], command=["sleep", "999"], init=True)), "loses nothing")
+    hosts.type("stop site")
+    says(hosts.type("ls"), "not up")
     says(hosts.deploy("plain", {"failover": "auto"}), "only moves projects without data", "max_loss: 20m")
     hosts.type("down plain")
     hosts.type("down site")

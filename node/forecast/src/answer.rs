@@ -5,14 +5,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_api::types::*;
-use longshore_api::what_if::host_loss;
 use longshore_api::what_if::words::summary;
+use longshore_api::what_if::{ProjectFacts, host_loss};
 use longshore_core::NodeId;
 use longshore_model::container::{Spot, written_path};
-use longshore_model::projects::{Project, spot_of};
+use longshore_model::projects::{Project, Service, spot_of};
 
 use crate::findings::{Limits, finding};
-use crate::fleet::{Fleet, containers};
+use crate::fleet::{Application, Fleet, containers};
 use crate::outcome::Outcome;
 use crate::room::{Needs, moves_from, rooms};
 use crate::situation::{Event, Situation};
@@ -53,12 +53,12 @@ pub fn answer_for_each(fleet: &Fleet, limits: &Limits, with_fixes: bool) -> What
 
 /// What the death of its host would do to each project, or to `only` one.
 pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
-    let mut by_host: BTreeMap<NodeId, Vec<&Project>> = BTreeMap::new();
+    let mut by_host: BTreeMap<NodeId, Vec<(&Application, &Project)>> = BTreeMap::new();
     for application in fleet.applications.iter().filter(|it| only.is_none_or(|name| name == it.name())) {
         let Some(project) = application.copy.project().filter(|it| !it.services.is_empty()) else { continue };
         let host = application.home().or(project.home).or_else(|| application.nodes().next());
         if let Some(host) = host.filter(|host| fleet.hosts.states.contains_key(host)) {
-            by_host.entry(host).or_default().push(project);
+            by_host.entry(host).or_default().push((application, project));
         }
     }
 
@@ -69,11 +69,26 @@ pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
         let mut forecast = forecast(fleet, &event, &Limits::default(), depth);
         // Hosts that are silent already count as dead too, but the sentence is about this one.
         forecast.hosts = fleet.names([host]);
-        let loss =
-            |project: &Project| host_loss(&forecast, project.name.as_str(), &unwritten_folders(project));
-        all.extend(projects.into_iter().map(loss));
+        for (application, project) in projects {
+            all.push(host_loss(&forecast, project.name.as_str(), &facts_of(application, project)));
+        }
     }
     all
+}
+
+fn facts_of(application: &Application, project: &Project) -> ProjectFacts {
+    let (copy, running) = (&application.copy, containers(&application.copy));
+    let should_run = |service: &&Service| {
+        let has_ended = project.is_job(&service.name) || project.has_completed(service, copy.runs());
+        service.has_replicas() && service.cache.is_none() && !has_ended
+    };
+    let mut facts = ProjectFacts::default();
+    facts.is_deploying = project.phase.is_rolling();
+    facts.lacks_containers =
+        project.services.iter().filter(should_run).any(|service| !running.contains_key(&service.name));
+    facts.unwritten = unwritten_folders(project);
+    facts.max_loss_ms = copy.session().and_then(|session| Some(session.failover.as_ref()?.max_loss_ms));
+    facts
 }
 
 /// The relative paths that its containers can write to, and have not yet.

@@ -5,5 +5,5 @@ mod page;
 pub mod timeline;
 pub mod words;
 
-pub use self::host_loss::host_loss;
+pub use self::host_loss::{ProjectFacts, host_loss};
 pub use self::page::page;
