@@ -49,6 +49,16 @@ def check_no_backups_is_remembered(hosts):
     hosts.type("down cache")
 
 
+def check_deploy_that_hangs_is_backed_up(hosts):
+    never_healthy = {"test": ["CMD", "sh", "-c", "exit 1"], "interval": "1s", "start_period": "10m"}
+    hosts.deploy("stuck", options="--detach", healthcheck=never_healthy)
+    assert "stays up" not in hosts.type("ls")
+    eventually(lambda: hosts.session("stuck")["points"], 50)
+    same(hosts.view("ls stuck")["state"], "deploying")
+    says(hosts.type("ls"), "not known yet")
+    hosts.type("down stuck")
+
+
 def check_file_wins_at_each_deploy(hosts):
     settings = {"backup": {"every": "1m", "daily": 3}, "failover": {"max_loss": "5m", "wait": "20s"}, "labels": {"team": "web"}}
     hosts.deploy("shop", settings, "--dry-run")

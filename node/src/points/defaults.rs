@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId};
 use longshore_model::comeback::{Destination, LackKind, Subject, Waiver, comeback};
-use longshore_model::operations::{Kept, RunPlan, SessionId};
+use longshore_model::operations::{CopyState, Kept, RunPlan, SessionId};
 use longshore_model::partition::PartitionState;
 use longshore_model::projects::Project;
 use longshore_model::sessions::{PointChange, Session, SessionChange, SessionInfo, common_home};
@@ -17,6 +18,8 @@ use super::calls::Call;
 
 /// Most sessions that a node names.
 const NAMED_MAX: usize = 1_000;
+/// How long the first point of a project waits for the end of a deploy.
+const DEPLOY_WAIT_MS: u64 = 30_000;
 
 /// A session with data that no other host and no target has.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -24,6 +27,16 @@ pub(crate) struct OneCopy {
     pub(crate) session: String,
     /// A user has turned its backups off.
     pub(crate) is_chosen: bool,
+}
+
+/// Whether a first point should wait: it would hold the deploy up, and lack the later services. But
+/// a deploy may fail slowly, hang or be repeated, while `runs` write.
+pub(super) fn awaits_deploy(project: &Project, runs: &[&Kept], now: LogTime) -> bool {
+    let starts = runs.iter().flat_map(|run| &run.copies).filter_map(|copy| match copy.state {
+        CopyState::Up { since, .. } => Some(since),
+        _ => None,
+    });
+    project.phase.is_rolling() && starts.chain([project.began]).all(|since| now.0 < since.0 + DEPLOY_WAIT_MS)
 }
 
 impl Points {
@@ -37,12 +50,12 @@ impl Points {
         session: &Session,
         project: Option<&Project>,
         runs: &[&Kept],
+        now: LogTime,
     ) -> Option<SessionChange> {
         if !self.has_default_backups() {
             return session.has_only_default().then_some(SessionChange::FollowDefault { is_on: false });
         }
-        // A point during the first deploy would hold that up, and lack the later services.
-        let is_settled = project.is_some_and(|it| !it.is_test() && !it.phase.is_rolling());
+        let is_settled = project.is_some_and(|it| !it.is_test() && !awaits_deploy(it, runs, now));
         if is_settled && !runs.is_empty() && session.job.is_none() && session.is_open_to_default() {
             return Some(SessionChange::FollowDefault { is_on: true });
         }

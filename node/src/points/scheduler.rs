@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 
 use super::Points;
 use super::calls::Duty;
+use super::defaults::awaits_deploy;
 use super::failover::is_copying;
 use crate::fleet::presence::thresholds::{DOWNTIME_ENDS_AFTER, STEP_ENDS_AFTER};
 use crate::fleet::ring::Replicas;
@@ -122,7 +123,7 @@ impl Scheduler {
         let is_away = |node| !points.is_member(node) || points.presence.is_silent_for(node, STEP_ENDS_AFTER);
         let is_stale = backup.draft.as_ref().is_some_and(|draft| now.0 > draft.taken.0 + DRAFT_KEPT_MS);
         let changes = [
-            points.tend_default(session, project, &runs),
+            points.tend_default(session, project, &runs, now),
             points.tend_chores((session, project.is_some()), is_away, now),
             points.tend_deploys(session, (project, &runs), now),
             points.tend_standby(session, project, &runs),
@@ -289,10 +290,10 @@ impl Scheduler {
         }
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
         let is_last = session.awaits_last_point();
-        // A file's schedule is there before its services. A point would hold up the later ones.
+        // A file's schedule is there before its services.
         let is_first_deploy = session.points.is_empty()
             && !session.origins().file_keys.is_empty()
-            && state.projects().get(&session.name).is_some_and(|project| project.phase.is_rolling());
+            && state.projects().get(&session.name).is_some_and(|it| awaits_deploy(it, &stateful, now));
         let is_due = is_last || (!is_first_deploy && self.is_point_due(session, &stateful, now));
         if !is_due && nodes.draining.is_empty() {
             return None;
