@@ -1,6 +1,7 @@
 """Default backups and their limits, the settings of a file, and drains. Needs three hosts."""
 
 import os
+import time
 
 from new_fleet import last_line
 
@@ -57,6 +58,21 @@ def check_deploy_that_hangs_is_backed_up(hosts):
     same(hosts.view("ls stuck")["state"], "deploying")
     says(hosts.type("ls"), "not known yet")
     hosts.type("down stuck")
+
+
+def check_backups_end_and_begin_again(hosts):
+    settings = {"backup": {"every": "10s"}, "failover": {"max_loss": "10m"}}
+    hosts.deploy("again", settings)
+    for options in ("--dry-run", ""):
+        printed = hosts.deploy("again", {"backup": False}, options)
+        says(printed, "ends the backups of again")
+        assert "keeps what it said" not in printed, printed
+    # Until the last backup is older than the schedule allows.
+    time.sleep(15)
+    printed = hosts.deploy("again", settings)
+    assert "fleet's default" not in printed, printed
+    says(last_line(printed), "again starts on p", " s, and loses at most")
+    hosts.type("down again")
 
 
 def check_file_wins_at_each_deploy(hosts):

@@ -158,20 +158,28 @@ fn deletes_backups(info: &SessionInfo, after: &Session) -> bool {
         || offsite.is_some_and(|(new, old)| keeps_fewer(new.retention, old.retention))
 }
 
-/// What the user should know about the keys that have left the file.
-fn notes_on_removed_keys(session: &Session, keys: &[String]) -> Vec<String> {
+/// What the user should know about the settings that end, and the keys that have left the file.
+fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) -> Vec<String> {
     let name = &session.name;
     let mut notes = Vec::new();
+    let declines = file.backup == Some(false);
+    if declines && session.policy.is_some() {
+        notes.push(format!("`{NO_BACKUP}` ends the backups of {name}; those that exist stay"));
+    }
+
+    let has_schedule = names_a_schedule(file) || needs_a_schedule(file) || session.policy.is_some();
     let mut staying = Vec::new();
     for key in session.origins().file_keys.iter().filter(|key| !keys.contains(key)) {
         match key.as_str() {
             MAX_LOSS => {
                 notes.push(format!("the file no longer has `{key}`, so {name} waits for a dead host"))
             }
+            NO_BACKUP if has_schedule => {}
             NO_BACKUP => {
                 notes.push(format!("the file no longer has `{key}`, so {name} follows the fleet's default"))
             }
             WAIT => {}
+            _ if declines && key.starts_with("backup") => {}
             _ => staying.push(format!("`{key}`")),
         }
     }
@@ -199,7 +207,7 @@ impl Service {
         until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
 
         let declaration = self.declaration_of(file, before).await?;
-        let mut notes = notes_on_removed_keys(session, &declaration.file_keys);
+        let mut notes = notes_on_changes(file, session, &declaration.file_keys);
         if file.max_loss_ms.is_some() && !self.work.points.can_fail_over() {
             notes.push(format!("`{MAX_LOSS}` takes effect once the fleet has three hosts"));
         }

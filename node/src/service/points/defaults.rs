@@ -3,7 +3,7 @@
 use longshore_api::types::*;
 use longshore_core::FormatLevel;
 use longshore_model::control::Command;
-use longshore_model::sessions::SessionInfo;
+use longshore_model::sessions::{DEFAULT_POLICY, SessionInfo};
 
 use crate::fleet::membership::formats::until_agreed;
 use crate::points::OneCopy;
@@ -31,7 +31,10 @@ impl Service {
         let (session, points) = (&info.session, &self.work.points);
         let gets_default = points.has_default_backups() && info.is_project() && session.is_open_to_default();
         let has_failed = session.last_attempt.as_ref().is_some_and(|attempt| attempt.error.is_some());
-        let lacks_first_point = (session.policy.is_some() || gets_default) && session.newest().is_none();
+        // A schedule that begins again finds the points of the earlier one.
+        let lacks_point = session.policy.or(gets_default.then_some(DEFAULT_POLICY)).is_some_and(|policy| {
+            session.newest().is_none_or(|point| info.now.0 > point.taken.0 + policy.every_ms)
+        });
         let is_unarmed = |home| {
             session.failover.is_some()
                 && session.epoch_at(home).is_none()
@@ -42,8 +45,8 @@ impl Service {
         protection.default_schedule = session.has_default_schedule();
         protection.declined = session.has_declined_backups();
         protection.file_keys.clone_from(&session.origins().file_keys);
-        protection.pending = !has_failed
-            && info.home().ok().flatten().is_some_and(|home| lacks_first_point || is_unarmed(home));
+        protection.pending =
+            !has_failed && info.home().ok().flatten().is_some_and(|home| lacks_point || is_unarmed(home));
         protection
     }
 

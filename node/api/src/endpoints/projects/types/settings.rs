@@ -56,7 +56,7 @@ pub struct SessionProtection {
     pub declined: bool,
     /// What the file of the last deploy has set, such as `backup.every`.
     pub file_keys: Vec<String>,
-    /// Its first recovery point is about to be complete, or its automatic failover to be armed.
+    /// A recovery point that is due is about to be complete, or its automatic failover to be armed.
     pub pending: bool,
 }
 
