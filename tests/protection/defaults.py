@@ -39,6 +39,8 @@ def check_unchanged_file_is_backed_up(hosts):
 
 def check_no_backups_is_remembered(hosts):
     hosts.deploy("scratch")
+    says(hosts.type("project set scratch every=2m failover=auto"), "only stored as a text", "--points", "--failover auto")
+    says(hosts.type("project set scratch --backup every=5m", 2), "--points every=15m")
     hosts.type("project set scratch --no-points")
     hosts.deploy("scratch", options="--force-recreate")
     same(hosts.session("scratch")["schedule"], None)

@@ -32,7 +32,7 @@ pub(crate) const PROJECT: Table = &[
     ("ttl", text("Remove the project's record after this long without services and backups; `0`: never")),
 ];
 
-const BACKUP: Table = &[
+pub(crate) const BACKUP: Table = &[
     ("every", text("Time between two backups, at least `10s`. Default: `10m`")),
     ("keep", text("How long a backup stays. Default: `24h`")),
     ("hourly", text("Also keep the newest backup of so many hours")),
@@ -67,7 +67,7 @@ const OFFSITE: Table = &[
     ("monthly", text("Keep the newest copy of so many months. Default: 12")),
 ];
 
-const FAILOVER: Table = &[
+pub(crate) const FAILOVER: Table = &[
     (
         "max_loss",
         text(

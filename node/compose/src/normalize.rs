@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::context::Context;
 use crate::error::{Error, Result, quoted, suggestion};
-use crate::extension::ROUTE;
+use crate::extension::{BACKUP, FAILOVER, ROUTE};
 use crate::interpolate::interpolate;
 use crate::limits::ENTRY_BYTES;
 use crate::scalars::is_name;
@@ -149,9 +149,30 @@ fn near_miss(key: &str) -> Option<String> {
     })
 }
 
+/// Where a key about backups or failover belongs that was found in the map at `path`.
+fn place_of_protection(path: &str, key: &str) -> Option<String> {
+    if key == "backup" && path.ends_with(".volumes") {
+        return Some("in the mount's `x-longshore`".to_owned());
+    }
+    // In a health check, say, such a word means something else.
+    let is_outer = !path.contains(EXTENSION) && path.split('.').count() <= 2;
+    let is_near =
+        [EXTENSION, "x-longshore.backup", "x-longshore.failover"].iter().any(|it| path.ends_with(it));
+    let has_key = |table: Table| table.iter().any(|(known, _)| *known == key);
+    let example = match key {
+        _ if !is_outer && !is_near => return None,
+        "backup" | "failover" => format!("{key}: ..."),
+        _ if has_key(BACKUP) => format!("backup: {{{key}: ...}}"),
+        _ if has_key(FAILOVER) => format!("failover: {{{key}: ...}}"),
+        _ => return None,
+    };
+    Some(format!("in the `x-longshore` at the top level, as in `x-longshore: {{{example}}}`"))
+}
+
 fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
-    if parent.path.ends_with(".x-longshore") && ["backup", "failover"].contains(&key) {
-        return value.place.error(format!("{} belongs in the `x-longshore` at the top level", quoted(key)));
+    let is_service = value.get("image").or(value.get("build")).is_some();
+    if let Some(place) = place_of_protection(&parent.path, key).filter(|_| !is_service) {
+        return value.place.error(format!("{} belongs {place}", quoted(key)));
     }
     // It may be a guard, so ignoring it is no remedy.
     if parent.path.ends_with("x-longshore") && ROUTE.iter().any(|(known, _)| *known == key) {
@@ -160,7 +181,6 @@ fn unknown_key(parent: &Node, key: &str, value: &Node, table: Table) -> Error {
             .error(format!("{} belongs in an item of a service's `x-longshore.routes`", quoted(key)));
     }
 
-    let is_service = value.get("image").or(value.get("build")).is_some();
     let hint = match key {
         "x-longshore" => {
             " (it belongs at the top level, a service, a port, a mount, a volume or a service's secret)"

@@ -31,6 +31,42 @@ pub(super) const EQUIVALENTS: &[(&str, &[&str])] = &[
     ("curl", &["api"]),
 ];
 
+/// Words for the settings of a project, and how `project set` takes them.
+const SETTINGS: &[(&[&str], &str)] = &[
+    (&["backup", "backups", "points", "schedule"], "`--points every=15m` or `--no-points`"),
+    (
+        &["every", "keep", "pause", "hourly", "daily", "monthly"],
+        "`--points`, as in `--points every=15m,keep=24h`",
+    ),
+    (&["failover", "max-loss"], "`--failover auto --max-loss 20m` or `--failover manual`"),
+    (&["consistency"], "`--consistency`"),
+    (&["drill"], "`--drill`"),
+    (&["offsite"], "`--offsite`"),
+    (&["quota"], "`--quota`"),
+    (&["standby"], "`--standby`"),
+    (&["ttl"], "`--ttl`"),
+    (&["wait"], "`--wait`"),
+];
+
+/// The options for a word such as `every`, `--backup` or `failover.max_loss`.
+pub(super) fn options_for_setting(word: &str) -> Option<&'static str> {
+    let word = word.trim_start_matches('-').to_lowercase().replace('_', "-");
+    let name = word.strip_prefix("backup.").or(word.strip_prefix("failover.")).unwrap_or(&word);
+    SETTINGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, options)| *options)
+}
+
+/// Replaces clap's tip to pass an unknown option of `project set` as a value.
+fn with_setting(mut error: clap::Error) -> clap::Error {
+    let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let usage = text(ContextKind::Usage);
+    let is_edit = ["project set", "session set", "session create"].iter().any(|path| usage.contains(path));
+    if is_edit && let Some(options) = options_for_setting(&text(ContextKind::InvalidArg)) {
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![format!("use {options}").into()]));
+    }
+    error
+}
+
 /// Maximum number of commands in one suggestion.
 const SUGGESTIONS_MAX: usize = 4;
 
@@ -38,6 +74,9 @@ const SUGGESTIONS_MAX: usize = 4;
 const SIMILARITY_MIN: f64 = 0.8;
 
 pub(super) fn with_suggestions(mut error: clap::Error, command: &clap::Command) -> clap::Error {
+    if error.kind() == ErrorKind::UnknownArgument {
+        return with_setting(error);
+    }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error;
     }

@@ -66,6 +66,22 @@ fn mistakes_are_refused_with_their_line() {
 }
 
 #[test]
+fn key_with_the_wrong_indentation_is_told_its_place() {
+    let cases = [
+        ("init: true", "x-longshore:\nbackup: {every: 5m}\n", "`x-longshore: {backup: ...}`"),
+        ("init: true", "x-longshore:\n  backup:\n  every: 5m\n", "`x-longshore: {backup: {every: ...}}`"),
+        ("init: true", "x-longshore: {backup: {max_loss: 5m}}\n", "{failover: {max_loss: ...}}"),
+        ("backup: false", "", "`x-longshore: {backup: ...}`"),
+        ("every: 5m", "", "{backup: {every: ...}}"),
+        ("volumes: [{type: bind, source: /a, target: /a, backup: true}]", "", "the mount's `x-longshore`"),
+        ("init: true", "backup: {image: restic}\n", "a service belongs directly under `services`"),
+    ];
+    for (service, top, text) in cases {
+        Folder::with_web(service, top).fails_with(text);
+    }
+}
+
+#[test]
 fn near_misses_of_the_extension_are_named() {
     let notes = |key: &str| Folder::with_web(&format!("{key}: a"), "").load().unwrap().notes.concat();
     for key in ["x-Longshore", "x-longhsore", "x-longshor", "x-long-shore"] {

@@ -17,6 +17,7 @@ use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
 use crate::cli::session::Session;
+use crate::cli::suggest::options_for_setting;
 use longshore_api::client::ClientError;
 use longshore_api::config::units::{parse_duration, parse_size};
 use longshore_api::types::*;
@@ -222,6 +223,17 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl EditArgs {
+    /// A note for each key of the state that looks like a setting.
+    fn notes(&self) -> String {
+        let note = |(key, _): &(String, String)| {
+            let options = options_for_setting(key)?;
+            Some(format!(
+                "note: `{key}` is only stored as a text, and changes no setting; for that, use {options}\n"
+            ))
+        };
+        self.state.iter().filter_map(note).collect()
+    }
+
     fn edit(&self, present: &SessionView) -> Result<SessionEdit, CliError> {
         self.schedule.check_wait(present)?;
         let edits = |set: &[(String, String)], unset: &[String]| {
@@ -310,6 +322,7 @@ async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, 
     confirm_expiry(session, &present, &edit, args.yes).await?;
     let view = session.client.edit_session(name, &edit).await?;
     waits::set_wait(session, name, args.schedule.wait).await?;
+    session.terminal.report(&args.notes());
     if let Some(warning) = shortfall(&view) {
         session.terminal.report(&warning);
     }
@@ -326,6 +339,7 @@ async fn create(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionVie
     waits::check_fleet(session, args.schedule.wait).await?;
     let view = session.client.edit_session(name, &edit).await?;
     waits::set_wait(session, name, args.schedule.wait).await?;
+    session.terminal.report(&args.notes());
     Ok(view)
 }
 
