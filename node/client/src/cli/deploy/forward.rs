@@ -50,6 +50,8 @@ pub(in crate::cli) struct ForwardArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PortPair {
+    /// `None`: that of `--address`.
+    address: Option<IpAddr>,
     /// 0: any free one.
     local: u16,
     remote: u16,
@@ -57,12 +59,17 @@ struct PortPair {
 
 fn parse_ports(text: &str) -> Result<PortPair, CliError> {
     let numbers = text.strip_suffix("/tcp").unwrap_or(text);
-    let (local, remote) = numbers.split_once(':').unwrap_or((numbers, numbers));
+    let (local, remote) = numbers.rsplit_once(':').unwrap_or((numbers, numbers));
+    let (address, local) = match local.rsplit_once(':') {
+        Some((address, local)) => (address.trim_matches(['[', ']']).parse().map(Some), local),
+        None => (Ok(None), local),
+    };
     let local = if local.is_empty() { Ok(0) } else { local.parse() };
-    match (local, remote.parse()) {
-        (Ok(local), Ok(remote @ 1..)) => Ok(PortPair { local, remote }),
-        _ => Err(CliError::new(Exit::Usage, format!("{text:?} is not a TCP port from 1 to 65535"))
-            .hint("write one such as 5432, or 15432:5432 for another port on this machine")),
+    match (address, local, remote.parse()) {
+        (Ok(address), Ok(local), Ok(remote @ 1..)) => Ok(PortPair { address, local, remote }),
+        _ => Err(CliError::new(Exit::Usage, format!("{text:?} is not a TCP port from 1 to 65535")).hint(
+            "write one such as 5432, or 15432:5432 or 127.0.0.1:15432:5432 for another port on this machine",
+        )),
     }
 }
 
@@ -170,7 +177,7 @@ async fn listen(address: SocketAddr, remote: u16) -> Result<(TcpListener, Socket
     let bound = TcpListener::bind(address).await.and_then(|it| it.local_addr().map(|address| (it, address)));
     bound.map_err(|error| {
         let hint = match error.kind() {
-            io::ErrorKind::AddrNotAvailable => "give --address an address of this machine".to_owned(),
+            io::ErrorKind::AddrNotAvailable => "name an address of this machine".to_owned(),
             _ => {
                 format!("write :{remote} for any free port on this machine, or LOCAL:{remote} to choose one")
             }
@@ -213,12 +220,15 @@ pub(in crate::cli) async fn forward(
 
     let mut listeners = Vec::new();
     let mut lines = String::new();
-    for PortPair { local, remote } in pairs {
-        let (listener, address) = listen(SocketAddr::new(args.address, local), remote).await?;
+    let mut is_public = false;
+    for PortPair { address, local, remote } in pairs {
+        let (listener, address) =
+            listen(SocketAddr::new(address.unwrap_or(args.address), local), remote).await?;
+        is_public |= !address.ip().is_loopback();
         lines += &format!("{address} -> {name}:{remote}\n");
         listeners.push(stream::poll_fn(move |cx| listener.poll_accept(cx).map(|it| Some((it, remote)))));
     }
-    if !args.address.is_loopback() {
+    if is_public {
         let warning = format!("warning: whoever reaches this machine can use {name} with your rights\n");
         session.terminal.report(&warning);
     }
@@ -266,7 +276,20 @@ mod tests {
     #[test]
     fn ports_are_written_as_in_a_compose_file() {
         for (text, local) in [("5432", 5432), ("15432:5432", 15432), (":5432", 0), ("0:5432/tcp", 0)] {
-            assert_eq!(parse_ports(text).ok(), Some(PortPair { local, remote: 5432 }), "{text}");
+            assert_eq!(
+                parse_ports(text).ok(),
+                Some(PortPair { address: None, local, remote: 5432 }),
+                "{text}"
+            );
+        }
+        let with_address = [
+            ("127.0.0.1:15433:5432", "127.0.0.1", 15433),
+            ("127.0.0.2::5432", "127.0.0.2", 0),
+            ("[::1]:1:5432", "::1", 1),
+        ];
+        for (text, address, local) in with_address {
+            let address = address.parse().ok();
+            assert_eq!(parse_ports(text).ok(), Some(PortPair { address, local, remote: 5432 }), "{text}");
         }
         for text in ["", ":", "0", "80:0", "80:", "65536", "53/udp", "db", "1:2:3", "80-82"] {
             assert!(parse_ports(text).is_err_and(|error| error.exit == Exit::Usage), "{text}");

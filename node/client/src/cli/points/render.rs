@@ -44,6 +44,10 @@ pub(super) fn points(points: &[PointView], colour: bool) -> String {
     let row = |point: &PointView| -> Vec<Text> {
         let complete = point.holders.iter().filter(|holder| holder.state != Holding::Copying);
         let verified = match complete.map(|holder| holder.verified_ago_ms).min().filter(|_| !point.damaged) {
+            // What it shares with earlier points has their last check.
+            Some(ms) if ms / 1_000 > point.age_ms / 1_000 + 1 => {
+                format!("old parts {}", output::ago(ms)).into()
+            }
             Some(ms) => output::ago(ms).into(),
             None => Text("damaged".to_owned(), Some(Color::Red)),
         };
