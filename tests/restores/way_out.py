@@ -274,7 +274,7 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
 
     says(on_terminal(hosts, "down shop -v", "n", code=1), "to be deleted: volume shop_rows on p2", "replaced data on p1")
     same(shell(hosts, "shop", "cat /data/named/rows"), "a")
-    said = type_in(hosts, folder, "down -v")
+    said = type_in(hosts, folder, "down -v --yes")
     says(said, "deleted: folder ./data on p2", "stays: volume lent on p2 (as lent.g", "session rm shop --force")
     same([volumes(hosts, number, "shop") for number in (1, 2)], [["shop_rows_of_a_user"]] * 2)
     same([list((hosts.folder / f"{number}/projects/shop/data").glob("*")) for number in (1, 2)], [[], []])
@@ -305,11 +305,12 @@ def check_line_of_compose_deletes_no_folder(hosts):
     shell(hosts, "mixed", adding("a", PLACES[:3]))
     hosts.type(f"point restore {point(hosts, 'mixed')}")
     shell(hosts, "mixed", adding("b", PLACES[:3]))
-    says(type_in(hosts, folder, "compose down -v"), "stays: folder ./data on p2", "`longshore down --volumes -p mixed`")
-    same(volumes(hosts, 2, "mixed"), [])
-    type_in(hosts, folder, "up")
-    same(files(hosts, "mixed"), {"folder/rows": "ab"})
-    type_in(hosts, folder, "down --volumes -p mixed")
+    for line in ("compose down -v", "down -v"):
+        says(type_in(hosts, folder, line), "stays: folder ./data on p2", "`longshore down --volumes --yes -p mixed`")
+        same(volumes(hosts, 2, "mixed"), [])
+        type_in(hosts, folder, "up")
+        same(files(hosts, "mixed"), {"folder/rows": "ab"})
+    type_in(hosts, folder, "down --volumes --yes -p mixed")
     same(list((hosts.folder / "2/projects/mixed/data").glob("*")), [])
     assert "mixed" not in hosts.type("ls -q").split()
 

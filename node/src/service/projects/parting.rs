@@ -108,8 +108,10 @@ fn candidates(project: &Project, session: &Session, keeps_folders: bool) -> Cand
     }
     if keeps_folders {
         all.retain(|(_, volume), it| it.is_present || volume_folder(volume).is_none());
-        let why =
-            format!("Compose deletes no folder, but `longshore down --volumes -p {}` does", project.name);
+        let why = format!(
+            "Compose deletes no folder, but `longshore down --volumes --yes -p {}` does",
+            project.name
+        );
         let folders = all.iter_mut().filter(|((_, volume), _)| volume_folder(volume).is_some());
         folders.for_each(|(_, folder)| folder.kept_because = Some(why.clone()));
     }

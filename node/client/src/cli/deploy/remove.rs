@@ -33,7 +33,7 @@ pub(super) struct RemoveOptions {
     /// With --volumes: keep all folders, as Compose does
     #[arg(long, requires = "volumes")]
     keep_folders: bool,
-    /// Do not ask before data is deleted
+    /// Do not ask before data is deleted; without a terminal, only this deletes folders
     #[arg(long, short)]
     yes: bool,
     /// Also forget which host has its data, so that its next deploy may start elsewhere
@@ -128,7 +128,8 @@ async fn remove_with_data(
     let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
     let mut deletion = DataDeletion::default();
     deletion.dry_run = true;
-    deletion.keeps_folders = options.keep_folders;
+    // A script that was written for Compose expects its folders to stay.
+    deletion.keeps_folders = options.keep_folders || !(session.terminal.stdin_is_terminal || options.yes);
     let planned = client.delete_project_data(name, &deletion).await?;
     let asks = session.terminal.stdin_is_terminal && !options.yes;
     if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {
