@@ -172,6 +172,25 @@ def check_drain_moves_projects_without_a_schedule(hosts):
     hosts.type("project defaults --backups on")
 
 
+def check_hints_for_a_dead_host_work_as_printed(hosts):
+    hosts.deploy("lost", options="--on p3")
+    [first] = hosts.view("point ls lost")
+    hosts.type("point create lost")
+    hosts.power_off(3)
+    hosts.nodes[3].wait()
+    command = "longshore project failover lost --confirmed-off"
+    eventually(lambda: command in hosts.attempt_on(1, "status").stdout)
+    says(hosts.type("point create lost", 1), f"`{command}`")
+    says(hosts.type(f"point restore {first['id']} --dry-run", 1), f"--point {first['id']} --confirmed-off`")
+    says(hosts.type(f"project failover lost --point {first['id']}", 1), f"`{command} --point {first['id']}`")
+    says(hosts.type("node drain p3 --deadline 3s", 1), f"`{command}`")
+    says(hosts.type(f"project failover lost --confirmed-off --point {first['id']} --yes"), "once p3 is back")
+    hosts.power_on(3)
+    hosts.until_all_are_alive()
+    hosts.type("node undrain p3")
+    hosts.type("down lost")
+
+
 def check_drain_does_not_wait_for_a_path_of_the_host(hosts):
     (path := hosts.host_folder(3) / "uploads").mkdir()
     printed = hosts.deploy("pinned", options="--on p3", mounts=["data:/data", f"{path}:/uploads"])

@@ -2,7 +2,7 @@
 
 from new_fleet import last_line
 
-from checks import same, says
+from checks import eventually, same, says
 
 DISK_GIB = 0
 
@@ -22,3 +22,13 @@ def check_too_few_hosts_are_named(hosts):
     else:
         says(last_line(printed), "shop is down until you act")
         same(hosts.problems(), {})
+
+
+def check_listing_without_a_majority_has_the_command_of_status(hosts):
+    if len(hosts.numbers) == 2:
+        hosts.power_off(1)
+        command = "longshore recover apply --failover"
+        eventually(lambda: command in hosts.attempt_on(2, "status").stdout)
+        said = hosts.attempt_on(2, "ls").stderr
+        says(said, command)
+        assert "group ls" not in said, said

@@ -13,6 +13,7 @@ use super::error::{CliError, Exit};
 use super::follow::RECONNECT_TIMEOUT;
 use super::output;
 use super::session::Session;
+use super::ways_back::ways_back;
 use longshore_api::client::Client;
 use longshore_api::config::units::{format_duration, parse_duration};
 use longshore_api::types::{
@@ -168,7 +169,7 @@ async fn has_groups_to_hand_over(client: &Client, name: &str) -> bool {
 async fn service_waits(client: &Client, work: &NodeWorkView) -> BTreeSet<String> {
     let runs = work.parts.iter().filter(|part| part.kind == "run");
     let open = BTreeSet::from_iter(runs.map(|part| &part.subject));
-    let mut waits = BTreeSet::new();
+    let mut waits = if work.state == NodeState::Alive { BTreeSet::new() } else { ways_back(client).await };
     if open.is_empty() {
         return waits;
     }

@@ -91,6 +91,7 @@ mod top;
 mod ui;
 mod validate;
 mod version;
+mod ways_back;
 mod what_if;
 
 use std::process::ExitCode;

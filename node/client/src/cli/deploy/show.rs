@@ -11,6 +11,7 @@ use crate::cli::error::Exit;
 use crate::cli::images::shortened;
 use crate::cli::output::{self, NONE, Text};
 use crate::cli::session::Session;
+use crate::cli::ways_back::ways_back;
 use longshore_api::types::*;
 
 /// Text of containers and files must not control the terminal.
@@ -279,10 +280,21 @@ pub(in crate::cli) struct LsArgs {
     list: ListArgs,
 }
 
-pub(in crate::cli) async fn ls(
-    session: &mut Session<'_>,
-    LsArgs { project, list }: LsArgs,
-) -> Result<(), CliError> {
+pub(in crate::cli) async fn ls(session: &mut Session<'_>, args: LsArgs) -> Result<(), CliError> {
+    match show_projects(session, args).await {
+        Err(error) if error.exit == Exit::NoQuorum => {
+            for way in ways_back(&session.client).await {
+                session.terminal.report(&format!("{way}\n"));
+            }
+            // An error without a message only sets the exit code of a stale listing.
+            let hint = "`longshore status` names the missing hosts, and has the command for each project";
+            Err(if error.message.is_empty() { error } else { error.hint(hint) })
+        }
+        shown => shown,
+    }
+}
+
+async fn show_projects(session: &mut Session<'_>, LsArgs { project, list }: LsArgs) -> Result<(), CliError> {
     let lines =
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
     if let Some(name) = project {

@@ -184,8 +184,13 @@ pub(super) fn tested(plan: &JobPlan, job: &JobView, is_inconclusive: bool) -> St
 pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String {
     let name = &view.name;
     let runs = format!("{name} runs on {}, after {}", job.node, took(job));
-    match plan.from {
+    match &plan.from {
         None => format!("{runs}\n"),
+        Some(from) if plan.kind == JobKind::Failover => {
+            format!(
+                "{runs}; once {from} is back, `longshore project undo {name}` returns to the old volumes\n"
+            )
+        }
         Some(_) => format!("{runs}; `longshore project undo {name}` returns to the old volumes\n"),
     }
 }

@@ -81,6 +81,9 @@ impl Service {
                 named.map(|(point, _)| format!("longshore project failover {name} --point {}", point.id));
             let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
             conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
+                Some(command) if command.starts_with("longshore project failover") => {
+                    format!("if {host} is off, bring it up elsewhere with `{command} --confirmed-off`")
+                }
                 Some(command) => format!("bring it up elsewhere with `{command}`"),
                 None => format!("bring {host} back: no other node that responds has a recovery point"),
             })
@@ -318,10 +321,15 @@ impl Service {
             }
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");
-                let waiver = if asked.force { " --without-paths" } else { "" };
-                return Err(conflict(message).hint(format!(
-                    "make sure that {host} is off, then run `longshore project failover {name} --confirmed-off{waiver}`"
-                )));
+                let usual = self.work.points.usual_point(&draft.info.session).map(|it| it.id.to_string());
+                let chosen = asked.point.iter().filter(|point| Some(*point) != usual.as_ref());
+                let mut command = format!("longshore project failover {name} --confirmed-off");
+                command.extend(chosen.map(|point| format!(" --point {point}")));
+                command.extend(asked.to.iter().map(|node| format!(" --to {node}")));
+                command.extend(asked.force.then_some(" --without-paths"));
+                return Err(
+                    conflict(message).hint(format!("make sure that {host} is off, then run `{command}`"))
+                );
             }
             _ => {}
         }
