@@ -289,7 +289,7 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
     [forecast] = [it for it in hosts.view(f"what-if dies {home_of(hosts, 'shop')}")["projects"] if it["name"] == "shop"]
     assert forecast["loses_all"], forecast
     says(type_in(hosts, folder, "project failover shop --dry-run", 1), "no backup since `down --volumes`", "--point pt-")
-    hosts.type("session set shop --every 10s --keep 10s")
+    hosts.type("project set shop --points every=10s,keep=10s")
     first = point(hosts, "shop")
     # The schedule must not expire the last backup of the deleted data along with this one.
     eventually(lambda: first not in hosts.type("point ls shop -q"))
