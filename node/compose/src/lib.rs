@@ -45,7 +45,7 @@ pub use error::Error;
 pub use load::{Input, load, locate, merged, project_name};
 pub use placeholders::Placeholders;
 pub use project::*;
-pub use protection::{Consistency, Offsite, Protection, Retention};
+pub use protection::{Consistency, Failover, Offsite, Protection, Retention};
 pub use scalars::refuse_capital_m;
 pub use text::read_bounded;
 pub use web::*;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+
+use crate::protection::{Failover, Protection};
 
 /// The services of one or more compose files. Paths are absolute.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -30,7 +31,7 @@ pub struct Project {
     /// `x-longshore: {failover: ...}` at the top level.
     pub failover: Failover,
     /// The rest of that `x-longshore`.
-    pub protection: crate::protection::Protection,
+    pub protection: Protection,
     /// Those that a service uses, by their keys in the file. `default` is among them if it is used.
     pub networks: BTreeMap<String, Network>,
     /// Those that a service uses, by their keys in the file.
@@ -41,16 +42,6 @@ pub struct Project {
     pub configs: BTreeMap<String, Content>,
     /// What the user should know, such as a variable that is not set. One sentence each.
     pub notes: Vec<String>,
-}
-
-/// When the containers without data leave a host that does not respond.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Failover {
-    #[default]
-    Auto,
-    After(Duration),
-    /// Never by themselves.
-    Manual,
 }
 
 /// A service. It has an `image`, a `build`, or both.

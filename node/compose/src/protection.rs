@@ -1,11 +1,21 @@
 //! Reads the top-level `x-longshore`: the backups and the failover of the whole project.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::error::Result;
-use crate::project::Failover;
 use crate::scalars::{Parsed, boolean, bytes, duration, milliseconds};
 use crate::tree::Node;
+
+/// When the containers without data leave a host that does not respond.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Failover {
+    #[default]
+    Auto,
+    After(Duration),
+    /// Never by themselves.
+    Manual,
+}
 
 /// What `longshore project set` can say. `None`: the file does not say it. The node checks limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
