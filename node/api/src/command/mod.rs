@@ -10,7 +10,7 @@ mod targets;
 
 pub use announcer::{Announcer, READY_LINE};
 pub use error::{CliError, Exit};
-pub use former_data::suffix_of_former_data;
+pub use former_data::{PLACEHOLDER_LABEL, suffix_of_former_data};
 pub use placeholders::PlaceholderList;
 pub use restore::{RebuildSource, RestoreSource, RestoredFleet, TargetSurvey, open_file, unusable};
 pub use targets::{

@@ -1,6 +1,6 @@
 //! What a host does when a project's data returns to Compose, or is deleted.
 
-use longshore_api::types::PLACEHOLDER_LABEL;
+use longshore_api::command::PLACEHOLDER_LABEL;
 use longshore_model::container::{Owner, VolumeSpec};
 use longshore_model::operations::Origin;
 use longshore_model::projects::Service;

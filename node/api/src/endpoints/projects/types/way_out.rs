@@ -138,6 +138,3 @@ pub struct FolderToCopy {
     /// The project lacks what was written to the destination after this time.
     pub left_at_ms: u64,
 }
-
-/// The label of the containers that only pass anonymous volumes on to Compose.
-pub const PLACEHOLDER_LABEL: &str = "dev.longshore.placeholder";

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use longshore_api::command::PLACEHOLDER_LABEL;
 use longshore_api::config::Variables;
-use longshore_api::types::{HandBackItem, PLACEHOLDER_LABEL};
+use longshore_api::types::HandBackItem;
 
 use crate::cli::error::{CliError, Exit};
 use crate::cli::images::docker::command;
