@@ -1,11 +1,12 @@
-"""Takes docs/images/dashboard.png: the applications of docs/examples on three hosts, with some visitors.
+"""The applications of docs/examples on three hosts, with some visitors. This takes the README's picture:
 
-$LONGSHORE_TEST_BROWSER tests/dashboard/main.py target/debug/longshore picture
+README_PICTURE=$PWD/docs/images/dashboard.png scripts/soak dashboard-examples
 
 The text is set in Inter if Debian's fonts-inter is installed.
 """
 
 import math
+import os
 import time
 
 from desk import go_to, look
@@ -14,12 +15,12 @@ from playwright.sync_api import expect
 from applications import APPLICATIONS, copy_example, when_it_answers
 from hosts import SCRIPTS
 
-PICTURE = SCRIPTS.parent / "docs/images/dashboard.png"
+PICTURE = os.environ.get("README_PICTURE")
 HOMES = {"notes": "ash", "wordpress": "birch", "php": "cedar", "edge": "cedar"}
 # The service that gets a domain, with its port.
 SITES = {"notes": ("web", 8000), "wordpress": ("wordpress", 80), "edge": ("proxy", 80)}
-# The charts then have ten points.
-VISITS_S = 300
+# The charts get a point every 30 s.
+VISITS_S = 300 if PICTURE else 70
 BUSY_PERCENT = 60
 
 
@@ -46,9 +47,9 @@ def is_busy(hosts):
     return any(int(host["used"][0].rstrip("%")) > BUSY_PERCENT for host in hosts.ask_node("/v1/overview")["hosts"])
 
 
-def check_picture_is_taken(hosts):
+def check_examples_have_their_charts_and_pages(hosts):
     began = time.monotonic()
-    while (elapsed := time.monotonic() - began) < VISITS_S or (elapsed < 2 * VISITS_S and is_busy(hosts)):
+    while (elapsed := time.monotonic() - began) < VISITS_S or (PICTURE and elapsed < 2 * VISITS_S and is_busy(hosts)):
         for phase, (project, path) in enumerate({"notes": "/notes", "edge": "/notes", "wordpress": "/wp-login.php"}.items()):
             for _ in range(round(3 + 3 * math.sin(elapsed / 30 + 2 * phase))):
                 hosts.request(path, f"{project}.localhost")
@@ -59,7 +60,8 @@ def check_picture_is_taken(hosts):
         expect(page.locator(".cost")).to_have_count(len(hosts.numbers))
         hosts_box = page.locator("#hosts").bounding_box()
         page.set_viewport_size({"width": 1440, "height": round(hosts_box["y"] + hosts_box["height"]) + 19})
-        page.screenshot(path=PICTURE)
+        if PICTURE:
+            page.screenshot(path=PICTURE)
         look(page, "examples")
         for tab, content in {"Overview": ".canvas", "Logs": "#output b", "Deploys": ".row", "Backups": ".row"}.items():
             go_to(page, "notes", tab)

@@ -67,8 +67,9 @@ tool_wrk() { install_missing wrk=wrk; }
 # on_node SCRIPT [ARGUMENT...]: runs a Python script whose first argument is the binary.
 on_node() { python3 "$1" "$LONGSHORE_BIN" "${@:2}"; }
 
-# suite FOLDER SUITE [ARGUMENT...]: runs tests/FOLDER/SUITE.py. Only Debian's Python has the web clients.
-suite() { /usr/bin/python3 "tests/$1/main.py" "$LONGSHORE_BIN" "${@:2}"; }
+# suite FOLDER SUITE [ARGUMENT...]: runs tests/FOLDER/SUITE.py. Only Debian's Python has the web clients;
+# SUITE_PYTHON names another.
+suite() { "${SUITE_PYTHON:-/usr/bin/python3}" "tests/$1/main.py" "$LONGSHORE_BIN" "${@:2}"; }
 
 # example PACKAGE NAME
 example() { cargo run --quiet --release --package "$1" --example "$2"; }
