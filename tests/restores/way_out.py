@@ -427,7 +427,8 @@ def check_wrong_words_and_a_silent_host_are_named(hosts):
     try:
         eventually(lambda: (hosts.view("status") or {}).get("nodes_alive") == 2)
         says(type_in(hosts, folder, "logs app", 1), "the service app of typed", "p3 did not answer")
-        says(type_in(hosts, folder, "hand-back --dry-run", 1), f"`longshore project failover typed --point {backup} --confirmed-off`")
+        failover = f"`longshore project failover typed --point {backup} --confirmed-off`"
+        says(type_in(hosts, folder, "hand-back --dry-run", 1), failover)
     finally:
         hosts.nodes[3].send_signal(signal.SIGCONT)
     hosts.until_all_are_alive()
