@@ -286,7 +286,8 @@ def check_all_generations_are_deleted_and_nothing_else(hosts):
     # The backups of the deleted data are none of the new project.
     same(hosts.view("project inspect shop")["newest"], None)
     says(hosts.attempt_on(1, "health").stdout, "shop", "only one copy")
-    [forecast] = [it for it in hosts.view(f"what-if dies {home_of(hosts, 'shop')}")["projects"] if it["name"] == "shop"]
+    [event] = hosts.view(f"what-if dies {home_of(hosts, 'shop')}")["forecasts"]
+    [forecast] = [it for it in event["projects"] if it["name"] == "shop"]
     assert forecast["loses_all"], forecast
     says(type_in(hosts, folder, "project failover shop --dry-run", 1), "no backup since `down --volumes`", "--point pt-")
     hosts.type("project set shop --points every=10s,keep=10s")

@@ -1,6 +1,7 @@
 //! Returns the data of a project to Docker Compose on this node's host.
 
 use longshore_api::types::*;
+use longshore_core::detector::PeerState;
 use longshore_model::access::Permission;
 use longshore_model::projects::DataKind;
 
@@ -45,15 +46,16 @@ impl Service {
     fn hand_back_error(&self, order: &Order, failure: &Failure) -> ApiError {
         let Order { project, session, .. } = order;
         let name = &project.name;
-        let points = &self.work.points;
+        // A call fails before its host counts as failed.
+        let responds = |node| self.core.peer_state(node) == PeerState::Alive;
         let items = project.data_items(session);
-        let Some(away) = items.iter().find(|item| item.is_used && !points.responds(item.node)) else {
+        let Some(away) = items.iter().find(|item| item.is_used && !responds(item.node)) else {
             let hint = format!("no data of {name} was changed; remove the cause, and repeat the command");
             return conflict(format!("cannot hand {name} back: {failure}"), hint);
         };
 
         let host = self.node_name(away.node);
-        let hint = match session.point_on(|node| points.responds(node)) {
+        let hint = match session.point_on(responds) {
             None => format!("bring {host} back: no other node that responds has a backup"),
             Some(point) => {
                 let command = if project.is_down() {
