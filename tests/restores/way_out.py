@@ -181,7 +181,7 @@ def check_take_over_does_not_choose_between_two_states_of_the_data(hosts):
         compose(hosts, folder, "up", "--detach")
         in_compose(hosts, folder, adding("b", places))
 
-        deletion = f"down --volumes -p {name}"
+        deletion = f"down --volumes --yes -p {name}"
         says(type_in(hosts, folder, "up --take-over", 1), "other data", "./data", f"{name}_rows", f"`longshore {deletion}`")
         type_in(hosts, folder, deletion)
         type_in(hosts, folder, "up --take-over")

@@ -162,7 +162,7 @@ impl DataPlan<'_> {
         );
         let hint = format!(
             "to go on with the fleet's data, run `docker compose down` and `longshore up`; to go on with \
-             Compose's, delete the fleet's with `longshore down --volumes -p {project}`, and repeat the command"
+             Compose's, delete the fleet's with `longshore down --volumes --yes -p {project}`, and repeat the command"
         );
         Err(conflict(message, hint))
     }
