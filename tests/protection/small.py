@@ -26,6 +26,7 @@ def check_too_few_hosts_are_named(hosts):
 
 def check_listing_without_a_majority_has_the_command_of_status(hosts):
     if len(hosts.numbers) == 2:
+        hosts.deploy("blog", options="--on p1")
         hosts.power_off(1)
         command = "longshore recover apply --failover"
         eventually(lambda: command in hosts.attempt_on(2, "status").stdout)
