@@ -68,7 +68,9 @@ impl Hosting {
         };
         let revision = project.as_ref().map_or(0, |it| it.revision);
         let is_here = project.as_ref().is_some_and(|it| it.stores.take_over == Some(self.parts.core.me));
-        if handover == Handover::Stop && self.handed_over(name, revision).is_some() {
+        // A deleted project of the same name may have ended a take-over at the same revision.
+        let last = self.handed_over(name, revision).map(|(key, _)| key);
+        if handover == Handover::Stop && last == Some(handover_key(Handover::Stop)) {
             return Ok(false);
         }
         let (_turn, mut ledger) = (self.turn(name).await, self.ledger(name).await);
