@@ -63,6 +63,7 @@ fn assert_usable(archive: &Path) {
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
     assert_generations(&peer, &folder);
+    assert_protection(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -79,6 +80,7 @@ fn assert_usable(archive: &Path) {
     assert_cache(&peer.http(), &folder);
     assert_points(&peer, &folder);
     assert_generations(&peer, &folder);
+    assert_protection(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -178,6 +180,24 @@ fn assert_generations(peer: &Peer, folder: &Path) {
     let listed = peer.cli(["project", "generations", "notes", "--format", "json"]).run();
     assert!(listed.ok().contains("\"notes_data\"") && listed.ok().contains("notes_data.g2-"), "{listed}");
     assert_eq!(peer.cli(["point", "get", "notes", "data:/starts"]).run().ok(), "started\n");
+}
+
+/// Releases before 0.29.0 have no default backups, and an upgrade does not turn them on.
+fn assert_protection(peer: &Peer, folder: &Path) {
+    let run = |line: &str| peer.cli(line.split(' ')).run().ok().to_owned();
+    let is_recent = folder.join("parted").exists();
+    let defaults: serde_json::Value =
+        serde_json::from_str(&run("project defaults --format json")).expect("JSON");
+    assert_eq!(defaults["backups"], is_recent);
+    if !is_recent {
+        return;
+    }
+    // One was deleted with its data, the other handed back. Their backups stay.
+    for project in ["diary", "album"] {
+        assert_eq!(run(&format!("point get {project} data:/starts")), format!("{project}\n"));
+        let shown = run(&format!("project inspect {project}"));
+        assert!(shown.contains(&format!("team={project}")), "{shown}");
+    }
 }
 
 fn pushed_image(peer: &Peer) -> Option<serde_json::Value> {
