@@ -142,6 +142,10 @@ impl Session {
 
     /// Notes that a user has set the schedule, or has ended it.
     pub(super) fn note_users_choice(&mut self) {
+        if self.origins().schedule == ScheduleOrigin::Fleet {
+            // A user's first schedule begins with a point, as it does without a default.
+            self.last_attempt = None;
+        }
         self.backup.settings.origins.schedule =
             if self.policy.is_some() { ScheduleOrigin::User } else { ScheduleOrigin::Declined };
     }
@@ -197,7 +201,7 @@ mod tests {
     use super::*;
     use crate::rehearsal::Rehearsal;
     use crate::sessions::recorded_tests::point;
-    use crate::sessions::{PointId, SessionChange};
+    use crate::sessions::{PointAttempt, PointId, SessionChange};
 
     fn after(changes: Vec<SessionChange>) -> (Session, Vec<bool>) {
         let mut copy = Rehearsal::new(Session::named("shop".parse().unwrap()), None, Vec::new(), LogTime(0));
@@ -225,6 +229,17 @@ mod tests {
 
         let failover = SessionChange::SetFailover { max_loss_ms: Some(1_200_000) };
         assert_eq!(after(vec![ON, failover, OFF]).1, [true, true, false]);
+    }
+
+    #[test]
+    fn only_the_first_schedule_of_a_user_begins_with_a_point() {
+        let (mut session, _) = after(vec![ON]);
+        let attempt = Some(PointAttempt { began: LogTime(1), error: None });
+        for expected in [None, attempt.clone()] {
+            session.last_attempt.clone_from(&attempt);
+            session.note_users_choice();
+            assert_eq!(session.last_attempt, expected);
+        }
     }
 
     #[test]
