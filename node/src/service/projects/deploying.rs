@@ -461,6 +461,10 @@ impl Service {
                     hint,
                 ));
             }
+            // After a move, Compose may run on another host than the one with the fleet's data.
+            Some(_) if request.take_over => {
+                self.host_with_data(data, services, None).await?;
+            }
             Some(_) => {}
             None => {
                 let with_data = self.host_with_data(data, services, deployment.home).await?.filter(is_ready);
