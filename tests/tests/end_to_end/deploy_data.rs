@@ -162,7 +162,7 @@ fn bad_input(hosts: &Hosts) {
     assert!(hosts.run(0, "status").stdout.contains("app: no recovery point can have /"));
 }
 
-/// Of three projects, only the one stays that writes when it is stopped.
+/// All three projects move, and the one that writes when it is stopped takes that along.
 fn drain(hosts: &Hosts) {
     hosts.write("config/app.conf", "listen 80");
     let files = [
@@ -175,10 +175,10 @@ fn drain(hosts: &Hosts) {
         deploy.wait(WAIT).ok();
     }
     hosts.run(0, "node drain p3");
-    eventually("two projects to move", WAIT, || ["config", "empty"].iter().all(|it| hosts.home(0, it) != 2));
+    let names = ["config", "empty", "memory"];
+    eventually("all projects to move", WAIT, || names.iter().all(|it| hosts.home(0, it) != 2));
     until_it_says(hosts, "config-app", "cat /app.conf", "listen 80");
     until_it_says(hosts, "memory-app", "cat /data/dump", "saved");
-    assert_eq!(hosts.home(0, "memory"), 2);
 }
 
 fn on_engine(hosts: &Hosts, program: impl AsRef<std::ffi::OsStr>, file: &Path, words: &str) -> String {
