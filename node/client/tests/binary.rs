@@ -40,7 +40,7 @@ services:
         ("deploy config", 0, Some("config")),
         ("--color never deploy config", 0, Some("config")),
         ("deploy list", 1, Some("list")),
-        ("deploy logs", 2, Some("logs")),
+        ("deploy logs", 1, Some("logs")),
         ("deploy ls", 1, None),
         ("deploy web", 1, None),
         ("deploy --dry-run config", 1, None),
