@@ -292,8 +292,10 @@ fn assert_baseline(peer: &Peer, report: &Path) {
 /// Releases before 0.14.0 have no projects. The same file is no change, which needs the secret.
 fn assert_projects(peer: &Peer, file: &Path) {
     let wiki = file.with_file_name("wiki.yaml");
-    let names =
-        [(file, "blog\n"), (&wiki, "wiki\n")].map(|(file, name)| if file.exists() { name } else { "" });
+    // The fleet keeps the record of a project that it has handed back.
+    let parted = file.with_file_name("parted");
+    let names = [(&*parted, "album\n"), (file, "blog\n"), (&wiki, "wiki\n")];
+    let names = names.map(|(file, name)| if file.exists() { name } else { "" });
     assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), names.concat());
     // Since release 0.15.0.
     if wiki.exists() {
@@ -369,10 +371,9 @@ fn assert_complete(http: &Http, is_scaled: bool) {
     assert_eq!((run.name.as_deref(), run.stopped, run.copies.len()), (Some("web"), false, 1));
     assert_ne!(run.copies[0].state, CopyStateView::Completed);
     let mut operations = http.operations(100).expect("the node answers");
-    // See `assert_policy`, `assert_monitoring` and `assert_points`.
-    operations.retain(|operation| {
-        !["ci-1", "traced", "shop", "queue", "wiki", "notes"].contains(&operation.session.as_str())
-    });
+    // See `assert_policy`, `assert_monitoring`, `assert_points` and `assert_protection`.
+    let others = ["ci-1", "traced", "shop", "queue", "wiki", "notes", "diary", "album"];
+    operations.retain(|operation| !others.contains(&operation.session.as_str()));
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
     };
