@@ -147,7 +147,7 @@ impl Attempt {
         Ok(Report::Captured(Box::new(point)))
     }
 
-    /// Whether it takes a point that nobody has asked for.
+    /// Whether it takes a point that no user has requested.
     fn is_default_backup(&self) -> bool {
         let is_scheduled = matches!(self.job.task, Task::Point { reason: PointReason::Policy, .. });
         is_scheduled && self.info.session.has_default_schedule() && !self.is_handover()

@@ -123,6 +123,6 @@ pub enum Command {
     Target(Box<crate::offsite::TargetCommand>),
     Reserve(Box<super::whole::Reservation>),
     Owner(Box<super::owners::OwnerCommand>),
-    /// Says whether projects with data get backups that nobody has asked for.
+    /// Turns the default backups of projects with data on or off.
     SetDefaultBackups(bool),
 }

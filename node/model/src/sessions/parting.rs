@@ -16,7 +16,7 @@ use crate::container::volume_folder;
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Parting {
     /// `node` is about to copy the data into `destinations`, which must not expire from now on.
-    /// `temporary` volumes expire, in case nobody finishes.
+    /// `temporary` volumes expire, in case the command is interrupted.
     Begin { node: NodeId, destinations: Vec<String>, temporary: Vec<String> },
     /// `node` has these `volumes` under the names that users gave them. The `originals` expire.
     HandedBack { node: NodeId, volumes: Vec<String>, originals: Vec<(NodeId, String)> },

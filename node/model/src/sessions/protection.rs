@@ -1,4 +1,4 @@
-//! Protection that nobody has typed a command for: the fleet's default backups, and the settings
+//! Protection that needs no command: the fleet's default backups, and the settings
 //! of a compose file. Since release 0.29.0.
 
 use bincode::{Decode, Encode};
@@ -14,7 +14,7 @@ use super::table::{Context, Replied, Stored};
 /// It leaves five minutes for taking a point, so that no data is older than a quarter of an hour.
 pub const DEFAULT_POLICY: PointPolicy =
     PointPolicy { every_ms: 10 * 60_000, keep_ms: 24 * 3_600_000, consistency: Consistency::Pause };
-/// The longest pause for a point that nobody has asked for.
+/// The longest pause for a point of the default schedule.
 pub const DEFAULT_PAUSE_MS: u64 = 1_000;
 /// The older points of a default schedule may take one part in this many of a holder's free space.
 const HISTORY_PART: u64 = 4;

@@ -121,7 +121,7 @@ impl Session {
 
         let expires = |old: &&Point| match old.reason {
             _ if old.is_pinned || chore == Some(ChoreKind::Copy(old.id)) => false,
-            // Without a schedule it would stay, and nobody has asked for this one.
+            // Without a schedule it would stay, although no user has requested it.
             _ if old.is_by_hand() && self.has_default_schedule() => false,
             PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,
             PointReason::Deploy(_) => new.reason != PointReason::Import,

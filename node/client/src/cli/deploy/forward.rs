@@ -37,7 +37,7 @@ pub(in crate::cli) struct ForwardArgs {
     /// A port in the container, with another port for this machine before it; :PORT takes a free one
     #[arg(required = true, value_name = "[LOCAL:]PORT")]
     ports: Vec<String>,
-    /// Address to listen on; whoever reaches it uses the service with your rights
+    /// Address to listen on; every client that connects uses the service with your rights
     #[arg(long, value_name = "IP", default_value_t = Ipv4Addr::LOCALHOST.into())]
     address: IpAddr,
     /// Which container of the service, from 1 [default: a healthy one]
@@ -229,7 +229,7 @@ pub(in crate::cli) async fn forward(
         listeners.push(stream::poll_fn(move |cx| listener.poll_accept(cx).map(|it| Some((it, remote)))));
     }
     if is_public {
-        let warning = format!("warning: whoever reaches this machine can use {name} with your rights\n");
+        let warning = format!("warning: other machines can use {name} with your rights\n");
         session.terminal.report(&warning);
     }
     session.print(&lines)?;

@@ -1,6 +1,6 @@
 //! Decides which paths of this host a hand-back may replace.
 //!
-//! The project's record names them, and whoever may deploy writes that record. This process is root.
+//! The project's record names them. Any deployer can write that record, and this process is root.
 
 use std::path::{Path, PathBuf};
 
