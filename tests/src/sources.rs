@@ -146,7 +146,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("redis", &["core", "model"]),
     ("macros", &[]),
     ("api", &["core", "model"]),
-    ("forecast", &["core", "model", "api"]),
+    ("what-if", &["core", "model", "api"]),
     ("client", &["volumes", "core", "model", "compose", "api"]),
     ("certificates", &["core", "outgoing"]),
     ("proxy", &["core", "raft", "certificates"]),
@@ -169,7 +169,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "docker",
             "macros",
             "redis",
-            "forecast",
+            "what-if",
         ],
     ),
     (

@@ -25,7 +25,7 @@ use super::scope::Scope;
 use super::session_token::FleetStamp;
 use super::slot_map::SlotMap;
 use super::tenants::Tenant;
-use crate::containers::hosting::Hosting;
+use crate::containers::projects::Hosting;
 use crate::core::Core;
 use crate::ports::CachePort;
 

@@ -3,8 +3,8 @@
 pub(crate) mod builds;
 pub(crate) mod confinement;
 pub(crate) mod engines;
-pub(crate) mod hosting;
 pub(crate) mod image_owners;
-pub(crate) mod layers;
+pub(crate) mod images;
 pub(crate) mod leases;
 pub(crate) mod operations;
+pub(crate) mod projects;

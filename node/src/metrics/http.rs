@@ -10,7 +10,7 @@ use longshore_model::ingress::Tls;
 use super::encode::{Series, Value};
 use super::families as f;
 use super::runs::OTHER;
-use crate::containers::hosting::Hosting;
+use crate::containers::projects::Hosting;
 use crate::core::Core;
 use crate::host::usage::RUNS_MAX;
 use crate::ports::proxy::{DURATIONS_MS, Traffic};

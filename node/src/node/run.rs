@@ -79,7 +79,7 @@ pub(super) struct Running {
     pub(super) core: Arc<Core>,
     pub(super) replicas: Arc<Replicas>,
     pub(super) history: Arc<History>,
-    pub(super) hosting: Arc<crate::containers::hosting::Hosting>,
+    pub(super) hosting: Arc<crate::containers::projects::Hosting>,
     pub(super) points: Arc<Points>,
     /// None without an engine.
     pub(super) inventory: Option<Arc<Inventory>>,

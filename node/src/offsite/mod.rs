@@ -1,6 +1,6 @@
 //! Opens the fleet's targets on this node. `docs/design/offsite.md` explains the whole.
 //!
-//! Holders copy points in `points/chores/`, the control leader stores snapshots in
+//! Holders copy points in `points/offsite/`, the control leader stores snapshots in
 //! `service/offsite/`, and `system/rebuild.rs` begins a rebuild.
 //!
 //! Must never: log or show credentials or a recovery key.

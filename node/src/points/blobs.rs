@@ -20,7 +20,7 @@ use super::progress::Progress;
 use super::reading::{FEED_BYTES, Reading};
 use super::source::Source;
 use crate::containers::builds::Contexts;
-use crate::containers::layers::SavedImage;
+use crate::containers::images::SavedImage;
 
 const ARCHIVES: &str = "archives";
 const LAYERS: &str = "layers";

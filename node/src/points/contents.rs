@@ -20,7 +20,7 @@ use super::failure::Failure;
 use super::payload::{Application, Payload, SavedRun};
 use super::progress::Progress;
 use super::source::Source;
-use crate::containers::layers::Sharing;
+use crate::containers::images::Sharing;
 
 /// A point, as it arrives in a session.
 #[derive(Default)]

@@ -15,7 +15,7 @@ use longshore_model::operations::SessionId;
 use super::Points;
 use super::calls::Call;
 use super::failure::Failure;
-use crate::containers::hosting::COMPOSE_PROJECT_LABEL;
+use crate::containers::projects::COMPOSE_PROJECT_LABEL;
 use crate::ports::{FolderState, VolumeError};
 
 const CONTAINERS_GONE_WITHIN: Duration = Duration::from_secs(60);

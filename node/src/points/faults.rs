@@ -7,8 +7,8 @@ use longshore_model::partition::PartitionState;
 use longshore_model::sessions::{Session, common_home};
 
 use super::Points;
-use super::chores::{damaged_copies_gap, incomplete_copy_gap};
 use super::last_points::missing_cache_gap;
+use super::offsite::{damaged_copies_gap, incomplete_copy_gap};
 use super::uncovered::Gap;
 use crate::telemetry::faults::FaultKind;
 

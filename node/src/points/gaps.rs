@@ -18,7 +18,7 @@ use longshore_model::sessions::{
 
 use super::Points;
 use super::calls::Call;
-use super::chores::CopyFact;
+use super::offsite::CopyFact;
 pub(crate) use super::uncovered::Gap;
 use super::uncovered::in_words;
 

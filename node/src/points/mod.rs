@@ -6,7 +6,7 @@
 //!   [`verify`].
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
-//! - [`chores`] copy points to a target, and [`warm`] applies them to a standby's volumes.
+//! - [`offsite`] copies points to a target, and [`warm`] applies them to a standby's volumes.
 //! - [`stored`] reads a point in a target, also without a node, and takes one from another fleet.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
@@ -20,7 +20,6 @@ mod caches;
 mod calls;
 mod capture;
 mod catalog;
-mod chores;
 mod collector;
 mod contents;
 mod defaults;
@@ -38,6 +37,7 @@ mod keeper;
 mod last_points;
 mod loss;
 mod names;
+mod offsite;
 mod payload;
 mod peers;
 mod progress;
@@ -79,7 +79,6 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::Duty;
 pub(crate) use catalog::CatalogPublisher;
-pub(crate) use chores::test_session;
 pub(crate) use contents::Preview;
 pub(crate) use defaults::OneCopy;
 pub(crate) use deletion::{Deletion, Fate};
@@ -87,6 +86,7 @@ pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use hand_back::{Order, Parcel, Plan, Stage};
 pub(crate) use last_points::lacking_data;
+pub(crate) use offsite::test_session;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use stored::TargetSource;
 pub(crate) use transfer::Imported;

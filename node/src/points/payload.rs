@@ -11,7 +11,7 @@ use longshore_model::sessions::{SessionInfo, Values, rename_volume};
 use longshore_volumes::Root;
 
 use super::failure::Failure;
-use crate::containers::layers::SavedImage;
+use crate::containers::images::SavedImage;
 use crate::docker::LocalImage;
 
 /// A run, with the names that users gave its volumes.

@@ -11,10 +11,10 @@ use longshore_volumes::PackInfo;
 
 use super::calls::Call;
 use super::catalog::{CatalogNews, Copy};
-use super::chores::CopyFact;
+use super::offsite::CopyFact;
 use super::payload::{Application, Payload, SavedRun};
 use super::{Duty, Failure, Gap, Restoration};
-use crate::containers::layers::SavedImage;
+use crate::containers::images::SavedImage;
 use crate::recorded::{Records, each};
 use crate::wire;
 

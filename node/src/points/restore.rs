@@ -11,7 +11,7 @@ use super::runner::Attempt;
 use super::source::Source;
 use super::validate::Restoration;
 use super::warm::Trees;
-use crate::containers::layers::Sharing;
+use crate::containers::images::Sharing;
 use crate::ports::VolumeError;
 
 /// Most bytes of the state in one command.

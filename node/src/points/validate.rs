@@ -21,7 +21,7 @@ use super::gaps::mib;
 use super::payload::{Application, Payload, SavedRun};
 use super::progress::Progress;
 use super::stopping::check_strangers;
-use crate::containers::layers::{Pull, Sharing};
+use crate::containers::images::{Pull, Sharing};
 use crate::core::credentials::allowed;
 use crate::docker::EngineError;
 

@@ -104,7 +104,7 @@ pub struct Ports {
     pub fence: Option<Arc<dyn Fence>>,
     /// Measures the load of the node's host.
     pub host: Arc<dyn HostProbe>,
-    pub doors: Vec<ApiEndpoint>,
+    pub api_endpoints: Vec<ApiEndpoint>,
     /// None with `--api-tls none`, and in the simulator.
     pub secure_api: Option<Arc<dyn SecureApi>>,
     /// Empty with `--cache none` and `--cache-cluster none`, and in the simulator.
@@ -127,6 +127,9 @@ pub struct Ports {
 
 impl fmt::Debug for Ports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ports").field("disk", &self.disk).field("doors", &self.doors).finish_non_exhaustive()
+        f.debug_struct("Ports")
+            .field("disk", &self.disk)
+            .field("api_endpoints", &self.api_endpoints)
+            .finish_non_exhaustive()
     }
 }

@@ -10,7 +10,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{PINS_MAX, PROJECTS_MAX, SERVICES_MAX};
 
-use crate::containers::hosting::{ContainerLog, GroupRoutes, LogFilter, RequestFilter};
+use crate::containers::projects::{ContainerLog, GroupRoutes, LogFilter, RequestFilter};
 use crate::host::usage::Span;
 use crate::wire::{self, Kind, Message};
 

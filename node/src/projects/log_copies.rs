@@ -9,7 +9,7 @@ use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 
 use super::Projects;
 use super::calls::LOG_COPIES_MAX;
-use crate::containers::hosting::ContainerLog;
+use crate::containers::projects::ContainerLog;
 
 /// Lines that are 10 s old must have arrived, also after a slow round.
 const INTERVAL: Duration = Duration::from_secs(6);

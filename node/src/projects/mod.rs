@@ -49,8 +49,8 @@ use parking_lot::Mutex;
 pub(crate) use self::calls::{Resolved, SUBFOLDERS_MAX};
 pub(crate) use self::registries::DOCKER_HUB;
 use crate::containers::engines::ExpectedContainers;
-use crate::containers::hosting::{Hosting, ProxyState};
 use crate::containers::operations::{Offers, candidate, open_parts, unable};
+use crate::containers::projects::{Hosting, ProxyState};
 use crate::core::Core;
 use crate::core::derived::DerivedByGroup;
 use crate::fleet::presence::thresholds::PROJECTS_MOVE_AFTER;
@@ -130,7 +130,7 @@ impl Projects {
         &self.parts.hosting
     }
 
-    pub(crate) fn layers(&self) -> &Arc<crate::containers::layers::Layers> {
+    pub(crate) fn layers(&self) -> &Arc<crate::containers::images::Layers> {
         self.parts.hosting.layers()
     }
 

@@ -17,7 +17,7 @@ use longshore_raft::transport::Lane;
 use super::calls::{Call, Failing, LastMinute};
 use super::registries::LOOKUP_TIMEOUT;
 use super::{LOOKS_AT_ONCE, Projects};
-use crate::containers::hosting::{
+use crate::containers::projects::{
     ContainerLog, Found, FrontState, GroupRoutes, LogFilter, LoggedRequest, OldRequest, ProxyState,
     RequestFilter, ServiceNames, Survey,
 };

@@ -11,7 +11,7 @@ use longshore_model::projects::ProjectRoutes;
 use parking_lot::Mutex;
 
 use super::Projects;
-use crate::containers::hosting::GroupRoutes;
+use crate::containers::projects::GroupRoutes;
 use crate::fleet::ring::PartitionReplica;
 
 /// Pause after a node has not confirmed.

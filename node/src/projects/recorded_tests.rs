@@ -7,8 +7,8 @@ use longshore_model::operations::{Origin, SubOperationId};
 use longshore_model::projects::*;
 
 use super::calls::*;
-use crate::containers::hosting::exits::ExitCounts;
-use crate::containers::hosting::{
+use crate::containers::projects::exits::ExitCounts;
+use crate::containers::projects::{
     ContainerLog, FrontState, GroupRoutes, LogFilter, PortRemark, ProxyState, RemarkKind, RequestFilter,
     ServiceNames,
 };

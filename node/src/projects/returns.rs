@@ -11,7 +11,7 @@ use longshore_core::membership::EngineReport;
 use longshore_core::{FormatLevel, Instant, NodeId};
 
 use super::{LOOKS_AT_ONCE, Projects};
-use crate::containers::hosting::ServiceNames;
+use crate::containers::projects::ServiceNames;
 
 /// A missing container is on record within this time: leaders tell hosts every 10 s what to have.
 const ASKED_FOR: Duration = Duration::from_secs(15);

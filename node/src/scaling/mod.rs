@@ -52,7 +52,7 @@ pub(crate) struct ScalerParts {
     pub(crate) history: Arc<History>,
     pub(crate) host: Arc<dyn HostProbe>,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) hosting: Arc<crate::containers::hosting::Hosting>,
+    pub(crate) hosting: Arc<crate::containers::projects::Hosting>,
 }
 
 /// See the module's docs. One per node.

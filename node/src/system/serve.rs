@@ -113,17 +113,19 @@ pub async fn serve(
         },
     })?;
     let disk = RealDisk::open(&config.host.data_dir).map_err(system("open the data folder"))?;
-    let mut doors = vec![ApiEndpoint {
+    let mut api_endpoints = vec![ApiEndpoint {
         listener: Box::new(UnixApiListener::bind(&config.socket_path())?),
         access: Access::Full,
     }];
     if let Some(address) = config.host.api {
         let listener = TcpApiListener::bind(address).await?;
         let access = Access::ReadOnly { bound: listener.local_addr().ip() };
-        doors.push(ApiEndpoint { listener: Box::new(listener), access });
+        api_endpoints.push(ApiEndpoint { listener: Box::new(listener), access });
     }
     match UnixApiListener::bind_shared(&config.shared_socket_path()) {
-        Ok(listener) => doors.push(ApiEndpoint { listener: Box::new(listener), access: Access::Full }),
+        Ok(listener) => {
+            api_endpoints.push(ApiEndpoint { listener: Box::new(listener), access: Access::Full })
+        }
         Err(error) => tracing::warn!(%error, "other users of this host cannot use the API"),
     }
     let engine_socket = match &config.host.docker {
@@ -157,7 +159,7 @@ pub async fn serve(
         )),
         fence: config.failover.fence.clone().map(|program| Arc::new(Program::new(program, "fence", 1)) as _),
         host: Arc::new(ProcHost::new(&config.host.data_dir)),
-        doors,
+        api_endpoints,
         secure_api: config.host.api_tls.map(|address| Arc::new(TlsPort(address)) as _),
         cache: cache_ports(&config),
         project_caches: Some(socket_for_proxy(&config.host.data_dir)),

@@ -145,7 +145,7 @@ pub(super) const COUNT_A_DEAD_HOLDER: Mutant = Mutant {
     name: "count-a-dead-holder",
     description: "a forecast counts on a recovery point whose holders die too",
     class: BugClass::StaleRead,
-    plant: InjectionPoint::Hook(&["node/forecast/src/situation.rs"]),
+    plant: InjectionPoint::Hook(&["node/what-if/src/situation.rs"]),
     exposed_by: "A project's host dies together with both holders of its points.",
     profiles: &[Profile::WhatIf],
 };

@@ -25,7 +25,7 @@ pub(super) const EVICT_HELD_LAYERS: Mutant = Mutant {
     name: "evict-held-layers",
     description: "a holder deletes the layers that nobody has read for a while",
     class: BugClass::WantedRemoved,
-    plant: InjectionPoint::Hook(&["node/src/containers/layers/holding.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/images/holding.rs"]),
     exposed_by: "Any stored image.",
     profiles: &[Profile::Images],
 };

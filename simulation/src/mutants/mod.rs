@@ -245,7 +245,7 @@ mod tests {
             "raft/src",
             "node/model/src",
             "node/api/src",
-            "node/forecast/src",
+            "node/what-if/src",
             "node/src",
         ]
         .map(|dir| root.join(dir))

@@ -32,7 +32,7 @@ pub(super) const ROUTE_TO_ANY_CONTAINER: Mutant = Mutant {
     name: "route-to-any-container",
     description: "a container gets connections before it has passed the health gate",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/src/containers/hosting/routes.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/projects/routes.rs"]),
     exposed_by: "A version that crashes.",
     profiles: &[Profile::Projects],
 };
@@ -62,7 +62,7 @@ pub(super) const FORGET_ANONYMOUS_VOLUMES: Mutant = Mutant {
     name: "forget-anonymous-volumes",
     description: "each container gets new anonymous volumes",
     class: BugClass::WronglyDeployed,
-    plant: InjectionPoint::Hook(&["node/src/containers/hosting/data/anonymous.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/containers/projects/data/anonymous.rs"]),
     exposed_by: "An update of a database whose volume has no name.",
     profiles: &[Profile::Projects],
 };

@@ -156,7 +156,7 @@ impl World {
                 )
                 .with_room(self.plan.load.validates),
             ),
-            doors: vec![ApiEndpoint { listener: Box::new(listener), access: Access::Full }],
+            api_endpoints: vec![ApiEndpoint { listener: Box::new(listener), access: Access::Full }],
             secure_api: None,
             cache: cache.into_iter().collect(),
             project_caches: None,

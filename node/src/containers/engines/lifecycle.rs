@@ -16,7 +16,7 @@ use longshore_storage::Disk;
 use parking_lot::Mutex;
 
 use super::expected_containers::ExpectedContainers;
-use crate::containers::hosting::{Hosting, PROJECT_LABEL, SERVICE_LABEL, is_one_off, restart_of};
+use crate::containers::projects::{Hosting, PROJECT_LABEL, SERVICE_LABEL, is_one_off, restart_of};
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, ContainerState, EngineError, ExecSpec};
 use crate::fleet::ring::PartitionRouter;

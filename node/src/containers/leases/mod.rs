@@ -37,7 +37,7 @@ use tokio::sync::MutexGuard;
 pub(crate) use unleased::Wanted;
 pub(crate) use watch::LeaseWatch;
 
-use super::hosting::FrozenContainers;
+use super::projects::FrozenContainers;
 use crate::core::Core;
 use crate::fleet::presence::Presence;
 use crate::fleet::ring::{PartitionRouter, PartitionRouterError};

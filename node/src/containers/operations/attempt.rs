@@ -15,7 +15,7 @@ use super::lease::{HeldLease, LEASE, on_progress};
 use super::pinning::pin;
 use super::pools::Worker;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};
-use crate::containers::layers::Pull;
+use crate::containers::images::Pull;
 use crate::containers::leases::Leases;
 use crate::core::Core;
 use crate::core::credentials::allowed;

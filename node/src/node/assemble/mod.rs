@@ -1,7 +1,7 @@
 //! Assembles the parts of a node and starts them.
 
 mod consensus;
-mod doors;
+mod listeners;
 mod upkeep;
 mod work;
 
@@ -14,7 +14,7 @@ use longshore_storage::{Disk, MinFreeSpace};
 use tokio_util::sync::CancellationToken;
 
 use self::consensus::{Connection, Storage};
-use self::doors::Doors;
+use self::listeners::Listeners;
 use super::error::NodeError;
 use super::intake::MessageHandler;
 use super::run::Running;
@@ -63,8 +63,8 @@ pub(super) async fn assemble(
     let (storage, committer) =
         Storage::open(&ports.disk, ports.drive, options, &mut node, &store, formats).await?;
     let exposure = Exposure {
-        open_api: doors::open_api(&ports.doors),
-        local_api: doors::local_api(&ports.doors),
+        open_api: listeners::open_api(&ports.api_endpoints),
+        local_api: listeners::local_api(&ports.api_endpoints),
         secure_api: ports.secure_api.as_ref().map(|port| port.address()),
         identity: node.identity.clone(),
     };
@@ -117,10 +117,10 @@ pub(super) async fn assemble(
     let service = base.start_service(dependencies, left.clone(), ports.collector);
     let points = Arc::clone(&work.points);
     base.serve_metrics(work, &service);
-    let doors = Doors::new(&base, &service, api.clone());
-    doors.open_api(ports.doors, ports.secure_api);
-    doors.open_cache(cache, Arc::clone(&hosting), ports.cache, ports.project_caches);
-    doors.open_gateway(ports.gateway);
+    let listeners = Listeners::new(&base, &service, api.clone());
+    listeners.open_api(ports.api_endpoints, ports.secure_api);
+    listeners.open_cache(cache, Arc::clone(&hosting), ports.cache, ports.project_caches);
+    listeners.open_gateway(ports.gateway);
 
     let Base { core, replicas, transport, intake, inventory, tasks, .. } = base;
     let (history, surveyor) = (Arc::clone(&intake.history), Arc::clone(&intake.surveyor));

@@ -11,7 +11,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::sessions::Point;
 
 use super::Copy;
-use crate::containers::layers::{Duty, DutyKind, PointImages, Sharing};
+use crate::containers::images::{Duty, DutyKind, PointImages, Sharing};
 use crate::points::Points;
 use crate::points::calls::Digest;
 use crate::points::contents::project_in;

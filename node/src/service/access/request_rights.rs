@@ -14,7 +14,7 @@ use longshore_model::operations::{self as model, Kept, OperationKind, SessionId}
 use longshore_model::projects::{Project, ProjectInfo};
 
 use crate::containers::engines::{EngineCall, EngineReply};
-use crate::containers::hosting::ContainerLog;
+use crate::containers::projects::ContainerLog;
 use crate::docker::Container;
 use crate::docker::gateway::{Refusal, check_run};
 use crate::service::Service;

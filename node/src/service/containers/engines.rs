@@ -17,7 +17,7 @@ use longshore_model::operations::{ContainerTarget, CopyId, Origin};
 use crate::containers::engines::{
     CallError, CallErrorKind, ContainerUsage, EngineCall, EngineReply, Listing, Staleness,
 };
-use crate::containers::hosting::{PROJECT_LABEL, SERVICE_LABEL};
+use crate::containers::projects::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::{Container, ContainerState, ListedImage};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::nodes::no_such_node;

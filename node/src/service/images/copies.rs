@@ -7,7 +7,7 @@ use longshore_api::types::{ImageCopies, ImageTransfer};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::layers::{COPIES_MIN, ImageKey, Platform, Variant};
 
-use crate::containers::layers::ImageRisk;
+use crate::containers::images::ImageRisk;
 use crate::docker::ImageStep;
 use crate::service::Service;
 use crate::service::health::problems::{Code, Problem};

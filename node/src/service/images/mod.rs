@@ -27,7 +27,7 @@ use self::catalog::Entry;
 use super::policy::checks::shown_session;
 use super::views::list_names;
 use super::{Service, group_error};
-use crate::containers::layers::LayersError;
+use crate::containers::images::LayersError;
 use crate::fleet::membership::formats::until_agreed;
 
 /// Images whose transfers a listing asks for at a time.

@@ -13,7 +13,7 @@ use longshore_model::ingress::{FloatAction, HolderCondition, IngressCommand};
 
 use super::problems::Duty;
 use super::{INTERVAL, NODES_AT_ONCE, UNUSED_INTERVAL};
-use crate::containers::hosting::FrontState;
+use crate::containers::projects::FrontState;
 use crate::ports::EdgeProgram;
 use crate::service::Service;
 

@@ -10,7 +10,7 @@ use longshore_model::ingress::{ISSUANCES_MAX, Ingress, Source, Tls};
 
 use super::INTERVAL;
 use super::orders::{Attempt, Chore, Shared};
-use crate::containers::hosting::RoutedName;
+use crate::containers::projects::RoutedName;
 use crate::service::Service;
 
 const AT_ONCE: usize = 4;

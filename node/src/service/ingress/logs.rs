@@ -4,7 +4,7 @@ use longshore_api::types::*;
 use longshore_core::NodeId;
 
 use super::invalid;
-use crate::containers::hosting::{LoggedRequest, RequestFilter};
+use crate::containers::projects::{LoggedRequest, RequestFilter};
 use crate::service::Service;
 
 const TAIL_USUAL: u16 = 100;

@@ -5,7 +5,7 @@ use longshore_core::Runtime;
 use longshore_model::ingress::{Certificate, Ingress, Route, Source, Tls};
 use longshore_model::projects::Project;
 
-use crate::containers::hosting::RoutedName;
+use crate::containers::projects::RoutedName;
 use crate::service::Service;
 use crate::service::health::problems::{Code, Problem};
 

@@ -17,7 +17,7 @@ use longshore_model::control::Command;
 use longshore_model::operations::{Origin, Verdict};
 
 use crate::containers::engines::{EngineCall, EngineReply};
-use crate::containers::hosting::PROJECT_LABEL;
+use crate::containers::projects::PROJECT_LABEL;
 use crate::docker::Container;
 use crate::fleet::ring::{NodeWork, OpenPart};
 use crate::service::containers::volumes::staying_views;

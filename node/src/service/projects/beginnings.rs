@@ -12,7 +12,7 @@ use longshore_model::operations::{RunSpec, SessionId};
 use longshore_model::projects::{Deployment, Pin, Project};
 use longshore_model::sessions::*;
 
-use crate::containers::hosting::Found;
+use crate::containers::projects::Found;
 use crate::service::Service;
 
 /// A volume that starts without the data that it had.

@@ -15,7 +15,7 @@ use longshore_model::projects::{self as model, *};
 use longshore_model::sessions::{Session, rename_volume};
 
 use super::{conflict, invalid};
-use crate::containers::hosting::Survey;
+use crate::containers::projects::Survey;
 use crate::ports::{FolderState, Located};
 use crate::service::Service;
 use crate::service::operations::contexts::unsent;

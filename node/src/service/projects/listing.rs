@@ -10,7 +10,7 @@ use longshore_model::partition::CatalogEntry;
 use longshore_model::projects::ProjectInfo;
 
 use super::no_project;
-use crate::containers::hosting::{PROJECT_LABEL, SERVICE_LABEL};
+use crate::containers::projects::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::Container;
 use crate::service::containers::engines::copy_of;
 use crate::service::keys::router_error;

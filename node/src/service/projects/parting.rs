@@ -14,7 +14,7 @@ use longshore_model::projects::{DataItem, DataKind, Project, ProjectChange, cach
 use longshore_model::sessions::{Parting, Session, SessionError};
 
 use super::{conflict, project_error};
-use crate::containers::hosting::Found;
+use crate::containers::projects::Found;
 use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Deletion, Fate};
 use crate::ports::FolderState;

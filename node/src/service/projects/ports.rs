@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use longshore_model::container::Protocol;
 use longshore_model::projects::Service;
 
-use crate::containers::hosting::ProxyState;
+use crate::containers::projects::ProxyState;
 
 /// The first and the last of some pairs of a host's port and a container's.
 type Range = ((u16, u16), (u16, u16));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use longshore_core::{GroupId, NodeId, Runtime};
 use longshore_model::projects::{Cause, Outcome, Phase, Project, STUCK_AFTER_MS};
 
-use crate::containers::hosting::{PortRemark, RemarkKind, ServiceNames};
+use crate::containers::projects::{PortRemark, RemarkKind, ServiceNames};
 use crate::fleet::ring::PartitionReplica;
 use crate::service::Service;
 use crate::service::health::problems::{Code, Problem};

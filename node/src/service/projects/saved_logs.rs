@@ -11,7 +11,7 @@ use longshore_core::{NodeId, Runtime};
 use longshore_model::access::Permission;
 
 use super::{chosen, no_project};
-use crate::containers::hosting::{ContainerLog, LogFilter, newest_within};
+use crate::containers::projects::{ContainerLog, LogFilter, newest_within};
 use crate::service::Service;
 use crate::service::access::request_rights::Existing;
 

@@ -10,7 +10,7 @@ use longshore_model::operations::{CopyState, Kept, KeptCopy};
 use longshore_model::projects::{self as model, *};
 
 use super::ports;
-use crate::containers::hosting::ProxyState;
+use crate::containers::projects::ProxyState;
 use crate::service::Service;
 use crate::service::views::list_names;
 

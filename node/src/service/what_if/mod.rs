@@ -1,4 +1,4 @@
-//! Answers `what-if`: reads the fleet, and hands it to `longshore_forecast`.
+//! Answers `what-if`: reads the fleet, and hands it to `longshore_what_if`.
 //!
 //! Must never: write to a log, or open a secret.
 
@@ -13,13 +13,13 @@ use longshore_api::types::*;
 use longshore_api::what_if::words::listed;
 use longshore_core::machine::LogTime;
 use longshore_core::{NodeId, Runtime};
-use longshore_forecast::{
-    Application, Event, Fleet, Limits, answer, answer_for_deploy, answer_for_each, host_losses, scenario,
-};
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::Session;
+use longshore_what_if::{
+    Application, Event, Fleet, Limits, answer, answer_for_deploy, answer_for_each, host_losses, scenario,
+};
 
 use self::survey::Detail;
 use super::Service;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
 use longshore_core::NodeId;
-use longshore_forecast::{Application, Source, Supply, service_of};
 use longshore_model::layers::{ImageKey, ImageOrigin};
 use longshore_model::operations::{BuildContext, Kept};
+use longshore_what_if::{Application, Source, Supply, service_of};
 
 use super::survey::answers;
 use crate::containers::builds::has_context;

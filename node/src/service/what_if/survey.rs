@@ -9,12 +9,12 @@ use longshore_api::types::ApiError;
 use longshore_api::what_if::words::listed;
 use longshore_core::detector::PeerState;
 use longshore_core::{GroupId, NodeId, Runtime};
-use longshore_forecast::{Application, Fleet, Front, Group, service_of};
 use longshore_model::operations::{CopyState, Kept, SessionId};
 use longshore_model::partition::PartitionId;
 use longshore_model::projects::{Hosts, Project, cache_name};
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::Session;
+use longshore_what_if::{Application, Fleet, Front, Group, service_of};
 
 use crate::fleet::presence::thresholds::{PROJECTS_MOVE_AFTER, RUNS_MOVE_AFTER};
 use crate::ports::EdgeProgram;

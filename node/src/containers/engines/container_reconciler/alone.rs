@@ -12,8 +12,8 @@ use longshore_model::sessions::SessionRead;
 
 use super::{ContainerReconciler, ManagedContainer, RETRY_PAUSE, Step, VERDICT_TIMEOUT};
 use crate::containers::engines::lifecycle::is_job;
-use crate::containers::hosting::{Namespaces, VolumeOwner};
 use crate::containers::leases::Wanted;
+use crate::containers::projects::{Namespaces, VolumeOwner};
 use crate::docker::{Container, EngineError};
 
 /// How long a group must have been silent. A host that returns to a fleet with a quorum learns

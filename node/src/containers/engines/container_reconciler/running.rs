@@ -7,7 +7,7 @@ use longshore_model::operations::{CopyNews, Origin};
 
 use super::{ContainerReconciler, RETRY_PAUSE, Step, cannot_start};
 use crate::containers::engines::lifecycle::{is_job, is_of_a_project};
-use crate::containers::hosting::{Namespaces, PROJECT_LABEL};
+use crate::containers::projects::{Namespaces, PROJECT_LABEL};
 use crate::docker::{Container, EngineError};
 
 /// How often an unhealthy container asks whether all others of its service still fail too, and how

@@ -6,7 +6,7 @@ use longshore_model::operations::Origin;
 use longshore_model::sessions::Task;
 
 use super::{Draft, conflict};
-use crate::containers::hosting::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL};
+use crate::containers::projects::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL};
 use crate::docker::Container;
 use crate::service::Service;
 use crate::service::views::list_names;

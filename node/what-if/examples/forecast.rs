@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use longshore_core::Instant;
-use longshore_forecast::{Limits, answer_for_each, sample};
+use longshore_what_if::{Limits, answer_for_each, sample};
 
 fn main() -> ExitCode {
     let seconds = [10, 100].map(|hosts| {

@@ -69,7 +69,7 @@ pub(crate) use self::remarks::{PortRemark, RemarkKind};
 pub(crate) use self::requests::{LoggedRequest, OldRequest, RequestFilter};
 pub(crate) use self::table::GroupRoutes;
 use crate::containers::builds::BuildRunner;
-use crate::containers::layers::Layers;
+use crate::containers::images::Layers;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, EngineError};
 use crate::fleet::ring::PartitionRouter;

@@ -8,7 +8,7 @@ use longshore_model::projects::Service;
 use super::Hosting;
 use super::ledger::Slot;
 use super::strangers::COMPOSE_PROJECT_LABEL;
-use crate::containers::hosting::PROJECT_LABEL;
+use crate::containers::projects::PROJECT_LABEL;
 use crate::docker::{EngineError, MountUser};
 use crate::ports::FolderState;
 

@@ -17,8 +17,8 @@ use super::anonymous::is_id;
 use super::folders::volume_of;
 use super::ledger::Ledger;
 use super::{Hosting, undecided};
-use crate::containers::hosting::PROJECT_LABEL;
-use crate::containers::hosting::containers::Hosted;
+use crate::containers::projects::PROJECT_LABEL;
+use crate::containers::projects::containers::Hosted;
 use crate::docker::{EngineError, MountUser};
 use crate::ports::FolderState;
 

@@ -11,7 +11,7 @@ use super::work::Work;
 use super::{Base, disk_floor, run_until_stopped};
 use crate::cache::{CacheRunner, CacheServer, Door};
 use crate::containers::engines::Engines;
-use crate::containers::hosting::Hosting;
+use crate::containers::projects::Hosting;
 use crate::fleet::audit::{AuditClient, Saver};
 use crate::fleet::history::HistoryClient;
 use crate::gateway::{Gateway, NodeGuard};
@@ -22,17 +22,17 @@ use crate::service::{Exposure, LastHour, NodeGate, Notifier, Outside, Service, S
 use crate::telemetry::traces::{Exporter, Resource};
 
 /// The address of the API without TLS, if other hosts can reach it.
-pub(super) fn open_api(doors: &[ApiEndpoint]) -> Option<IpAddr> {
-    doors.iter().find_map(|door| match door.access {
+pub(super) fn open_api(endpoints: &[ApiEndpoint]) -> Option<IpAddr> {
+    endpoints.iter().find_map(|endpoint| match endpoint.access {
         Access::ReadOnly { bound } if !bound.is_loopback() => Some(bound),
         _ => None,
     })
 }
 
 /// The URL of the API without TLS, if it is on loopback.
-pub(super) fn local_api(doors: &[ApiEndpoint]) -> Option<String> {
-    doors.iter().find_map(|door| match door.access {
-        Access::ReadOnly { bound } if bound.is_loopback() => Some(door.listener.describe()),
+pub(super) fn local_api(endpoints: &[ApiEndpoint]) -> Option<String> {
+    endpoints.iter().find_map(|endpoint| match endpoint.access {
+        Access::ReadOnly { bound } if bound.is_loopback() => Some(endpoint.listener.describe()),
         _ => None,
     })
 }
@@ -136,14 +136,14 @@ impl Base<'_> {
 }
 
 /// What all listeners share.
-pub(super) struct Doors<'a> {
+pub(super) struct Listeners<'a> {
     base: &'a Base<'a>,
     service: &'a Arc<Service>,
     gate: Arc<NodeGate>,
     stop: CancellationToken,
 }
 
-impl<'a> Doors<'a> {
+impl<'a> Listeners<'a> {
     pub(super) fn new(base: &'a Base<'a>, service: &'a Arc<Service>, stop: CancellationToken) -> Self {
         let gate = Arc::new(NodeGate::new(service.clone()));
         Runtime::run_loop("refused logins", gate.refused_logins().report(base.tasks.clone()));
@@ -190,7 +190,7 @@ impl<'a> Doors<'a> {
                 Runtime::run_loop("cache", cache.clone().run(port, self.stop.clone()));
                 continue;
             };
-            let door = Door {
+            let endpoint = Door {
                 address: port.address(),
                 is_cluster: port.is_cluster(),
                 has_tls: true,
@@ -198,7 +198,7 @@ impl<'a> Doors<'a> {
             };
             Runtime::run_loop(
                 "cache over TLS",
-                self.secure(secure, Served::Cache(cache.clone(), door)).run(),
+                self.secure(secure, Served::Cache(cache.clone(), endpoint)).run(),
             );
         }
     }

@@ -10,7 +10,7 @@ use longshore_model::projects::Preparation;
 use tokio::sync::mpsc;
 
 use super::Hosting;
-use crate::containers::layers::Sharing;
+use crate::containers::images::Sharing;
 use crate::docker::{EngineError, ImageStep, OnProgress, PullProgress};
 
 /// Pauses between attempts after an error that may pass.

@@ -14,7 +14,7 @@ use longshore_model::projects::{Handover, Preparation, handover_key};
 use super::ledger::{Ledger, Parked};
 use super::strangers::{COMPOSE_SERVICE_LABEL, PARKED_SUFFIX};
 use super::{Hosting, failed, undecided};
-use crate::containers::hosting::PROJECT_LABEL;
+use crate::containers::projects::PROJECT_LABEL;
 use crate::docker::{EngineError, MountUser};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

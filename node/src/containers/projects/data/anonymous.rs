@@ -13,7 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::Hosting;
 use super::ledger::{Ledger, Slot};
 use super::merge::Fingerprint;
-use crate::containers::hosting::{PROJECT_LABEL, SERVICE_LABEL};
+use crate::containers::projects::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::{Container, EngineError, MountUser, NewContainer};
 
 /// A container with it has no volume without a name, except disposable ones.

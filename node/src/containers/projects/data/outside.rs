@@ -53,7 +53,7 @@ impl Hosting {
     }
 
     /// Fails if the engine would create a path in spite of `create_host_path: false`.
-    pub(in crate::containers::hosting) async fn check_required_paths(
+    pub(in crate::containers::projects) async fn check_required_paths(
         &self,
         spec: &ContainerSpec,
     ) -> Result<(), EngineError> {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
 
 use super::{failed, undecided};
-use crate::containers::hosting::{Hosting, PROJECT_LABEL, SERVICE_LABEL};
+use crate::containers::projects::{Hosting, PROJECT_LABEL, SERVICE_LABEL};
 use crate::core::stored::{Stored, file_of};
 use crate::docker::{Container, EngineError};
 use crate::ports::FolderState;
@@ -355,7 +355,7 @@ impl Hosting {
     }
 
     /// Call it when the engine may have removed a volume. `None`: any.
-    pub(in crate::containers::hosting) fn doubt_volume(&self, volume: Option<&str>) {
+    pub(in crate::containers::projects) fn doubt_volume(&self, volume: Option<&str>) {
         self.data.volumes.doubted.lock().insert(volume.map(str::to_owned));
         self.data.volumes.changed.notify_one();
     }

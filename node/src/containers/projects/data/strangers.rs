@@ -11,7 +11,7 @@ use longshore_model::operations::Origin;
 
 use super::Hosting;
 use super::folders::volume_of;
-use crate::containers::hosting::PROJECT_LABEL;
+use crate::containers::projects::PROJECT_LABEL;
 use crate::docker::{EngineError, MountUser};
 use crate::ports::{FolderState, Located};
 
@@ -74,7 +74,7 @@ impl Hosting {
     }
 
     /// Fails while Compose runs a container with one of a new container's volumes or folders.
-    pub(in crate::containers::hosting) async fn refuse_second_writer(
+    pub(in crate::containers::projects) async fn refuse_second_writer(
         &self,
         setup: &ServiceSetup,
     ) -> Result<(), EngineError> {

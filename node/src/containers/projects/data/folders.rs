@@ -15,8 +15,8 @@ use longshore_volumes::VolumeFiles;
 use super::ledger::Sent;
 use super::merge::{self, Changes, Fingerprint, Manifest, Present};
 use super::{Hosting, failed};
-use crate::containers::hosting::UNDELIVERED_LABEL;
-use crate::containers::hosting::options::{add, bind};
+use crate::containers::projects::UNDELIVERED_LABEL;
+use crate::containers::projects::options::{add, bind};
 use crate::docker::EngineError;
 use crate::ports::{FolderState, Located, Place, Sequential};
 
@@ -74,7 +74,7 @@ pub(super) async fn reading<T: Send + 'static>(
 
 impl Hosting {
     /// Adds the folders of a service to `spec`.
-    pub(in crate::containers::hosting) async fn mount_folders(
+    pub(in crate::containers::projects) async fn mount_folders(
         &self,
         spec: &mut ContainerSpec,
         setup: &ServiceSetup,
