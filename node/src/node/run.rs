@@ -24,7 +24,7 @@ use crate::fleet::ring::Replicas;
 use crate::host::inventory::Inventory;
 use crate::points::Points;
 use crate::ports::{NodeOptions, Ports, StartedCommitter};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// How long a stopping leader waits for another node to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ pub(super) struct Running {
     pub(super) points: Arc<Points>,
     /// None without an engine.
     pub(super) inventory: Option<Arc<Inventory>>,
-    pub(super) service: Arc<Service>,
+    pub(super) service: Arc<NodeApi>,
     pub(super) store: NodeStore,
     pub(super) transport: TransportRef,
     /// Stops the node's own tasks.

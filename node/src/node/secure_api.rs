@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cache::{CacheServer, Door};
 use crate::core::Core;
 use crate::ports::SecureApi;
-use crate::service::{NodeGate, Service};
+use crate::service::{NodeApi, NodeGate};
 use crate::telemetry::faults::FaultKind;
 
 /// Pause before the port is tried again.
@@ -52,7 +52,7 @@ impl Served {
 /// See the module's docs.
 pub(super) struct SecureApiServer {
     pub(super) core: Arc<Core>,
-    pub(super) service: Arc<Service>,
+    pub(super) service: Arc<NodeApi>,
     pub(super) gate: Arc<NodeGate>,
     pub(super) port: Arc<dyn SecureApi>,
     pub(super) served: Served,

@@ -22,26 +22,26 @@ use super::uncovered::in_words;
 const LEASE_POLL: Duration = Duration::from_secs(1);
 
 /// Whether a job is an automatic failover that reads packs and writes volumes.
-pub(super) fn is_copying(job: &Job) -> bool {
+pub(super) fn is_copying(job: &DataJob) -> bool {
     matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
 }
 
 /// What this node knows around one session.
-pub(super) struct NodeVantage<'a> {
+pub(super) struct NodeFailoverView<'a> {
     points: &'a Points,
     project: Option<&'a Project>,
 }
 
 impl Points {
     /// `project`: that of the session. Only the choice of a target needs it.
-    pub(super) fn vantage<'a>(&'a self, project: Option<&'a Project>) -> NodeVantage<'a> {
-        NodeVantage { points: self, project }
+    pub(super) fn failover_view<'a>(&'a self, project: Option<&'a Project>) -> NodeFailoverView<'a> {
+        NodeFailoverView { points: self, project }
     }
 
     /// The epoch with which a session is armed at `home`, and what this node knows of it.
     pub(crate) fn lease_of(&self, session: &Session, home: NodeId) -> Option<(u64, LeaseState)> {
         let epoch = session.epoch_at(home)?;
-        Some((epoch, self.vantage(None).lease(home, epoch)))
+        Some((epoch, self.failover_view(None).lease(home, epoch)))
     }
 
     /// See [`Leases::can_fail_over`](crate::containers::leases::Leases::can_fail_over).
@@ -50,7 +50,7 @@ impl Points {
     }
 }
 
-impl Vantage for NodeVantage<'_> {
+impl FailoverView for NodeFailoverView<'_> {
     fn lease(&self, node: NodeId, epoch: u64) -> LeaseState {
         self.points.leases.state_of(node, epoch)
     }

@@ -219,8 +219,10 @@ impl Points {
     fn why_it_stays(&self, session: &Session, runs: &[&Kept], home: NodeId, now: LogTime) -> Option<String> {
         session.failover.as_ref()?;
         Some(
-            match (session.epoch_at(home), session.failover_point_from(&self.vantage(None), runs, home, now))
-            {
+            match (
+                session.epoch_at(home),
+                session.failover_point_from(&self.failover_view(None), runs, home, now),
+            ) {
                 (None, _) if !self.can_fail_over() => {
                     "that needs three hosts, and three replicas of each group".to_owned()
                 }

@@ -14,7 +14,8 @@ use longshore_core::runtime::JoinHandle;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{
-    HOLDERS, JobId, Point, PointChange, PointId, Session, SessionChange, Shelf, default_budget, rank_holders,
+    HOLDERS, HolderCandidate, JobId, Point, PointChange, PointId, Session, SessionChange, default_budget,
+    rank_holders,
 };
 use longshore_volumes::{Pack, PackInfo};
 
@@ -65,7 +66,7 @@ impl Points {
                 PeerState::Suspect => tries_suspects,
                 PeerState::Failed => false,
             };
-            let members = state.membership.members().map(|it| Shelf {
+            let members = state.membership.members().map(|it| HolderCandidate {
                 node: it.id,
                 zone: it.zone(),
                 is_up: it.standing == MemberStatus::Active && is_up(it.id),

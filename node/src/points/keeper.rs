@@ -133,7 +133,7 @@ impl Points {
             expired_ms.is_some_and(|ms| ms <= up_ms || up_ms >= self.timings.grace.as_millis() as u64)
         };
         let may_need_them =
-            |job: &Job| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
+            |job: &DataJob| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
         let is_due = |old: &&Retained| old.node == me && old.until.is_some_and(is_over);
         let expired = Vec::from_iter(session.retained.iter().filter(is_due));
         if expired.is_empty() || session.job.as_ref().is_some_and(may_need_them) {

@@ -25,7 +25,7 @@ pub(super) struct Attempt {
     pub(super) points: Arc<Points>,
     /// The session after the claim.
     pub(super) info: SessionInfo,
-    pub(super) job: Job,
+    pub(super) job: DataJob,
     pub(super) progress: Progress,
 }
 
@@ -84,7 +84,7 @@ impl Points {
             };
             let claimed = self.change(name, SessionChange::Claim { node: self.core.me }).await?;
             let Some(info) = self.session(name, false).await? else { break };
-            let is_ours = |job: &Job| claimed == SessionReply::Claimed { job: job.id, token: job.token };
+            let is_ours = |job: &DataJob| claimed == SessionReply::Claimed { job: job.id, token: job.token };
             let Some(job) = info.session.job.clone().filter(is_ours) else { continue };
             Attempt { points: Arc::clone(self), info, job, progress: Progress::new() }.run().await?;
             has_worked = true;

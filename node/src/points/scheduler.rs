@@ -183,7 +183,7 @@ impl Scheduler {
         now: LogTime,
         reminds: bool,
     ) -> Option<SessionChange> {
-        let is_auto = |job: &Job| matches!(job.task, Task::AutoFailover { .. });
+        let is_auto = |job: &DataJob| matches!(job.task, Task::AutoFailover { .. });
         if session.failover.is_none() && !session.job.as_ref().is_some_and(is_auto) {
             return None;
         }
@@ -193,8 +193,8 @@ impl Scheduler {
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
-        let vantage = self.points.vantage(state.projects().get(&session.name));
-        let change = session.failover_change(&vantage, &runs, now)?;
+        let failover_view = self.points.failover_view(state.projects().get(&session.name));
+        let change = session.failover_change(&failover_view, &runs, now)?;
         if matches!(change, SessionChange::Begin(_)) {
             *room = room.checked_sub(1)?;
         }
@@ -221,7 +221,7 @@ impl Scheduler {
     fn supervise(
         &self,
         session: &Session,
-        job: &Job,
+        job: &DataJob,
         state: &PartitionState,
         nodes: &Nodes,
     ) -> Option<SessionChange> {
@@ -308,10 +308,10 @@ impl Scheduler {
         if !(is_ready || is_last) || self.is_silent(home) || !nodes.members.contains(&home) {
             return None;
         }
-        let vantage = self.points.vantage(state.projects().get(&session.name));
+        let failover_view = self.points.failover_view(state.projects().get(&session.name));
         let moves = session.moves_in_a_drain(&stateful, nodes.moving_drains.contains(&home));
         let target = (nodes.draining.contains(&home) && moves && !is_last)
-            .then(|| session.drain_target(&vantage, &stateful, now));
+            .then(|| session.drain_target(&failover_view, &stateful, now));
         let (target, label) = (target.flatten(), None);
         let consistency = session.policy.map(|policy| policy.consistency).unwrap_or_default();
         let task = match target {

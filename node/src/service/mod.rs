@@ -79,7 +79,7 @@ pub(crate) struct Outside {
 }
 
 /// What the service needs besides the core and the replicas.
-pub(crate) struct ServiceDependencies {
+pub(crate) struct ApiDependencies {
     pub(crate) offers: Arc<Offers>,
     pub(crate) expected: Arc<ExpectedContainers>,
     pub(crate) engines: Engines,
@@ -105,11 +105,11 @@ pub(crate) struct ServiceDependencies {
 
 /// Implements the API for one client. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Service {
+pub(crate) struct NodeApi {
     core: Arc<Core>,
     replicas: Arc<Replicas>,
     router: PartitionRouter,
-    work: Arc<ServiceDependencies>,
+    work: Arc<ApiDependencies>,
     audit: Arc<AuditReporter>,
     caller: Arc<Caller>,
     /// The client is the fleet's own, which deploys a commit.
@@ -136,12 +136,12 @@ pub(crate) struct Service {
     left: CancellationToken,
 }
 
-impl Service {
+impl NodeApi {
     /// The service for root on the host of this node.
     pub(crate) fn new(
         core: Arc<Core>,
         replicas: Arc<Replicas>,
-        work: ServiceDependencies,
+        work: ApiDependencies,
         left: CancellationToken,
     ) -> Self {
         let router = PartitionRouter::new(Arc::clone(&core), Arc::clone(&replicas));

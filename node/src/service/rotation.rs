@@ -9,7 +9,7 @@ use longshore_macros::service;
 use longshore_model::control::{Command, ControlState, RotationCommand, RotationStep, SealedItem};
 
 use super::views::name_of;
-use super::{LISTING_TIMEOUT, Service, group_error};
+use super::{LISTING_TIMEOUT, NodeApi, group_error};
 use crate::core::credentials::has_old_key;
 use crate::fleet::membership::formats::until_agreed;
 
@@ -24,7 +24,7 @@ fn names(state: &ControlState, nodes: impl Iterator<Item = NodeId>) -> Vec<Strin
 }
 
 #[service]
-impl RotationService for Service {
+impl RotationService for NodeApi {
     async fn show_rotation(&self) -> Result<RotationView, ApiError> {
         self.linearize().await?;
         let mut view = self.rotation_view();
@@ -50,7 +50,7 @@ impl RotationService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     fn command_for(
         &self,
         state: &ControlState,

@@ -46,7 +46,7 @@ pub(crate) struct Course<'a> {
     pub(crate) point_age_ms: u64,
 }
 
-impl Vantage for Course<'_> {
+impl FailoverView for Course<'_> {
     fn lease(&self, node: NodeId, _: u64) -> LeaseState {
         if self.has_failed(node) && self.situation.has_majority(GroupId::CONTROL) {
             LeaseState::Closed
@@ -203,7 +203,7 @@ impl<'a> Course<'a> {
 
     fn new_point(&self) -> Point {
         let (newest, now) = (self.copy.session().and_then(Session::newest), self.copy.at.time);
-        let members = self.hosts.candidates.iter().map(|it| Shelf {
+        let members = self.hosts.candidates.iter().map(|it| HolderCandidate {
             node: it.node,
             zone: it.zone.as_deref(),
             is_up: self.situation.is_left(it.node),
@@ -260,7 +260,7 @@ impl<'a> Course<'a> {
     }
 
     fn report(&mut self, report: Report) -> Result<SessionReply, SessionError> {
-        let &Job { id, token, .. } =
+        let &DataJob { id, token, .. } =
             self.copy.session().and_then(|it| it.job.as_ref()).ok_or(SessionError::Outdated)?;
         self.copy.change_session(SessionChange::Report { job: id, token, report })
     }

@@ -13,9 +13,9 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, StatusCode};
 use serde_json::{Map, Value};
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 use longshore_api::client::RawReply;
 use longshore_api::limits::REPLY_MAX_BYTES;
 use longshore_api::openapi;
@@ -101,7 +101,7 @@ struct Request {
     body: Bytes,
 }
 
-pub(super) async fn api(session: &mut Session<'_>, args: ApiArgs) -> Result<(), CliError> {
+pub(super) async fn api(session: &mut CliContext<'_>, args: ApiArgs) -> Result<(), CliError> {
     let include = args.include;
     let Request { method, path, headers, body } = request(session, args)?;
     let reply = tokio::select! {
@@ -125,7 +125,7 @@ pub(super) async fn api(session: &mut Session<'_>, args: ApiArgs) -> Result<(), 
     }
 }
 
-fn request(session: &mut Session<'_>, args: ApiArgs) -> Result<Request, CliError> {
+fn request(session: &mut CliContext<'_>, args: ApiArgs) -> Result<Request, CliError> {
     let usage = |message: String| CliError::new(Exit::Usage, message);
     let (method, path) = match args.second {
         Some(path) => (Some(args.first), path),
@@ -190,7 +190,7 @@ fn query_pair(key: &str, value: &Value) -> String {
     format!("{}={}", encode(key), encode(&text))
 }
 
-fn read_input(session: &mut Session<'_>, file: &Path) -> Result<Bytes, CliError> {
+fn read_input(session: &mut CliContext<'_>, file: &Path) -> Result<Bytes, CliError> {
     let is_stdin = file == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { file.display().to_string() };
     let mut body = Vec::new();
@@ -226,7 +226,7 @@ fn is_of_type(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// Prints the body as it arrives. A watch whose last line is an error has failed.
-async fn stream(session: &mut Session<'_>, mut reply: RawReply) -> Result<(), CliError> {
+async fn stream(session: &mut CliContext<'_>, mut reply: RawReply) -> Result<(), CliError> {
     let is_watch = is_of_type(&reply.headers, "application/x-ndjson");
     let mut last_line = Vec::new();
     while let Some(bytes) = next(session, &mut reply).await? {
@@ -250,7 +250,7 @@ fn keep_last_line(line: &mut Vec<u8>, bytes: &[u8]) {
     line.drain(..begin.max(line.len().saturating_sub(LAST_LINE_MAX_BYTES)));
 }
 
-async fn next(session: &mut Session<'_>, reply: &mut RawReply) -> Result<Option<Bytes>, CliError> {
+async fn next(session: &mut CliContext<'_>, reply: &mut RawReply) -> Result<Option<Bytes>, CliError> {
     tokio::select! {
         biased;
         () = &mut session.interrupt => Err(CliError::quiet(Exit::Interrupted)),
@@ -258,7 +258,7 @@ async fn next(session: &mut Session<'_>, reply: &mut RawReply) -> Result<Option<
     }
 }
 
-async fn whole(session: &mut Session<'_>, mut reply: RawReply) -> Result<Vec<u8>, CliError> {
+async fn whole(session: &mut CliContext<'_>, mut reply: RawReply) -> Result<Vec<u8>, CliError> {
     let mut body = Vec::new();
     while let Some(bytes) = next(session, &mut reply).await? {
         body.extend_from_slice(&bytes);
@@ -273,7 +273,7 @@ async fn whole(session: &mut Session<'_>, mut reply: RawReply) -> Result<Vec<u8>
     Ok(body)
 }
 
-fn print_json(session: &mut Session<'_>, body: &[u8]) -> Result<(), CliError> {
+fn print_json(session: &mut CliContext<'_>, body: &[u8]) -> Result<(), CliError> {
     match serde_json::from_slice::<Value>(body) {
         Ok(value) => session.print(&output::json(&value)),
         Err(_) => session.terminal.print_bytes(body),
@@ -282,7 +282,7 @@ fn print_json(session: &mut Session<'_>, body: &[u8]) -> Result<(), CliError> {
 
 /// Prints the body of a reply that is an error, and returns the error.
 async fn failed(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     method: &Method,
     path: &str,
     reply: RawReply,

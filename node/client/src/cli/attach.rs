@@ -9,8 +9,8 @@ use data_encoding::BASE64;
 use futures_util::stream;
 use tokio::sync::mpsc;
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use super::signals::{self, ResizeSignal};
 use super::streams::{self, Printer, StreamEnd};
 use super::terminal::Terminal;
@@ -48,7 +48,7 @@ impl AttachOptions {
 
     /// # Errors
     /// If a terminal is requested and standard input is not one.
-    pub(super) fn check(self, session: &Session<'_>) -> Result<(), CliError> {
+    pub(super) fn check(self, session: &CliContext<'_>) -> Result<(), CliError> {
         match self.terminal && self.input && !session.terminal.stdin_is_terminal {
             true => Err(CliError::new(Exit::Usage, "standard input is not a terminal")
                 .hint("omit -t: -i alone passes a pipe or a file on")),
@@ -77,7 +77,7 @@ impl Drop for RawMode {
 /// Connects the terminal to a process until the process ends, or until the user detaches. After
 /// that the process keeps running.
 pub(super) async fn run_interactive(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     container: &str,
     exec: ExecRequest,
     attached: AttachOptions,
@@ -112,7 +112,7 @@ pub(super) async fn run_interactive(
     reason = "a task that waits for a key would delay the end of the program"
 )]
 fn spawn_input_reader(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     attached: AttachOptions,
     typed: mpsc::Sender<InputView>,
     has_detached: Arc<AtomicBool>,

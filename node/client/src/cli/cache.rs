@@ -13,10 +13,10 @@ use longshore_model::keys::limits::{SCAN_KEYS_MAX, VALUE_BYTES_MAX};
 use super::args::{Format, FormatArgs};
 use super::bench::{self, BenchArgs};
 use super::cache_top::{self, CacheTopArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::namespaces::{self, NamespaceCommand};
 use super::output::{self, NONE};
-use super::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
@@ -163,7 +163,7 @@ fn condition(absent: bool, present: bool, version: Option<u64>) -> KeyCondition 
     }
 }
 
-pub(super) async fn cache(session: &mut Session<'_>, command: CacheCommand) -> Result<(), CliError> {
+pub(super) async fn cache(session: &mut CliContext<'_>, command: CacheCommand) -> Result<(), CliError> {
     match command {
         CacheCommand::Get { name } => {
             let (namespace, key) = name.into_parts();
@@ -213,7 +213,7 @@ fn write_error(error: ClientError) -> CliError {
     }
 }
 
-async fn set(session: &mut Session<'_>, args: SetArgs) -> Result<(), CliError> {
+async fn set(session: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
     let (namespace, key) = args.name.into_parts();
     let value = match args.value.to_str() {
         Some("-") => session.terminal.read_value(VALUE_BYTES_MAX)?,
@@ -232,7 +232,7 @@ async fn set(session: &mut Session<'_>, args: SetArgs) -> Result<(), CliError> {
     })
 }
 
-async fn scan(session: &mut Session<'_>, args: ScanArgs) -> Result<(), CliError> {
+async fn scan(session: &mut CliContext<'_>, args: ScanArgs) -> Result<(), CliError> {
     let mut query = KeyScanQuery {
         prefix: args.prefix.map(OsString::into_vec).unwrap_or_default(),
         after: args.after.map(OsString::into_vec),

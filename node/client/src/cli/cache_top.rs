@@ -9,9 +9,9 @@ use longshore_core::Runtime;
 use ratatui::widgets::Paragraph;
 
 use super::args::{Format, FormatArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
-use super::session::Session;
 use super::signals;
 use super::top::Screen;
 use longshore_api::types::{CacheActivity, NamespaceActivityView};
@@ -33,7 +33,7 @@ pub(super) struct CacheTopArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn top(session: &mut Session<'_>, args: CacheTopArgs) -> Result<(), CliError> {
+pub(super) async fn top(session: &mut CliContext<'_>, args: CacheTopArgs) -> Result<(), CliError> {
     let activity = session.client.cache_activity().await?;
     let has_terminal = session.terminal.stdin_is_terminal && session.terminal.stdout_is_terminal;
     if args.once || args.format.format == Format::Json || !has_terminal {

@@ -22,10 +22,10 @@ use clap_complete::env::{Bash, Elvish, EnvCompleter, Fish, Powershell, Zsh};
 use longshore_model::image::ImageReference;
 
 use super::args::{ColourChoice, GlobalArgs};
+use super::cli_context;
 use super::command::Cli;
 use super::docker_verbs::DockerVerb;
 use super::error::{CliError, Exit};
-use super::session;
 use super::terminal::Terminal;
 use super::{api, output};
 use longshore_api::client::Client;
@@ -275,7 +275,7 @@ impl CandidateSource for NodeCandidates {
             let begins: BTreeSet<String> = api::endpoints().into_iter().map(begins).collect();
             return begins.into_iter().map(|path| (path, None)).collect();
         }
-        let Ok((client, _)) = session::clients(&self.global, &Terminal::system(), true) else {
+        let Ok((client, _)) = cli_context::clients(&self.global, &Terminal::system(), true) else {
             return Vec::new();
         };
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {

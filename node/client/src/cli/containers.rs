@@ -9,11 +9,11 @@ use clap::Args;
 
 use super::args::Format;
 use super::attach::{self, AttachOptions};
+use super::cli_context::CliContext;
 use super::docker_run::DockerRunArgs;
 use super::engines::render_runs;
 use super::error::{CliError, Exit};
 use super::points::{ScheduleArgs, confirm_expiry};
-use super::session::Session;
 use super::streams::{self, Printer, without_dashes};
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use super::terminal::Terminal;
@@ -163,7 +163,7 @@ pub(super) struct RemoveArgs {
     pub(super) containers: ContainersArgs,
 }
 
-pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), CliError> {
+pub(super) async fn run(session: &mut CliContext<'_>, args: RunArgs) -> Result<(), CliError> {
     let RunArgs {
         image,
         command,
@@ -222,7 +222,7 @@ pub(super) async fn run(session: &mut Session<'_>, args: RunArgs) -> Result<(), 
 
 /// Gives the run's session a schedule of recovery points, unless it has one.
 async fn protect(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     (schedule, failover, backup): (PointSchedule, Option<FailoverMode>, BackupEdit),
     wait: Option<std::time::Duration>,
     request: &RunRequest,
@@ -269,7 +269,7 @@ fn is_set(options: &RunOptions, name: &str) -> bool {
 
 /// Creates the container and attaches to it before it writes any output.
 async fn run_attached(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut request: RunRequest,
     place: PlacementArgs,
     how: SubmitArgs,
@@ -379,13 +379,13 @@ fn variable(text: &str, terminal: &Terminal) -> Option<(String, Option<String>)>
     }
 }
 
-pub(super) async fn stop(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+pub(super) async fn stop(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
     let grace_s = checked_grace(session, &args).await?;
     let act = |containers| Action::Stop { containers, grace_s };
     change(session, args.containers, RunChange::Stop, act).await
 }
 
-async fn checked_grace(session: &mut Session<'_>, args: &StopArgs) -> Result<Option<u32>, CliError> {
+async fn checked_grace(session: &mut CliContext<'_>, args: &StopArgs) -> Result<Option<u32>, CliError> {
     let grace_s = args.grace.map(seconds);
     if grace_s.is_some()
         && let Some((name, _)) = runs_named(session, &args.containers).await?.first()
@@ -399,11 +399,11 @@ async fn checked_grace(session: &mut Session<'_>, args: &StopArgs) -> Result<Opt
     Ok(grace_s)
 }
 
-pub(super) async fn start(session: &mut Session<'_>, args: ContainersArgs) -> Result<(), CliError> {
+pub(super) async fn start(session: &mut CliContext<'_>, args: ContainersArgs) -> Result<(), CliError> {
     change(session, args, RunChange::Start, |containers| Action::Start { containers }).await
 }
 
-pub(super) async fn remove(session: &mut Session<'_>, args: RemoveArgs) -> Result<(), CliError> {
+pub(super) async fn remove(session: &mut CliContext<'_>, args: RemoveArgs) -> Result<(), CliError> {
     let RemoveArgs { force, containers } = args;
     if !force {
         let runs = runs_named(session, &containers).await?;
@@ -418,7 +418,7 @@ pub(super) async fn remove(session: &mut Session<'_>, args: RemoveArgs) -> Resul
 
 /// The given names that are runs.
 async fn runs_named(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     args: &ContainersArgs,
 ) -> Result<Vec<(String, RunView)>, CliError> {
     // `--on` selects containers on one node. A run may have copies on many.
@@ -437,7 +437,7 @@ async fn runs_named(
 /// Changes runs in the replicated state; the nodes then adapt their containers. For all other names
 /// it submits an operation.
 async fn change(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     args: ContainersArgs,
     change: RunChange,
     act: impl FnOnce(Vec<String>) -> Action,
@@ -474,7 +474,7 @@ fn done(change: RunChange, before: &RunView) -> &'static str {
 }
 
 fn print_changes(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     before: &[&RunView],
     runs: &[RunView],
     change: RunChange,

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use super::args::{Format, ListArgs};
+use super::cli_context::block_on;
 use super::error::{CliError, Exit};
 use super::output;
 use super::remote::{Context, Contexts, LOCAL, fleet_of};
-use super::session::block_on;
 use super::terminal::Terminal;
 
 #[derive(Debug, clap::Subcommand)]

@@ -6,10 +6,10 @@ use chrono::{DateTime, Utc};
 use clap::{Args, Subcommand};
 use longshore_core::Runtime;
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::new_file::NewFile;
 use super::output;
-use super::session::Session;
 use longshore_api::types::NodeState;
 use longshore_api::uri::encode;
 
@@ -52,7 +52,7 @@ pub(crate) struct BundleArgs {
     output: Option<PathBuf>,
 }
 
-pub(super) async fn debug(session: &mut Session<'_>, command: DebugCommand) -> Result<(), CliError> {
+pub(super) async fn debug(session: &mut CliContext<'_>, command: DebugCommand) -> Result<(), CliError> {
     let DebugCommand::Bundle(BundleArgs { output }) = command;
     let seconds = (Runtime::unix_time_ms() / 1_000) as i64;
     let now = DateTime::<Utc>::from_timestamp(seconds, 0).unwrap_or_default();

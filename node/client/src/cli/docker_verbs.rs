@@ -3,12 +3,12 @@
 use clap::Subcommand;
 
 use super::build::{self, BuildArgs};
+use super::cli_context::CliContext;
 use super::containers::{self, ContainersArgs, RemoveArgs, RunArgs, StopArgs, restart};
 use super::copy::{self, CopyArgs};
 use super::deploy;
 use super::engines::{self, EngineListArgs, PsArgs};
 use super::error::CliError;
-use super::session::Session;
 use super::stats::{self, StatsArgs};
 use super::streams::{self, ExecArgs};
 use super::submit::{self, PullArgs, PushArgs, TagArgs};
@@ -144,7 +144,7 @@ Examples:
     Images(EngineListArgs),
 }
 
-pub(super) async fn run(session: &mut Session<'_>, verb: DockerVerb) -> Result<(), CliError> {
+pub(super) async fn run(session: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
     match verb {
         DockerVerb::Pull(args) => submit::pull(session, args).await,
         DockerVerb::Push(args) => submit::push(session, args).await,
@@ -164,7 +164,7 @@ pub(super) async fn run(session: &mut Session<'_>, verb: DockerVerb) -> Result<(
 }
 
 /// Without `op`, some also take Compose's names.
-pub(super) async fn run_short(session: &mut Session<'_>, verb: DockerVerb) -> Result<(), CliError> {
+pub(super) async fn run_short(session: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
     match verb {
         DockerVerb::Restart(args) => deploy::restart(session, args).await,
         DockerVerb::Stop(args) => deploy::stop(session, args).await,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::args::ListArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 use longshore_api::types::{Checkup, Finding, Forecast, Severity, WhatIfQuery};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ struct Report<'a> {
     worst_case: Option<Forecast>,
 }
 
-pub(super) async fn doctor(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
+pub(super) async fn doctor(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
     let (client, each) = (
         session.client.clone().with_reply_timeout(REPLY_TIMEOUT),
         WhatIfQuery { brief: true, ..WhatIfQuery::default() },

@@ -9,10 +9,10 @@ use std::time::Duration;
 use clap::Args;
 use longshore_core::{Instant, Runtime};
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::follow::RECONNECT_TIMEOUT;
 use super::output;
-use super::session::Session;
 use super::ways_back::ways_back;
 use longshore_api::client::Client;
 use longshore_api::config::units::{format_duration, parse_duration};
@@ -47,7 +47,7 @@ pub(super) struct DrainArgs {
     message: Option<String>,
 }
 
-pub(super) async fn drain(session: &mut Session<'_>, args: DrainArgs) -> Result<(), CliError> {
+pub(super) async fn drain(session: &mut CliContext<'_>, args: DrainArgs) -> Result<(), CliError> {
     let update = NodeUpdate {
         availability: Some(NodeAvailability::Draining),
         message: args.message,
@@ -65,7 +65,7 @@ pub(super) async fn drain(session: &mut Session<'_>, args: DrainArgs) -> Result<
 
 /// Waits until the node has no open work, or the deadline has passed.
 pub(super) async fn follow(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     id: &str,
     name: &str,
     deadline: Option<Duration>,
@@ -187,7 +187,7 @@ async fn service_waits(client: &Client, work: &NodeWorkView) -> BTreeSet<String>
 
 /// Reports the end of the drain. If copies of runs remain, the exit code is 5, so that no script
 /// takes the node for empty.
-fn drained(session: &mut Session<'_>, name: &str, work: &NodeWorkView) -> Result<(), CliError> {
+fn drained(session: &mut CliContext<'_>, name: &str, work: &NodeWorkView) -> Result<(), CliError> {
     if work.staying.is_empty() {
         return session.print(&format!("{name} is drained: nothing is open on it\n"));
     }
@@ -196,7 +196,7 @@ fn drained(session: &mut Session<'_>, name: &str, work: &NodeWorkView) -> Result
     Err(CliError::quiet(Exit::Partial))
 }
 
-fn interrupted(session: &mut Session<'_>, name: &str) -> CliError {
+fn interrupted(session: &mut CliContext<'_>, name: &str) -> CliError {
     let text = format!("The drain goes on. Follow it with: longshore node drain {name}\n");
     session.terminal.report(&text);
     CliError::quiet(Exit::Interrupted)

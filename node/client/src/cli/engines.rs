@@ -7,9 +7,9 @@ use clap::Args;
 use longshore_core::Runtime;
 
 use super::args::{Format, ListArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, NONE, Text};
-use super::session::Session;
 use longshore_api::timer::within;
 use longshore_api::types::{
     ContainerStateView, ContainerView, CopyStateView, ImageView, MissingNode, RunView, StaleNode, VolumeView,
@@ -38,7 +38,7 @@ pub(super) struct PsArgs {
     pub(super) engines: EngineListArgs,
 }
 
-pub(super) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), CliError> {
+pub(super) async fn ps(session: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
     let EngineListArgs { on, list } = args.engines;
     let mut listed = session.client.list_containers(on.as_deref()).await?;
     let is_up = |c: &ContainerView| {
@@ -59,7 +59,7 @@ pub(super) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), Cl
 }
 
 /// The proxy serves the ports of projects, so engines do not know them.
-async fn add_proxied_ports(session: &Session<'_>, containers: &mut [ContainerView]) {
+async fn add_proxied_ports(session: &CliContext<'_>, containers: &mut [ContainerView]) {
     let may_have_some = |it: &ContainerView| it.run.is_some() && it.ports.is_empty();
     if !containers.iter().any(may_have_some) {
         return;
@@ -73,7 +73,7 @@ async fn add_proxied_ports(session: &Session<'_>, containers: &mut [ContainerVie
     }
 }
 
-pub(super) async fn images(session: &mut Session<'_>, args: EngineListArgs) -> Result<(), CliError> {
+pub(super) async fn images(session: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
     let listed = session.client.list_images(args.on.as_deref()).await?;
     warn(session, &listed.stale, &listed.missing);
     if args.list.quiet {
@@ -85,7 +85,7 @@ pub(super) async fn images(session: &mut Session<'_>, args: EngineListArgs) -> R
     session.show(args.list.format, &listed, |listed, colour| render_images(&listed.images, colour))
 }
 
-pub(super) async fn volumes(session: &mut Session<'_>, args: EngineListArgs) -> Result<(), CliError> {
+pub(super) async fn volumes(session: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
     let listed = session.client.list_volumes(args.on.as_deref()).await?;
     warn(session, &listed.stale, &listed.missing);
     if args.list.quiet {
@@ -95,7 +95,7 @@ pub(super) async fn volumes(session: &mut Session<'_>, args: EngineListArgs) -> 
     session.show(args.list.format, &listed, |listed, colour| render_volumes(&listed.volumes, colour))
 }
 
-pub(super) async fn runs(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+pub(super) async fn runs(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let runs = session.client.list_runs().await?;
     if list.quiet {
         let ids: String = runs.iter().map(|run| format!("{}\n", run.id)).collect();
@@ -104,7 +104,7 @@ pub(super) async fn runs(session: &mut Session<'_>, list: ListArgs) -> Result<()
     session.show(list.format, &runs, |runs, colour| render_runs(runs, colour))
 }
 
-fn warn(session: &mut Session<'_>, stale: &[StaleNode], missing: &[MissingNode]) {
+fn warn(session: &mut CliContext<'_>, stale: &[StaleNode], missing: &[MissingNode]) {
     let now_ms = Runtime::unix_time_ms();
     for StaleNode { node, as_of_ms, why } in stale {
         let ago = output::ago(now_ms.saturating_sub(*as_of_ms));

@@ -8,10 +8,10 @@ use longshore_core::Runtime;
 
 use super::args::Format;
 use super::audit::{local_time, since_ms};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
 use super::reconnection::Reconnection;
-use super::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
 
@@ -53,7 +53,7 @@ impl Printed {
     }
 }
 
-pub(super) async fn events(session: &mut Session<'_>, args: EventsArgs) -> Result<(), CliError> {
+pub(super) async fn events(session: &mut CliContext<'_>, args: EventsArgs) -> Result<(), CliError> {
     let EventsArgs { follow, since, format } = args;
     let mut query = FleetEventQuery { since_ms: since_ms(Some(since)), limit: None };
     let (mut printed, mut reconnection, mut missing) = (Printed::default(), Reconnection::default(), None);
@@ -87,7 +87,7 @@ pub(super) async fn events(session: &mut Session<'_>, args: EventsArgs) -> Resul
     }
 }
 
-fn report_missing(session: &mut Session<'_>, missing: &[String]) {
+fn report_missing(session: &mut CliContext<'_>, missing: &[String]) {
     if !missing.is_empty() {
         let names = output::one_line(&missing.join(", "));
         session.terminal.report(&format!("note: without what only {names} noticed, which does not answer\n"));

@@ -6,13 +6,13 @@ use futures_util::StreamExt;
 use longshore_core::{Instant, Runtime};
 
 use super::args::Format;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::images::sources;
 use super::op::with_list_hint;
 use super::output;
 use super::output::is_json;
 use super::progress::{self, Bars, Lines, Progress};
-use super::session::Session;
 use longshore_api::client::Client;
 use longshore_api::client::OperationWatch;
 use longshore_api::types::{OperationState, OperationView};
@@ -39,7 +39,7 @@ impl Pauses {
 
 /// The current state of an operation. Waits up to [`RECONNECT_TIMEOUT`] for a node that does not
 /// answer.
-pub(super) async fn find(session: &mut Session<'_>, id: &str) -> Result<OperationView, CliError> {
+pub(super) async fn find(session: &mut CliContext<'_>, id: &str) -> Result<OperationView, CliError> {
     let (since, mut pauses) = (Instant::now(), PAUSES);
     loop {
         let found = tokio::select! {
@@ -58,7 +58,7 @@ pub(super) async fn find(session: &mut Session<'_>, id: &str) -> Result<Operatio
 /// Shows the progress of `operation` until it ends, then its result. Returns an error if the
 /// operation has not succeeded.
 pub(super) async fn follow_to_end(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     operation: OperationView,
     views: OperationFollower,
     format: Format,
@@ -88,7 +88,7 @@ pub(super) async fn follow_to_end(
 
 /// Like [`follow_to_end`], but prints nothing to standard output.
 pub(super) async fn until_done(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     operation: OperationView,
     quiet: bool,
 ) -> Result<OperationView, CliError> {
@@ -126,7 +126,7 @@ fn failure(operation: &OperationView, are_shown: bool) -> Option<CliError> {
 
 /// Watches the operation until it ends, even if the node restarts.
 async fn follow(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut operation: OperationView,
     mut views: OperationFollower,
     progress: &mut Progress,

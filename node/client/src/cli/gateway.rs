@@ -14,10 +14,10 @@ use longshore_model::access::user::check_name;
 use serde::Serialize;
 
 use super::args::{GlobalArgs, ListArgs};
+use super::cli_context::block_on;
 use super::docker_socket::{self, docker};
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::block_on;
 use super::terminal::Terminal;
 use longshore_api::client::{Client, ClientError, Target};
 use longshore_api::config::{

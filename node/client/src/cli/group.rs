@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use comfy_table::Color;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, NONE, Text};
 use super::ring;
-use super::session::Session;
 use longshore_api::types::*;
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,7 @@ pub(super) struct GroupListArgs {
     list: ListArgs,
 }
 
-pub(super) async fn group(session: &mut Session<'_>, command: GroupCommand) -> Result<(), CliError> {
+pub(super) async fn group(session: &mut CliContext<'_>, command: GroupCommand) -> Result<(), CliError> {
     let with_list_hint = |error: CliError| error.or_hint("`longshore group ls` lists the groups");
     match command {
         GroupCommand::Ls(args) => {

@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use comfy_table::Color;
 
 use super::args::FormatArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::incident;
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{FleetHealth, HealthState, MuteRequest, MuteView, NodeHealth, ProblemView};
 
@@ -66,7 +66,7 @@ struct UnmuteArgs {
     output: FormatArgs,
 }
 
-pub(super) async fn health(session: &mut Session<'_>, args: HealthArgs) -> Result<(), CliError> {
+pub(super) async fn health(session: &mut CliContext<'_>, args: HealthArgs) -> Result<(), CliError> {
     let (mut health, output) = match args.command {
         None => (session.client.fleet_health().await?, args.output),
         Some(MuteCommand::Mute(MuteArgs { code, nodes, duration, output })) => {

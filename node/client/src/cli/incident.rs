@@ -1,12 +1,12 @@
 //! The block with which `status` and `health` begin while a host is away.
 
 use super::args::Format;
+use super::cli_context::CliContext;
 use super::output::one_line;
-use super::session::Session;
 use longshore_api::types::Incident;
 
 /// JSON keeps all problems apart. So does the text if the node is too old to know incidents.
-pub(super) async fn find(session: &Session<'_>, format: Format) -> Option<Incident> {
+pub(super) async fn find(session: &CliContext<'_>, format: Format) -> Option<Incident> {
     match format {
         Format::Json => None,
         Format::Table => session.client.incident().await.ok()?.incident,

@@ -10,9 +10,9 @@ use clap::{ArgGroup, Args};
 
 use super::args::GlobalArgs;
 use super::children::{Children, Spec};
+use super::cli_context::block_on;
 use super::error::{CliError, Exit};
 use super::launch_hosts;
-use super::session::block_on;
 use super::signals;
 use super::terminal::Terminal;
 use longshore_api::client::Client;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::cli_context::CliContext;
 use super::drain::{named, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{LeaveQuery, LeaveView};
 
@@ -26,7 +26,7 @@ pub(super) struct LeaveArgs {
     yes: bool,
 }
 
-pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<(), CliError> {
+pub(super) async fn leave(session: &mut CliContext<'_>, args: LeaveArgs) -> Result<(), CliError> {
     let warnings = unreturned_data(session).await;
     session.terminal.report(&warnings);
     let question = format!(
@@ -55,7 +55,7 @@ pub(super) async fn leave(session: &mut Session<'_>, args: LeaveArgs) -> Result<
 
 /// Warns of removed projects whose data on this node Compose would not find. Only a member of the
 /// fleet can hand that back. The check must not keep a node from leaving, so errors count as none.
-async fn unreturned_data(session: &Session<'_>) -> String {
+async fn unreturned_data(session: &CliContext<'_>) -> String {
     let client = &session.client;
     let mut warnings = String::new();
     for project in client.list_projects().await.unwrap_or_default().iter().filter(|it| it.services.is_empty())

@@ -16,6 +16,7 @@ mod build;
 mod cache;
 mod cache_top;
 mod children;
+mod cli_context;
 mod command;
 mod completions;
 mod config;
@@ -72,7 +73,6 @@ mod scanner;
 mod secret;
 mod server;
 mod service;
-mod session;
 pub mod signals;
 mod sim;
 mod since;
@@ -98,6 +98,7 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 
+use cli_context::CliContext;
 pub use command::Cli;
 use command::Command;
 pub use error::{CliError, Exit};
@@ -106,7 +107,6 @@ pub use longshore_api::command::{
 };
 pub use longshore_api::config::addresses::join_command;
 pub use server::{ServerCommands, UserKey, needs_a_node};
-use session::Session;
 pub use terminal::Terminal;
 
 use longshore_api::client::Client;
@@ -144,7 +144,7 @@ pub fn run(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Ex
 pub async fn run_with(client: Client, cli: Cli, terminal: &mut Terminal) -> Exit {
     terminal.set_colour(cli.global.color);
     let interrupt = Box::pin(std::future::pending());
-    let mut session = Session { client, others: Vec::new(), terminal, interrupt };
+    let mut session = CliContext { client, others: Vec::new(), terminal, interrupt };
     let ended = Box::pin(with_node(&mut session, cli.command.long_form())).await;
     conclude(ended, terminal)
 }
@@ -187,33 +187,33 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Validate(args) => validate::validate(&global, args, terminal),
         Command::Cache(command) => {
             let several_hosts = matches!(command, cache::CacheCommand::Bench(_));
-            Session::with_hosts(&global, terminal, several_hosts, async |s| cache::cache(s, command).await)
+            CliContext::with_hosts(&global, terminal, several_hosts, async |s| cache::cache(s, command).await)
         }
         Command::Completions(args) => completions::completions(&args, terminal),
         Command::Man(args) => man::man(args, terminal),
         Command::Access(command) => {
-            Session::with(&global, terminal, async |s| access::access(s, command, server).await)
+            CliContext::with(&global, terminal, async |s| access::access(s, command, server).await)
         }
         Command::Point(command) if command.has_url() => {
             let reader = server.target_reader()?;
-            Session::with(&global, terminal, async |s| {
+            CliContext::with(&global, terminal, async |s| {
                 Box::pin(points::point_at_url(s, command, reader)).await
             })
         }
         Command::Metrics(args) => match metrics::print_files(args, terminal)? {
-            Some(args) => Session::with(&global, terminal, async |s| metrics::metrics(s, args).await),
+            Some(args) => CliContext::with(&global, terminal, async |s| metrics::metrics(s, args).await),
             None => Ok(()),
         },
         Command::Gateway(command) => gateway::gateway(&global, command, terminal),
         Command::Scale(command) => scale::scale(&global, command, terminal),
         Command::Proxy => server::proxy(&global, terminal, server),
         Command::Guard(args) => guard::guard(&global, &args, terminal, server),
-        command => Session::with(&global, terminal, async |s| Box::pin(with_node(s, command)).await),
+        command => CliContext::with(&global, terminal, async |s| Box::pin(with_node(s, command)).await),
     }
 }
 
 /// Runs the commands that need nothing but a node.
-async fn with_node(session: &mut Session<'_>, command: Command) -> Result<(), CliError> {
+async fn with_node(session: &mut CliContext<'_>, command: Command) -> Result<(), CliError> {
     match command {
         Command::Status(args) => status::status(session, args).await,
         Command::Health(args) => health::health(session, args).await,

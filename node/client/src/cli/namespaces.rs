@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::config::units::{parse_duration, parse_size};
 use longshore_api::types::*;
 
@@ -126,7 +126,10 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(super) async fn namespace(session: &mut Session<'_>, command: NamespaceCommand) -> Result<(), CliError> {
+pub(super) async fn namespace(
+    session: &mut CliContext<'_>,
+    command: NamespaceCommand,
+) -> Result<(), CliError> {
     match command {
         NamespaceCommand::Create(args) => {
             let CreateArgs { name, consistency, eviction, max_bytes, default_ttl, .. } = args;
@@ -181,7 +184,7 @@ fn or_list(error: longshore_api::client::ClientError) -> CliError {
     CliError::from(error).or_hint("`longshore cache ns ls` lists the namespaces with settings")
 }
 
-async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
+async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
     let views = session.client.list_namespaces().await?;
     if args.quiet {
         let names: String = views.iter().map(|view| format!("{}\n", view.name)).collect();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::args::{FormatArgs, ListArgs, args_of};
+use super::cli_context::CliContext;
 use super::drain::{self, DrainArgs, staying_in_words};
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
-use super::session::Session;
 use longshore_api::config::names;
 use longshore_api::types::*;
 
@@ -189,7 +189,7 @@ impl UpdateArgs {
     }
 }
 
-pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Result<(), CliError> {
+pub(super) async fn node(session: &mut CliContext<'_>, command: NodeCommand) -> Result<(), CliError> {
     let with_list_hint = |error: CliError| error.or_hint("`longshore node ls` lists the nodes");
     match command {
         NodeCommand::Ls(args) => {
@@ -235,7 +235,7 @@ pub(super) async fn node(session: &mut Session<'_>, command: NodeCommand) -> Res
     }
 }
 
-async fn update(session: &mut Session<'_>, args: UpdateArgs) -> Result<(), CliError> {
+async fn update(session: &mut CliContext<'_>, args: UpdateArgs) -> Result<(), CliError> {
     let node = args.node.clone();
     let update = args.update();
     let view = session.client.update_node(&node, &update).await?;
@@ -266,7 +266,7 @@ fn changed(view: &NodeView, update: &NodeUpdate) -> String {
 }
 
 /// Shows what will be lost, and asks for confirmation. A script must confirm with `--yes`.
-fn confirm_loss(session: &mut Session<'_>, removal: &RemovalView, yes: bool) -> Result<(), CliError> {
+fn confirm_loss(session: &mut CliContext<'_>, removal: &RemovalView, yes: bool) -> Result<(), CliError> {
     if !yes && !session.terminal.stdin_is_terminal {
         let message = format!(
             "removing {} by force must be confirmed, and standard input is not a terminal",

@@ -4,9 +4,9 @@ use longshore_api::client::ClientError;
 use longshore_api::types::{ErrorCode, NewReceiver, NewServiceReceiver, ReceiverDetails, ReceiverService};
 
 use super::args::ListArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 
 const INPUT_BYTES_MAX: usize = 4_000;
 
@@ -67,7 +67,7 @@ Examples:
     },
 }
 
-fn read_url(session: &mut Session<'_>) -> Result<String, CliError> {
+fn read_url(session: &mut CliContext<'_>) -> Result<String, CliError> {
     let bytes = match session.terminal.stdin_is_terminal {
         true => session.terminal.ask_secret("URL: ")?.into_bytes(),
         false => session
@@ -96,7 +96,11 @@ fn service_of(url: &str) -> ReceiverService {
     }
 }
 
-async fn add(session: &mut Session<'_>, name: &str, chosen: Option<ReceiverService>) -> Result<(), CliError> {
+async fn add(
+    session: &mut CliContext<'_>,
+    name: &str,
+    chosen: Option<ReceiverService>,
+) -> Result<(), CliError> {
     let url = read_url(session)?;
     let service = chosen.unwrap_or_else(|| service_of(&url));
     match service.as_format() {
@@ -108,7 +112,7 @@ async fn add(session: &mut Session<'_>, name: &str, chosen: Option<ReceiverServi
     Ok(())
 }
 
-async fn list(session: &Session<'_>) -> Result<Vec<ReceiverDetails>, ClientError> {
+async fn list(session: &CliContext<'_>) -> Result<Vec<ReceiverDetails>, ClientError> {
     match session.client.list_receiver_details().await {
         // The node is older than release 0.28.0.
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
@@ -130,7 +134,7 @@ fn table(all: &[ReceiverDetails], colour: bool) -> String {
     output::table(&["RECEIVER", "FORMAT", "HOST", "WAITING", "ERROR"], all.iter().map(row).collect(), colour)
 }
 
-pub(super) async fn notify(session: &mut Session<'_>, command: NotifyCommand) -> Result<(), CliError> {
+pub(super) async fn notify(session: &mut CliContext<'_>, command: NotifyCommand) -> Result<(), CliError> {
     let said = match command {
         NotifyCommand::Add { name, format, heartbeat } => {
             let service = format.map(|format| match format {

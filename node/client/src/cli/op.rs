@@ -8,13 +8,13 @@ use clap::{Args, Subcommand};
 use longshore_core::Runtime;
 
 use super::args::{Format, FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::docker_verbs::{self, DockerVerb};
 use super::engines::{self, EngineListArgs};
 use super::error::{CliError, Exit};
 use super::follow;
 use super::progress;
 use super::scale::ResizeArgs;
-use super::session::Session;
 use super::streams::{self, LogsArgs};
 use super::submit::{self, RetryArgs};
 use longshore_api::client::ClientError;
@@ -154,7 +154,7 @@ fn parse_filter(text: &str) -> Result<Filter, String> {
     }
 }
 
-pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<(), CliError> {
+pub(super) async fn op(session: &mut CliContext<'_>, command: OpCommand) -> Result<(), CliError> {
     match command {
         OpCommand::Docker(verb) => docker_verbs::run(session, *verb).await,
         OpCommand::Scale(args) => Box::pin(super::deploy::resize(session, args)).await,
@@ -231,7 +231,7 @@ pub(super) async fn op(session: &mut Session<'_>, command: OpCommand) -> Result<
 }
 
 /// Waits for all operations, even if some fail. Returns the worst error.
-async fn wait(session: &mut Session<'_>, ids: Vec<String>) -> Result<(), CliError> {
+async fn wait(session: &mut CliContext<'_>, ids: Vec<String>) -> Result<(), CliError> {
     let mut worst: Option<CliError> = None;
     for id in ids {
         let ended = match follow::find(session, &id).await {

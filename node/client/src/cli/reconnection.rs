@@ -2,9 +2,9 @@
 
 use longshore_core::Instant;
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::follow::{PAUSES, Pauses};
-use super::session::Session;
 use longshore_api::client::ClientError;
 
 /// Waits while a node does not answer, and tells the user once.
@@ -22,7 +22,7 @@ impl Default for Reconnection {
 
 impl Reconnection {
     /// The node answers.
-    pub(crate) fn restored(&mut self, session: &mut Session<'_>) {
+    pub(crate) fn restored(&mut self, session: &mut CliContext<'_>) {
         if self.lost.take().is_some() {
             session.terminal.report("note: connected again; no event is missing\n");
         }
@@ -32,7 +32,7 @@ impl Reconnection {
     /// Pauses before the next attempt. Fails at once if that would be useless.
     pub(crate) async fn wait(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         error: Option<ClientError>,
     ) -> Result<(), CliError> {
         let why = match error {

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use longshore_core::{Instant, Runtime};
 
 use super::args::{Format, FormatArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE};
-use super::session::Session;
 use longshore_api::types::*;
 
 /// Number of digits of the fleet's id that confirm a recovery.
@@ -50,7 +50,7 @@ pub(super) struct ApplyArgs {
     failover: bool,
 }
 
-pub(super) async fn recover(session: &mut Session<'_>, command: RecoverCommand) -> Result<(), CliError> {
+pub(super) async fn recover(session: &mut CliContext<'_>, command: RecoverCommand) -> Result<(), CliError> {
     match command {
         RecoverCommand::Plan(args) => {
             let plan = session.client.plan_recovery().await?;
@@ -64,7 +64,7 @@ pub(super) async fn recover(session: &mut Session<'_>, command: RecoverCommand) 
     }
 }
 
-async fn apply(session: &mut Session<'_>, args: ApplyArgs) -> Result<(), CliError> {
+async fn apply(session: &mut CliContext<'_>, args: ApplyArgs) -> Result<(), CliError> {
     let plan = session.client.plan_recovery().await?;
     let colour = session.terminal.stderr_colour;
     session.terminal.report(&render(&plan, colour));
@@ -88,7 +88,7 @@ async fn apply(session: &mut Session<'_>, args: ApplyArgs) -> Result<(), CliErro
 
 /// Asks for digits of the fleet's id: to find them, the operator has to look at `longshore status`,
 /// and so at the right fleet.
-async fn confirm(session: &mut Session<'_>) -> Result<(), CliError> {
+async fn confirm(session: &mut CliContext<'_>) -> Result<(), CliError> {
     if !session.terminal.stdin_is_terminal {
         let message = "a recovery has to be confirmed, and standard input is not a terminal";
         return Err(CliError::new(Exit::Usage, message).hint("confirm with --yes"));
@@ -106,7 +106,7 @@ async fn confirm(session: &mut Session<'_>) -> Result<(), CliError> {
 }
 
 /// Waits until every group has restarted. The node itself may restart meanwhile.
-async fn until_done(session: &mut Session<'_>, generation: u64) -> Result<RecoveryView, CliError> {
+async fn until_done(session: &mut CliContext<'_>, generation: u64) -> Result<RecoveryView, CliError> {
     let mut heard = Instant::now();
     let mut reported = usize::MAX;
     loop {

@@ -4,9 +4,9 @@ use clap::Args;
 use longshore_core::Runtime;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::types::RegistryLogin;
 
 /// Maximum length of a password.
@@ -38,7 +38,7 @@ pub(super) struct LogoutArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn login(session: &mut Session<'_>, args: LoginArgs) -> Result<(), CliError> {
+pub(super) async fn login(session: &mut CliContext<'_>, args: LoginArgs) -> Result<(), CliError> {
     let Some(registry) = args.registry else { return list(session, args.list).await };
     let username = match args.username {
         Some(username) => username,
@@ -61,7 +61,7 @@ pub(super) async fn login(session: &mut Session<'_>, args: LoginArgs) -> Result<
     })
 }
 
-pub(super) async fn logout(session: &mut Session<'_>, args: LogoutArgs) -> Result<(), CliError> {
+pub(super) async fn logout(session: &mut CliContext<'_>, args: LogoutArgs) -> Result<(), CliError> {
     let gone = session.client.log_out(&args.registry).await;
     let view =
         gone.map_err(|error| CliError::from(error).or_hint("`longshore login` lists the registries"))?;
@@ -69,7 +69,7 @@ pub(super) async fn logout(session: &mut Session<'_>, args: LogoutArgs) -> Resul
         .show(args.format.format, &view, |view, _| format!("{}: all nodes are logged out\n", view.registry))
 }
 
-async fn list(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+async fn list(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let views = session.client.list_registries().await?;
     if list.quiet {
         let names: String = views.iter().map(|view| format!("{}\n", view.registry)).collect();

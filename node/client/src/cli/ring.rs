@@ -6,10 +6,10 @@ use clap::{ArgGroup, Args, Subcommand};
 use comfy_table::Color;
 
 use super::args::{Format, FormatArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
 use super::ring_map;
-use super::session::Session;
 use longshore_api::overview::words;
 use longshore_api::types::*;
 
@@ -70,7 +70,7 @@ fn checked_node(text: &str) -> Result<String, String> {
     PlanNode::parse(text).map(|_| text.to_owned()).map_err(|error| error.message)
 }
 
-pub(super) async fn ring(session: &mut Session<'_>, command: RingCommand) -> Result<(), CliError> {
+pub(super) async fn ring(session: &mut CliContext<'_>, command: RingCommand) -> Result<(), CliError> {
     match command {
         RingCommand::Show(args) => {
             let ring = session.client.ring().await?;
@@ -305,7 +305,7 @@ pub(super) fn render_rebalance(view: &RebalanceView, colour: bool) -> String {
     }
 }
 
-async fn watch(session: &mut Session<'_>, args: &WatchArgs) -> Result<(), CliError> {
+async fn watch(session: &mut CliContext<'_>, args: &WatchArgs) -> Result<(), CliError> {
     let mut watch = session.client.watch_ring(RingWatchQuery { forever: args.forever }).await?;
     let mut lines = WatchLines::default();
     let mut settled = false;

@@ -8,9 +8,9 @@ use longshore_api::types::{ErrorCode, RotationPhase, RotationRequest, RotationVi
 use longshore_core::Runtime;
 
 use super::args::{Format, FormatArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 
 const POLL: Duration = Duration::from_millis(200);
 const STATUS: &str = "it goes on without this command; see `longshore rotate --status`";
@@ -33,7 +33,7 @@ pub(super) struct RotateArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn rotate(session: &mut Session<'_>, args: RotateArgs) -> Result<(), CliError> {
+pub(super) async fn rotate(session: &mut CliContext<'_>, args: RotateArgs) -> Result<(), CliError> {
     let mut view = session.client.show_rotation().await?;
     if !args.status {
         let asks = session.terminal.stdin_is_terminal && !view.users.is_empty() && view.phase.is_none();
@@ -54,7 +54,7 @@ pub(super) async fn rotate(session: &mut Session<'_>, args: RotateArgs) -> Resul
 }
 
 /// After `node rm`. `asks`: a person may be there to answer.
-pub(super) async fn offer(session: &mut Session<'_>, node: &str, asks: bool) -> Result<(), CliError> {
+pub(super) async fn offer(session: &mut CliContext<'_>, node: &str, asks: bool) -> Result<(), CliError> {
     let risk = format!("the disk of {node} still has the fleet's keys");
     session.terminal.report(&format!("note: {risk}; if it was stolen or sold, run `longshore rotate`\n"));
     let may_rotate =
@@ -67,7 +67,7 @@ pub(super) async fn offer(session: &mut Session<'_>, node: &str, asks: bool) -> 
         .await
 }
 
-async fn follow(session: &mut Session<'_>, begun: &RotationView) -> Result<RotationView, CliError> {
+async fn follow(session: &mut CliContext<'_>, begun: &RotationView) -> Result<RotationView, CliError> {
     let mut shown = progress(begun);
     session.terminal.report(&shown);
     loop {

@@ -10,9 +10,9 @@ use longshore_model::control::SECRET_BYTES_MAX;
 use zeroize::Zeroizing;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::types::{ErrorCode, NewSecret, SecretSharing, SecretView};
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +70,7 @@ Examples:
     },
 }
 
-pub(super) async fn secret(session: &mut Session<'_>, command: SecretCommand) -> Result<(), CliError> {
+pub(super) async fn secret(session: &mut CliContext<'_>, command: SecretCommand) -> Result<(), CliError> {
     match command {
         SecretCommand::Set { name, projects, format } => {
             let value = read_value(session, &name)?;
@@ -100,7 +100,7 @@ fn projects_of(view: &SecretView) -> String {
 
 /// The projects come first if the secret exists, so that no other one gets the new value.
 async fn set(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     name: &str,
     value: &[u8],
     sharing: SecretSharing,
@@ -119,7 +119,7 @@ async fn set(
     }
 }
 
-fn read_value(session: &mut Session<'_>, name: &str) -> Result<Zeroizing<Vec<u8>>, CliError> {
+fn read_value(session: &mut CliContext<'_>, name: &str) -> Result<Zeroizing<Vec<u8>>, CliError> {
     let mut value = Zeroizing::new(Vec::new());
     if session.terminal.stdin_is_terminal {
         *value = session.terminal.ask_secret(&format!("Value of {name}: "))?.into_bytes();
@@ -137,7 +137,7 @@ fn read_value(session: &mut Session<'_>, name: &str) -> Result<Zeroizing<Vec<u8>
     }
 }
 
-async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let (views, now_ms) = (session.client.list_secrets().await?, Runtime::unix_time_ms());
     if list.quiet {
         return session.print(&views.iter().map(|view| format!("{}\n", view.name)).collect::<String>());

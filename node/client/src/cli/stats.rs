@@ -7,9 +7,9 @@ use clap::Args;
 use longshore_core::Runtime;
 
 use super::args::Format;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE, Text};
-use super::session::Session;
 use longshore_api::types::{UsageList, UsageView};
 
 /// Interval between two samples. The CPU usage is the difference of two.
@@ -33,7 +33,7 @@ pub(super) struct StatsArgs {
     format: Format,
 }
 
-pub(super) async fn stats(session: &mut Session<'_>, args: StatsArgs) -> Result<(), CliError> {
+pub(super) async fn stats(session: &mut CliContext<'_>, args: StatsArgs) -> Result<(), CliError> {
     let mut before = sample(session, &args).await?;
     if args.format == Format::Json {
         return session.print(&output::json(&before));
@@ -55,7 +55,7 @@ pub(super) async fn stats(session: &mut Session<'_>, args: StatsArgs) -> Result<
     }
 }
 
-async fn sample(session: &mut Session<'_>, args: &StatsArgs) -> Result<UsageList, CliError> {
+async fn sample(session: &mut CliContext<'_>, args: &StatsArgs) -> Result<UsageList, CliError> {
     let mut list = session.client.list_usage(args.on.as_deref()).await?;
     for missing in &list.missing {
         session.terminal.report(&format!("note: {} is not in this list: {}\n", missing.node, missing.why));

@@ -1,12 +1,12 @@
 //! `longshore status`.
 
 use super::args::FormatArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use super::{incident, offsite, output, points};
 use longshore_api::types::StatusView;
 
-pub(super) async fn status(session: &mut Session<'_>, args: FormatArgs) -> Result<(), CliError> {
+pub(super) async fn status(session: &mut CliContext<'_>, args: FormatArgs) -> Result<(), CliError> {
     let mut status = session.client.status().await?;
     let has_failed = status.unprotected.iter().any(|gap| gap.is_failure);
     let incident = if status.warnings.is_empty() { None } else { incident::find(session, args.format).await };

@@ -7,9 +7,9 @@ use clap::Args;
 use data_encoding::BASE64;
 
 use super::attach::{self, AttachOptions};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::escapes::Tamer;
-use super::session::Session;
 use super::since::{parse_since, whole_seconds};
 use longshore_api::client::Watch;
 use longshore_api::types::{ExecRequest, LogsQuery, OutputStream, OutputView};
@@ -93,12 +93,12 @@ pub(super) struct ExecArgs {
     pub(super) command: Vec<String>,
 }
 
-pub(super) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
+pub(super) async fn logs(session: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
     logs_of(session, args.name, args.options).await
 }
 
 pub(super) async fn logs_of(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: String,
     args: LogOptions,
 ) -> Result<(), CliError> {
@@ -107,7 +107,7 @@ pub(super) async fn logs_of(
 }
 
 pub(super) async fn print_logs(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: String,
     args: &LogOptions,
     watch: Watch<OutputView>,
@@ -122,7 +122,7 @@ pub(super) async fn print_logs(
     }
 }
 
-pub(super) async fn exec(session: &mut Session<'_>, args: ExecArgs) -> Result<(), CliError> {
+pub(super) async fn exec(session: &mut CliContext<'_>, args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() {
         return Err(
             CliError::new(Exit::Usage, "--index is for the services of a project").hint("leave out `op`")
@@ -152,7 +152,7 @@ pub(super) async fn exec(session: &mut Session<'_>, args: ExecArgs) -> Result<()
 }
 
 /// The result of this command, given how the process in the container has ended.
-pub(super) fn ended(session: &mut Session<'_>, end: StreamEnd) -> Result<(), CliError> {
+pub(super) fn ended(session: &mut CliContext<'_>, end: StreamEnd) -> Result<(), CliError> {
     match end {
         StreamEnd::Exit(0) => Ok(()),
         StreamEnd::Exit(code) => Err(CliError::quiet(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)))),
@@ -189,7 +189,7 @@ pub(super) enum StreamEnd {
 }
 
 pub(super) async fn show(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut watch: Watch<OutputView>,
     printer: &mut Printer,
 ) -> Result<StreamEnd, CliError> {
@@ -218,7 +218,7 @@ pub(super) async fn show(
     Ok(end)
 }
 
-fn write(session: &mut Session<'_>, stream: OutputStream, bytes: &[u8]) -> Result<(), CliError> {
+fn write(session: &mut CliContext<'_>, stream: OutputStream, bytes: &[u8]) -> Result<(), CliError> {
     match stream {
         OutputStream::Stdout => session.terminal.print_bytes(bytes),
         OutputStream::Stderr => {
@@ -277,7 +277,7 @@ impl Printer {
     /// Prints what it can of a piece. `data` is in base64.
     pub(super) fn print(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         node: &str,
         container: &str,
         stream: OutputStream,
@@ -293,7 +293,7 @@ impl Printer {
     }
 
     /// Prints all that was held back.
-    pub(super) fn finish(&mut self, session: &mut Session<'_>) -> Result<(), CliError> {
+    pub(super) fn finish(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
         for (stream, text) in self.rest() {
             self.pass(session, stream, &text)?;
         }
@@ -304,7 +304,12 @@ impl Printer {
         Ok(())
     }
 
-    fn pass(&mut self, session: &mut Session<'_>, stream: OutputStream, text: &[u8]) -> Result<(), CliError> {
+    fn pass(
+        &mut self,
+        session: &mut CliContext<'_>,
+        stream: OutputStream,
+        text: &[u8],
+    ) -> Result<(), CliError> {
         let (is_terminal, tamer) = match stream {
             OutputStream::Stdout => (session.terminal.stdout_is_terminal, &mut self.tamers[0]),
             OutputStream::Stderr => (session.terminal.stderr_is_terminal, &mut self.tamers[1]),
@@ -375,7 +380,7 @@ impl Printer {
 }
 
 /// As with Docker, a name without a value copies the variable from this environment, if it is set.
-pub(super) fn with_values(session: &Session<'_>, given: Vec<String>) -> Vec<String> {
+pub(super) fn with_values(session: &CliContext<'_>, given: Vec<String>) -> Vec<String> {
     let variable = |text: String| match session.terminal.variables.get(&text) {
         Some(value) if !text.contains('=') => format!("{text}={value}"),
         _ => text,

@@ -8,11 +8,11 @@ use data_encoding::HEXLOWER;
 use longshore_core::Runtime;
 
 use super::args::Format;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::follow::{self, OperationFollower, PAUSES, Pauses};
 use super::output;
 use super::output::is_json;
-use super::session::Session;
 use longshore_api::client::Client;
 use longshore_api::client::ClientError;
 use longshore_api::config::units::{parse_duration, parse_size};
@@ -261,30 +261,30 @@ pub(super) struct RetryArgs {
     shown: OutputArgs,
 }
 
-pub(super) async fn pull(session: &mut Session<'_>, args: PullArgs) -> Result<(), CliError> {
+pub(super) async fn pull(session: &mut CliContext<'_>, args: PullArgs) -> Result<(), CliError> {
     let action = Action::Pull { images: args.images };
     submit_and_follow(session, action, StrategyArg::Replicated, args.place, args.how).await
 }
 
-pub(super) async fn push(session: &mut Session<'_>, args: PushArgs) -> Result<(), CliError> {
+pub(super) async fn push(session: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
     let action = Action::Push { images: args.images };
     submit_and_follow(session, action, StrategyArg::Local, args.place, args.how).await
 }
 
-pub(super) async fn tag(session: &mut Session<'_>, args: TagArgs) -> Result<(), CliError> {
+pub(super) async fn tag(session: &mut CliContext<'_>, args: TagArgs) -> Result<(), CliError> {
     let action = Action::Tag { source: args.source, targets: args.targets };
     submit_and_follow(session, action, StrategyArg::Local, args.place, args.how).await
 }
 
 /// Runs the failed parts of an operation again, as a new operation.
-pub(super) async fn retry(session: &mut Session<'_>, args: RetryArgs) -> Result<(), CliError> {
+pub(super) async fn retry(session: &mut CliContext<'_>, args: RetryArgs) -> Result<(), CliError> {
     let what = Submission::Again(args.id);
     let key = args.idempotency_key.unwrap_or_else(new_key);
     submit_and_print(session, what, key, args.detach, args.shown).await
 }
 
 pub(super) async fn submit_and_follow(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     action: Action,
     usual: StrategyArg,
     place: PlacementArgs,
@@ -296,7 +296,7 @@ pub(super) async fn submit_and_follow(
 
 /// Submits an operation and waits for its success. Leaves standard output to the caller.
 pub(super) async fn submit_and_wait(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     action: Action,
     usual: StrategyArg,
     place: PlacementArgs,
@@ -340,7 +340,7 @@ fn build_request(
 }
 
 async fn submit_and_print(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     what: Submission,
     key: String,
     detach: bool,
@@ -359,7 +359,7 @@ async fn submit_and_print(
 
 /// Submits the operation and reports the nodes that it skips.
 async fn submit_and_report(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     what: &Submission,
     key: &str,
     quiet: bool,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::args::{Format, ListArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{TokenCreate, TokenCreated, TokenState, TokenView};
 
@@ -46,7 +46,7 @@ pub(super) struct CreateArgs {
     format: Format,
 }
 
-pub(super) async fn token(session: &mut Session<'_>, command: TokenCommand) -> Result<(), CliError> {
+pub(super) async fn token(session: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
         TokenCommand::Create(args) => {
             let ttl_ms = u64::try_from(args.ttl.as_millis()).unwrap_or(u64::MAX);

@@ -5,8 +5,8 @@ use longshore_api::client::Target;
 use longshore_api::config::addresses::{API_TLS_PORT, DEFAULT_PORT};
 use longshore_api::types::LoginLink;
 
+use super::cli_context::CliContext;
 use super::error::CliError;
-use super::session::Session;
 
 #[derive(Debug, Args)]
 pub(super) struct UiArgs {
@@ -18,7 +18,7 @@ pub(super) struct UiArgs {
     link: bool,
 }
 
-pub(super) async fn ui(session: &mut Session<'_>, args: UiArgs) -> Result<(), CliError> {
+pub(super) async fn ui(session: &mut CliContext<'_>, args: UiArgs) -> Result<(), CliError> {
     let status = session.client.status().await?;
     let host = status.address.rsplit_once(':').map_or(status.address.as_str(), |(host, _)| host);
     let loopback = format!("http://127.0.0.1:{}", args.port);
@@ -59,7 +59,7 @@ pub(super) async fn ui(session: &mut Session<'_>, args: UiArgs) -> Result<(), Cl
 }
 
 /// Prints the address without a login.
-fn show_address(session: &mut Session<'_>, origin: &str, host: &str, note: &str) -> Result<(), CliError> {
+fn show_address(session: &mut CliContext<'_>, origin: &str, host: &str, note: &str) -> Result<(), CliError> {
     session.print(&format!("{origin}/ui/\n"))?;
     session.terminal.report(&format!(
         "{note}\nto log in with an access token, once the fleet has users, open\n  \
@@ -70,7 +70,7 @@ fn show_address(session: &mut Session<'_>, origin: &str, host: &str, note: &str)
 }
 
 /// Where a browser on this machine reaches the node that has issued the link.
-fn origin_of(session: &Session<'_>, link: &LoginLink, port: u16) -> Option<String> {
+fn origin_of(session: &CliContext<'_>, link: &LoginLink, port: u16) -> Option<String> {
     let target = session.client.target();
     // A route chooses the node, so only the reply tells which one it was.
     if session.client.place() != target.to_string() {

@@ -11,11 +11,11 @@ use longshore_api::what_if::{page, words};
 
 use super::args::FormatArgs;
 use super::args::parse_interval;
+use super::cli_context::CliContext;
 use super::deploy::{self, UpArgs};
 use super::error::{CliError, Exit};
 use super::new_file::NewFile;
 use super::output::{self, one_line};
-use super::session::Session;
 
 #[derive(Debug, Args)]
 pub(super) struct WhatIfArgs {
@@ -85,7 +85,7 @@ fn save(path: &Path, text: &str) -> Result<(), CliError> {
 }
 
 /// A pipeline must be able to tell a misspelt host from a finding.
-async fn ask(session: &Session<'_>, query: &WhatIfQuery) -> Result<WhatIfReport, CliError> {
+async fn ask(session: &CliContext<'_>, query: &WhatIfQuery) -> Result<WhatIfReport, CliError> {
     session.client.what_if(query).await.map_err(|error| match &error {
         ClientError::Api { error: api, .. } if api.code == ErrorCode::NotFound => {
             CliError { exit: Exit::Usage, ..error.into() }
@@ -94,7 +94,7 @@ async fn ask(session: &Session<'_>, query: &WhatIfQuery) -> Result<WhatIfReport,
     })
 }
 
-pub(super) async fn what_if(session: &mut Session<'_>, args: WhatIfArgs) -> Result<(), CliError> {
+pub(super) async fn what_if(session: &mut CliContext<'_>, args: WhatIfArgs) -> Result<(), CliError> {
     let is_for_each = args.question.is_none();
     if !is_for_each && (args.all || args.scenario.is_some()) {
         return Err(CliError::new(Exit::Usage, "--all and --scenario are questions of their own"));

@@ -11,7 +11,7 @@ use crate::container::folder_volume;
 use crate::operations::{Occasion, OperationId, SessionId};
 use crate::projects::{BeforeSwitch, Project, ProjectChange, Surroundings, Switched};
 use crate::sessions::{
-    Job, Report, Retained, SessionChange, SessionCommand, SessionError, SessionReply, Step, Task,
+    DataJob, Report, Retained, SessionChange, SessionCommand, SessionError, SessionReply, Step, Task,
 };
 
 impl PartitionState {
@@ -83,11 +83,11 @@ impl PartitionState {
     }
 
     /// `job`: from before its switch.
-    fn follow_job(&mut self, name: &SessionId, job: Job, occasion: Occasion, level: FormatLevel) {
+    fn follow_job(&mut self, name: &SessionId, job: DataJob, occasion: Occasion, level: FormatLevel) {
         let Some((project, session)) = self.projects.get_mut(name).zip(self.sessions.get_mut(name)) else {
             return;
         };
-        let Job { task, step, source, .. } = job;
+        let DataJob { task, step, source, .. } = job;
         let keeps_newer_services = (FormatLevel::V0_19..FormatLevel::V0_26).contains(&level);
         if keeps_newer_services && matches!(task, Task::Restore | Task::Undo) {
             let has_restored = task == Task::Restore && step == Step::Switch;

@@ -22,7 +22,7 @@ use super::startup::Startup;
 use super::table::{Projects, Surroundings};
 use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::operations::{CopyId, Kept, Operations, SessionId, UpkeepChange};
-use crate::sessions::{Job, JobId, Session, Step, Task};
+use crate::sessions::{DataJob, JobId, Session, Step, Task};
 
 /// Most retained generations whose services are kept, each with up to 512 KiB. An undo to an older
 /// one fits the present services to its runs.
@@ -42,7 +42,7 @@ pub(super) type SavedProjects = BTreeMap<SessionId, BTreeMap<Slot, SavedProject>
 
 /// What a command that may switch finds before it.
 pub(crate) struct BeforeSwitch {
-    pub(crate) job: Job,
+    pub(crate) job: DataJob,
     switches: u32,
     present: Option<SavedProject>,
     wanted: Option<SavedProject>,
@@ -113,7 +113,7 @@ impl Projects {
         &self,
         operations: &Operations,
         session: &Session,
-        job: &Job,
+        job: &DataJob,
     ) -> Result<BeforeSwitch, ProjectError> {
         let name = &session.name;
         let project = self.get(name);

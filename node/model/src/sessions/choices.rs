@@ -15,7 +15,7 @@ const CANDIDATES_MAX: usize = 12;
 
 /// A member, as far as it matters for holding points.
 #[derive(Debug, Clone, Copy)]
-pub struct Shelf<'a> {
+pub struct HolderCandidate<'a> {
     pub node: NodeId,
     pub zone: Option<&'a str>,
     pub is_up: bool,
@@ -26,7 +26,7 @@ pub struct Shelf<'a> {
 /// the `preferred` ones, then those in zones that have no copy yet. In a fleet of one or two, the
 /// home itself comes last. So it can take and restore points while the other host is off.
 pub fn rank_holders(
-    mut left: Vec<Shelf<'_>>,
+    mut left: Vec<HolderCandidate<'_>>,
     session: &SessionId,
     home: Option<NodeId>,
     preferred: &[NodeId],
@@ -35,7 +35,7 @@ pub fn rank_holders(
     let lacks_others = left.len() <= HOLDERS;
     left.retain(|it| it.is_up && (lacks_others || Some(it.node) != home));
     (1..=CANDIDATES_MAX).map_while(move |number| {
-        let rank = |it: &Shelf<'_>| {
+        let rank = |it: &HolderCandidate<'_>| {
             let place = preferred.iter().position(|other| *other == it.node).unwrap_or(usize::MAX);
             let drawn = lot(&[session.as_str().as_bytes(), &it.node.0.to_le_bytes()]);
             // One of the holders is in another zone, also if the earlier ones were not.
@@ -75,13 +75,13 @@ mod tests {
             (&[true, false, false], &[]),
         ];
         for (are_up, expected) in cases {
-            let shelf = |(id, is_up): (u64, &bool)| Shelf {
+            let candidate = |(id, is_up): (u64, &bool)| HolderCandidate {
                 node: NodeId(id),
                 zone: None,
                 is_up: *is_up,
                 is_draining: false,
             };
-            let members = (1..).zip(are_up).map(shelf).collect();
+            let members = (1..).zip(are_up).map(candidate).collect();
             let session = "shop".parse().unwrap();
             let ranked = rank_holders(members, &session, Some(NodeId(1)), &[NodeId(1)]);
             assert_eq!(Vec::from_iter(ranked.map(|node| node.0)), expected, "{are_up:?}");

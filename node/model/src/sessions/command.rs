@@ -216,7 +216,7 @@ pub enum SessionReply {
         job: JobId,
         token: u32,
     },
-    /// As [`Job::staged`](super::Job::staged).
+    /// As [`DataJob::staged`](super::DataJob::staged).
     Staged(BTreeMap<String, String>),
 }
 

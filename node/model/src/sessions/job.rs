@@ -95,7 +95,7 @@ pub struct JobProgress {
 
 /// An unfinished job.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Job {
+pub struct DataJob {
     pub id: JobId,
     pub task: Task,
     pub step: Step,
@@ -185,7 +185,7 @@ impl Task {
     }
 }
 
-impl Job {
+impl DataJob {
     /// The node that does the present step.
     pub fn node(&self) -> NodeId {
         match self.step {

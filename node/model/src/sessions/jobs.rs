@@ -7,7 +7,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::command::*;
-use super::job::{EndedJob, Job, JobId, JobProgress, Step, Task};
+use super::job::{DataJob, EndedJob, JobId, JobProgress, Step, Task};
 use super::limits;
 use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, Point, PointId, PointReason};
 use super::record::*;
@@ -57,7 +57,7 @@ impl Stored {
         } else if request.task == Task::Test {
             self.session.ttl_ms = Some(TEST_TTL_MS);
         }
-        self.session.job = Some(Job {
+        self.session.job = Some(DataJob {
             id: context.id,
             step: request.task.steps()[0],
             holds_runs: request.task.holds_throughout(),
@@ -134,7 +134,7 @@ impl Stored {
         }
     }
 
-    fn job(&mut self, id: JobId) -> Result<&mut Job, SessionError> {
+    fn job(&mut self, id: JobId) -> Result<&mut DataJob, SessionError> {
         self.session.job.as_mut().filter(|job| job.id == id).ok_or(SessionError::Outdated)
     }
 
@@ -247,7 +247,7 @@ impl Stored {
             self.advance(context);
             return Ok(());
         }
-        let Job { home, began, .. } = *job;
+        let DataJob { home, began, .. } = *job;
         let is_of_a_generation = job.task == Task::Save;
         session.add_point(context, point.clone())?;
         if is_of_a_generation {
@@ -303,7 +303,7 @@ impl Stored {
 
     fn end(&mut self, now: LogTime, error: Option<String>) {
         let session = &mut self.session;
-        let Some(Job { id, task, step, target, began, .. }) = session.job.take() else { return };
+        let Some(DataJob { id, task, step, target, began, .. }) = session.job.take() else { return };
         let error = error.map(clipped);
         if matches!(task, Task::Point { .. }) && error.is_some() {
             session.last_attempt = Some(PointAttempt { began, error: error.clone() });

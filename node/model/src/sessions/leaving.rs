@@ -15,7 +15,7 @@ pub const NOT_NEEDED: &str = "not needed: the host has responded in time";
 const MOVE_RETRY_MS: u64 = 60_000;
 
 /// What the leader of a session's group knows besides the log. A forecast imagines it.
-pub trait Vantage {
+pub trait FailoverView {
     fn lease(&self, node: NodeId, epoch: u64) -> LeaseState;
     /// The latest time at which the containers on `home` can have written, if they fail over now.
     fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime;
@@ -45,7 +45,7 @@ impl Session {
     /// See [`Self::failover_point`].
     pub fn failover_point_from(
         &self,
-        fleet: &impl Vantage,
+        fleet: &impl FailoverView,
         runs: &[&Kept],
         home: NodeId,
         now: LogTime,
@@ -65,7 +65,7 @@ impl Session {
     }
 
     /// The node to which it moves while its home is drained, if it [moves](Self::moves_in_a_drain).
-    pub fn drain_target(&self, fleet: &impl Vantage, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
+    pub fn drain_target(&self, fleet: &impl FailoverView, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
         let has_failed =
             |it: &EndedJob| it.task == Task::Move && it.error.is_some() && now.0 < it.ended.0 + MOVE_RETRY_MS;
         let home = common_home(runs).filter(|_| !self.ended.iter().any(has_failed))?;
@@ -76,7 +76,7 @@ impl Session {
     /// What begins an automatic failover, makes way for it, or calls it off.
     pub fn failover_change(
         &self,
-        fleet: &impl Vantage,
+        fleet: &impl FailoverView,
         runs: &[&Kept],
         now: LogTime,
     ) -> Option<SessionChange> {
@@ -84,7 +84,7 @@ impl Session {
         let lease = home.and_then(|home| self.epoch_at(home).map(|epoch| (epoch, fleet.lease(home, epoch))));
         let lease = lease.filter(|(_, state)| *state != LeaseState::Open);
         let awaits_newer_data = self.awaits_newer_data(fleet, home, now);
-        if let Some(job @ Job { task: Task::AutoFailover { epoch }, .. }) = &self.job
+        if let Some(job @ DataJob { task: Task::AutoFailover { epoch }, .. }) = &self.job
             && job.step != Step::Verify
         {
             let is_needed = lease.is_some_and(|(armed, _)| armed == *epoch);
@@ -107,7 +107,7 @@ impl Session {
     }
 
     /// Whether a host is about to save writes that the newest point lacks.
-    fn awaits_newer_data(&self, fleet: &impl Vantage, home: Option<NodeId>, now: LogTime) -> bool {
+    fn awaits_newer_data(&self, fleet: &impl FailoverView, home: Option<NodeId>, now: LogTime) -> bool {
         let is_on_home = self.awaits_last_point() && home.is_some_and(|home| !fleet.has_failed(home));
         is_on_home || self.unsaved(now).any(|it| self.continues_newest(it) && fleet.is_at_work(it.node))
     }
@@ -115,7 +115,7 @@ impl Session {
     /// `None`: no failover may begin at present.
     fn failover_request(
         &self,
-        fleet: &impl Vantage,
+        fleet: &impl FailoverView,
         runs: &[&Kept],
         home: NodeId,
         epoch: u64,

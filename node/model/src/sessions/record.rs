@@ -8,7 +8,7 @@ use longshore_core::{Blob, NodeId};
 
 use super::backup::Backup;
 use super::folder::DetachedFolder;
-use super::job::{EndedJob, Job, JobId, Task};
+use super::job::{DataJob, EndedJob, JobId, Task};
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use super::set_aside::SetAside;
 use super::wait::{Term, Wait};
@@ -219,7 +219,7 @@ pub struct Session {
     /// Oldest first. Since release 0.27.0.
     pub set_aside: Added<Vec<SetAside>, 12>,
     pub last_attempt: Option<PointAttempt>,
-    pub job: Option<Job>,
+    pub job: Option<DataJob>,
     /// The last few, oldest first.
     pub ended: Vec<EndedJob>,
     /// `None`: only an operator fails it over. Since release 0.11.0.

@@ -68,7 +68,7 @@ fn progress() -> JobProgress {
 
 fn session() -> Session {
     let volumes = || [("data".to_owned(), "data.g2-1".to_owned())].into();
-    let job = Job {
+    let job = DataJob {
         id: JOB,
         task: Task::Move,
         is_bounded: false.into(),
@@ -277,7 +277,7 @@ fn check_failover(records: &mut Records) {
     records.check_standard(vec![("auto-failover", (Task::AutoFailover { epoch: 455 }, Step::Fence))]);
     // Since release 0.16.0.
     let covered = std::collections::BTreeMap::from([("data".to_owned(), LogTime(456))]).into();
-    let job = session().job.map(|job| Job { is_bounded: true.into(), ..job });
+    let job = session().job.map(|job| DataJob { is_bounded: true.into(), ..job });
     records.check_stored(vec![("covered", Session { covered, job, ..session() })]);
 }
 

@@ -8,7 +8,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::command::*;
 use super::generations::volumes_of;
-use super::job::{Job, Task};
+use super::job::{DataJob, Task};
 use super::limits::check_run_count;
 use super::names::generation_of;
 use super::record::*;
@@ -66,7 +66,7 @@ impl Stored {
     /// The volumes that the job has filled, with these runs.
     fn staged_generation(
         &self,
-        job: &Job,
+        job: &DataJob,
         runs: Vec<RunPlan>,
         context: &Context<'_>,
     ) -> Result<Archived, SessionError> {

@@ -18,7 +18,7 @@ use crate::gateway::{Gateway, NodeGuard};
 use crate::metrics::{MetricsClient, Sources};
 use crate::node::secure_api::{SecureApiServer, Served};
 use crate::ports::{ApiEndpoint, CachePort, GatewayHost, OpenListener, SecureApi, TraceCollector};
-use crate::service::{Exposure, LastHour, NodeGate, Notifier, Outside, Service, ServiceDependencies};
+use crate::service::{ApiDependencies, Exposure, LastHour, NodeApi, NodeGate, Notifier, Outside};
 use crate::telemetry::traces::{Exporter, Resource};
 
 /// The address of the API without TLS, if other hosts can reach it.
@@ -46,9 +46,9 @@ impl Base<'_> {
         cache: Arc<CacheRunner>,
         exposure: Exposure,
         outside: Outside,
-    ) -> ServiceDependencies {
+    ) -> ApiDependencies {
         let (Self { transport, intake, .. }, me) = (self, self.core.me);
-        ServiceDependencies {
+        ApiDependencies {
             offers: intake.offers.clone(),
             expected: intake.expected.clone(),
             engines: Engines::new(me, intake.rpc_server.clone(), transport.clone()),
@@ -74,12 +74,12 @@ impl Base<'_> {
 
     pub(super) fn start_service(
         &self,
-        dependencies: ServiceDependencies,
+        dependencies: ApiDependencies,
         left: CancellationToken,
         collector: Option<Arc<dyn TraceCollector>>,
-    ) -> Arc<Service> {
+    ) -> Arc<NodeApi> {
         let Self { options, core, intake, tasks, .. } = self;
-        let service = Arc::new(Service::new(core.clone(), self.replicas.clone(), dependencies, left));
+        let service = Arc::new(NodeApi::new(core.clone(), self.replicas.clone(), dependencies, left));
         // Weak, because the service uses the history.
         let events = Arc::downgrade(&service);
         intake.history.tell_ended(Box::new(move |group, ended| {
@@ -116,7 +116,7 @@ impl Base<'_> {
     pub(super) fn serve_metrics(
         &self,
         Work { usage, scaler, pools, projects, .. }: Work,
-        service: &Arc<Service>,
+        service: &Arc<NodeApi>,
     ) {
         self.intake.metrics.serve(Sources {
             core: self.core.clone(),
@@ -138,13 +138,13 @@ impl Base<'_> {
 /// What all listeners share.
 pub(super) struct Listeners<'a> {
     base: &'a Base<'a>,
-    service: &'a Arc<Service>,
+    service: &'a Arc<NodeApi>,
     gate: Arc<NodeGate>,
     stop: CancellationToken,
 }
 
 impl<'a> Listeners<'a> {
-    pub(super) fn new(base: &'a Base<'a>, service: &'a Arc<Service>, stop: CancellationToken) -> Self {
+    pub(super) fn new(base: &'a Base<'a>, service: &'a Arc<NodeApi>, stop: CancellationToken) -> Self {
         let gate = Arc::new(NodeGate::new(service.clone()));
         Runtime::run_loop("refused logins", gate.refused_logins().report(base.tasks.clone()));
         Self { base, service, gate, stop }

@@ -17,7 +17,7 @@ use super::passes::{Pass, ended};
 use super::proof::{Proof, credential_error};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::policy::checks::shown_session;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// How often a stream checks that its client may still read it.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ impl Caller {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The same service for another client.
     pub(super) fn serving(&self, caller: Caller) -> Self {
         Self { caller: Arc::new(caller), ..self.clone() }

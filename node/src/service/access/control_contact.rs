@@ -9,7 +9,7 @@ use longshore_api::types::{ApiError, ErrorCode};
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Greatest age of a copy that decides about reads.
 const AGE_MAX: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ impl ControlContact {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Fails if this node's copy of the users may be more than 10 s old, and the leader of the
     /// control group cannot confirm it.
     pub(super) async fn check_contact(&self) -> Result<(), ApiError> {

@@ -13,9 +13,9 @@ use longshore_model::access::{Actor, Permission};
 use longshore_model::audit::{EventKind, Subject};
 
 use super::passes::{Issuer, Pass};
-use crate::service::{LISTING_TIMEOUT, Service};
+use crate::service::{LISTING_TIMEOUT, NodeApi};
 
-impl Service {
+impl NodeApi {
     fn issue_pass(&self, kind: PassKind, point: Option<String>) -> Result<DashboardPass, ApiError> {
         let proof = self.caller.proof.clone();
         // A pass without a proof acts as root.

@@ -10,7 +10,7 @@ use longshore_model::access::{Actor, Credential, Permission, Target};
 use longshore_model::projects::Principal;
 
 use super::caller::Caller;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// The same user with a credential that has no limits of its own.
 fn without_token(actor: &Actor) -> Actor {
@@ -20,7 +20,7 @@ fn without_token(actor: &Actor) -> Actor {
     )
 }
 
-impl Service {
+impl NodeApi {
     /// The client, for later.
     pub(in crate::service) fn principal(&self) -> Principal {
         let actor = self.caller.actor.clone();
@@ -49,7 +49,7 @@ impl Service {
 
 /// For a listener that only one known client can reach.
 #[async_trait]
-impl Gate for Service {
+impl Gate for NodeApi {
     async fn admit(&self, _: Identity, need: Permission) -> Result<Arc<dyn FleetService>, ApiError> {
         self.permit(need, Target::default()).await?;
         Ok(Arc::new(self.clone()))

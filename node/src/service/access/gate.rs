@@ -28,7 +28,7 @@ use super::caller::Caller;
 use super::passes::ended;
 use super::proof::{Proof, credential_error, may_be_new};
 use super::refused_logins::RefusedLogins;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// What anybody on the host may read while the fleet has no user. The port accepts no changes.
 const WITHOUT_USERS: Permissions = Permissions::of(&[
@@ -50,18 +50,18 @@ const ANYBODY: &str = "~anybody";
 
 /// See the module's docs. One per node.
 pub(crate) struct NodeGate {
-    root: Arc<Service>,
+    root: Arc<NodeApi>,
     refused: Arc<RefusedLogins>,
 }
 
 impl NodeGate {
     /// `root`: the service for root on this host.
-    pub(crate) fn new(root: Arc<Service>) -> Self {
+    pub(crate) fn new(root: Arc<NodeApi>) -> Self {
         let refused = Arc::new(RefusedLogins::new(Arc::clone(&root.core)));
         Self { root, refused }
     }
 
-    pub(in crate::service) fn root(&self) -> &Service {
+    pub(in crate::service) fn root(&self) -> &NodeApi {
         &self.root
     }
 

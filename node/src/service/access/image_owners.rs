@@ -10,9 +10,9 @@ use longshore_model::operations::{OperationKind, SessionId};
 
 use crate::containers::image_owners::{self, MayUse};
 use crate::docker::gateway::Refusal;
-use crate::service::Service;
+use crate::service::NodeApi;
 
-impl Service {
+impl NodeApi {
     /// `user`: the label of the project's owner.
     pub(in crate::service) async fn claim_images(
         &self,

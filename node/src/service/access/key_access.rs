@@ -10,11 +10,11 @@ use zeroize::Zeroizing;
 
 use super::proof::{Proof, credential_error};
 use crate::cache::{Login, Logins};
-use crate::service::{NodeGate, Service};
+use crate::service::{NodeApi, NodeGate};
 
 /// A client that may use keys.
 struct KeyAccess {
-    service: Service,
+    service: NodeApi,
     proof: Option<Proof>,
 }
 

@@ -10,7 +10,7 @@ use longshore_model::projects::Project;
 use longshore_model::sessions::SessionInfo;
 
 use crate::fleet::membership::formats::until_agreed;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 fn caches_of(state: &ControlState, project: &str) -> Vec<String> {
     let own = state.wholes.iter().filter(|(_, record)| record.project.as_deref() == Some(project));
@@ -36,7 +36,7 @@ fn left_in_session(SessionInfo { session, values, .. }: &SessionInfo) -> Option<
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn knows_owners(&self) -> bool {
         until_agreed(&self.core, FormatLevel::V0_28).await.is_ok()
     }

@@ -33,7 +33,7 @@ use longshore_raft::transport::user_pki::USER_VALIDITY;
 use zeroize::Zeroizing;
 
 use self::views::{caller_view, grant_views, role_view, token_view, user_view};
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::fleet::membership::formats::until_agreed;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -55,7 +55,7 @@ fn no_such_role(name: &str) -> ApiError {
 }
 
 #[service]
-impl AccessService for Service {
+impl AccessService for NodeApi {
     async fn list_users(&self) -> Result<Vec<UserView>, ApiError> {
         self.linearize().await?;
         Ok(self.access(|access| access.users().map(|(name, user)| user_view(name, user)).collect()))
@@ -220,7 +220,7 @@ impl AccessService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     fn access<T>(&self, read: impl FnOnce(&AccessControl) -> T) -> T {
         self.core.group.with_state(|state| read(&state.access))
     }

@@ -13,11 +13,11 @@ use longshore_model::operations::{OperationKind, SessionId};
 use super::request_rights::Existing;
 use crate::core::policy::ActivePolicy;
 use crate::docker::gateway::{References, Refusal};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::policy::checks::{shown_session, unusable_policy};
 
-impl Service {
+impl NodeApi {
     /// The label of what the client creates. Empty for root.
     pub(in crate::service) fn owner_label(&self) -> String {
         self.core

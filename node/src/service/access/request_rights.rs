@@ -17,7 +17,7 @@ use crate::containers::engines::{EngineCall, EngineReply};
 use crate::containers::projects::ContainerLog;
 use crate::docker::Container;
 use crate::docker::gateway::{Refusal, check_run};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::containers::engines::call_error;
 use crate::service::operations::placing::PlacementRequest;
 use crate::service::policy::checks::unusable_policy;
@@ -142,7 +142,7 @@ impl<'a> Existing<'a> {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Checks that the client may do this to something that exists.
     pub(in crate::service) async fn permit_existing(
         &self,

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use longshore_raft::transport::user_pki::{ServerCertificate, UserAuthority};
 
 use super::user_authority;
-use crate::service::Service;
+use crate::service::NodeApi;
 
-impl Service {
+impl NodeApi {
     /// The authority of the fleet's users, and a new certificate for the API of the node with this
     /// name and address.
     ///

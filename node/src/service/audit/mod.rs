@@ -15,7 +15,7 @@ use longshore_model::access::{Permission, Target};
 use longshore_model::audit::{Exporter, Positions};
 
 use self::views::{event_view, fault_view, group_name};
-use super::Service;
+use super::NodeApi;
 use super::health::problems::{Code, Problem};
 use super::views::{list_names, name_of};
 use crate::fleet::audit::{AuditFault, Batch, EventFilter, EventPage, Follower, Start, Verification};
@@ -24,7 +24,7 @@ const EVENTS_DEFAULT: u32 = 100;
 const EVENTS_MAX: u32 = 1_000;
 
 #[service]
-impl AuditService for Service {
+impl AuditService for NodeApi {
     async fn list_events(&self, query: AuditQuery) -> Result<AuditPage, ApiError> {
         self.permit(Permission::Audit, Target::default()).await?;
         let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
@@ -123,7 +123,7 @@ impl AuditService for Service {
 /// Only a role without limits on sessions shows everything.
 const WHOLE_LOG: Target<'static> = Target { session: Some(""), node: None, owner: None };
 
-impl Service {
+impl NodeApi {
     fn event_filter(&self, query: &AuditQuery) -> Result<EventFilter, ApiError> {
         let invalid = |error: longshore_model::audit::kind::UnknownName| {
             ApiError::new(ErrorCode::Invalid, error.to_string())

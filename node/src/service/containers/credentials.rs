@@ -10,7 +10,7 @@ use longshore_model::control::{Command, CredentialRecord};
 use longshore_model::image::{DEFAULT_REGISTRY, ImageReference};
 
 use crate::core::credentials::seal;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
 
 /// Longest user name and password.
@@ -34,7 +34,7 @@ fn registry_name(text: &str) -> Result<String, ApiError> {
 }
 
 #[service]
-impl RegistryService for Service {
+impl RegistryService for NodeApi {
     async fn list_registries(&self) -> Result<Vec<RegistryView>, ApiError> {
         self.linearize().await?;
         Ok(self.registry_views())
@@ -80,7 +80,7 @@ impl RegistryService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     fn registry_views(&self) -> Vec<RegistryView> {
         self.core.group.with_state(|state| {
             let view = |(registry, record): (&String, &CredentialRecord)| RegistryView {

@@ -22,7 +22,7 @@ use crate::docker::{Container, ContainerState, ListedImage};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::nodes::no_such_node;
 use crate::service::views::name_of;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// Number of engines that are asked at the same time.
 const NODES_AT_ONCE: usize = 16;
@@ -71,7 +71,7 @@ impl<T> FleetReplies<T> {
 pub(in crate::service) type LocatedContainer = (NodeId, Container);
 
 #[service]
-impl EngineService for Service {
+impl EngineService for NodeApi {
     async fn list_containers(&self, query: EngineQuery) -> Result<ContainerList, ApiError> {
         let asked = self.all_containers(query.on.as_deref()).await?;
         let fleet = self.core.fleet.to_string();
@@ -149,7 +149,7 @@ fn usage_view(node: String, used: ContainerUsage) -> UsageView {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The images of all engines, each with all its names.
     pub(in crate::service) async fn engine_images(&self) -> Result<Vec<EngineImage>, ApiError> {
         let unpack = |reply| match reply {

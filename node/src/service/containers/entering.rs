@@ -10,7 +10,7 @@ use longshore_model::operations::{SessionId, SubmitError};
 use longshore_model::partition::EngineRequest;
 
 use crate::docker::Process;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::policy::checks::{POLICY_RETRIES, policy_keeps_changing, unusable_policy};
 
@@ -24,7 +24,7 @@ pub(super) fn entry_of(container: &str, process: &Process) -> (EventKind, Subjec
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Records that the client enters a container. Root does not wait for that, so that it can help
     /// a fleet without a quorum.
     pub(in crate::service) async fn record_entry(

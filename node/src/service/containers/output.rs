@@ -16,7 +16,7 @@ use crate::containers::engines::{EngineCall, EngineStream, OutputPiece, StreamEn
 use crate::docker::{Container, ExecSpec, Input, LogQuery, Process, Stream, Talk, TerminalSize};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::views::name_of;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// Most containers whose output one request can read.
 const CONTAINERS_MAX: usize = 256;
@@ -39,7 +39,7 @@ struct Source {
 }
 
 #[service]
-impl OutputService for Service {
+impl OutputService for NodeApi {
     async fn logs(&self, name: String, query: LogsQuery) -> Result<ApiStream<OutputView>, ApiError> {
         let LogsQuery { follow, tail, since_ms, last_s, timestamps, on } = query;
         if tail.is_some_and(|tail| tail > TAIL_MAX) {
@@ -244,7 +244,7 @@ fn command(request: ExecRequest) -> Result<ExecSpec, ApiError> {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The container with this name, if the client has the permission for it.
     async fn one_container(
         &self,

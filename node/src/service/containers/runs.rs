@@ -18,14 +18,14 @@ use longshore_model::operations::{
 
 use super::volumes::HeldUp;
 use crate::containers::operations::{candidate, unable};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::access::request_rights::Existing;
 use crate::service::operations::{operation_error, refused};
 use crate::service::policy::checks::{POLICY_RETRIES, policy_keeps_changing};
 use crate::service::views::name_of;
 
 #[service]
-impl RunService for Service {
+impl RunService for NodeApi {
     async fn list_runs(&self) -> Result<Vec<RunView>, ApiError> {
         Ok(self.kept().await?.iter().map(|kept| self.run_view(kept)).collect())
     }
@@ -104,7 +104,7 @@ fn port_taken(state: &ControlState, kept: &Kept, copy: usize) -> Option<String> 
     is_taken.then(|| format!("port {port} is taken on all hosts"))
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) async fn permit_run(&self, need: Permission, kept: &Kept) -> Result<(), ApiError> {
         let existing = self.core.group.with_state(|state| Existing::run(kept, state));
         self.permit_existing(need, &existing).await

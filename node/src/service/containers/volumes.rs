@@ -12,7 +12,7 @@ use longshore_model::control::ControlState;
 use longshore_model::operations::Kept;
 
 use crate::fleet::ring::StayingCopy;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::operations::operation_error;
 use crate::service::views::{list_names, name_of};
@@ -63,7 +63,7 @@ pub(in crate::service) fn staying_views(staying: Vec<StayingCopy>) -> Vec<Stayin
     staying.into_iter().map(view).collect()
 }
 
-impl Service {
+impl NodeApi {
     fn host(&self, state: &ControlState, node: NodeId) -> Host {
         let record = state.membership.get(node).filter(|record| record.standing.is_member());
         match (record.map(|record| &record.engine), self.core.peer_state(node)) {

@@ -10,7 +10,7 @@ use longshore_storage::{DiskSpace, MinFreeSpace};
 
 use super::problems::{Code, Problem};
 use crate::host::load::Loads;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::list_names;
 
 /// With less free space, the log has no room for its next segment, and writes wait.
@@ -70,7 +70,7 @@ impl<'a> LowDisks<'a> {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) fn disk_problems(&self, state: &ControlState) -> Vec<Problem> {
         let low = LowDisks::of(state.membership.members(), &self.core.loads, self.work.disk_floor);
         let stalled = state.membership.members().filter_map(|node| self.stall_problem(node));

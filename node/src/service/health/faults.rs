@@ -1,7 +1,7 @@
 //! Turns the lasting faults of this node's background work into problems.
 
 use super::problems::{Code, Problem};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::telemetry::faults::{Fault, FaultKind};
 
 /// Most problems of one kind, so that they leave room for others in the node's record.
@@ -36,7 +36,7 @@ fn problem_of(fault: &Fault) -> Problem {
     if problem.code.is_of_a_project() { problem.about([&fault.subject]) } else { problem }
 }
 
-impl Service {
+impl NodeApi {
     /// What fails on this node apart from projects. No other node can see it.
     pub(super) fn node_faults(&self) -> Vec<Problem> {
         let mut problems = problems_of(&self.core.faults.lasting());

@@ -9,7 +9,7 @@ use longshore_core::{GroupId, Instant};
 use parking_lot::Mutex;
 
 use super::problems::Problem;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const HANDOVER: Duration = Duration::from_secs(7);
 
@@ -22,7 +22,7 @@ struct LedGroup {
 #[derive(Default)]
 pub(in crate::service) struct LedGroups(Mutex<BTreeMap<GroupId, LedGroup>>);
 
-impl Service {
+impl NodeApi {
     /// Reads their failures anew, and returns them.
     pub(super) fn review_led_groups(&self) -> Vec<Problem> {
         let mut groups = self.led_groups.0.lock();

@@ -6,10 +6,10 @@ use longshore_api::service::MetricsService;
 use longshore_api::types::*;
 use longshore_macros::service;
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 #[service]
-impl MetricsService for Service {
+impl MetricsService for NodeApi {
     async fn metrics(
         &self,
         node: Option<String>,

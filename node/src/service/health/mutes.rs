@@ -13,10 +13,10 @@ use longshore_model::control::{Command, Mute, MuteCommand, Muted};
 use super::problems::{Code, Problem};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::views::name_of;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 #[service]
-impl MuteService for Service {
+impl MuteService for NodeApi {
     async fn mute_problem(&self, request: MuteRequest) -> Result<FleetHealth, ApiError> {
         let MuteRequest { code, nodes, for_ms } = request;
         let code = parse_code(&code)?;
@@ -43,7 +43,7 @@ impl MuteService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn named_nodes(&self, names: &[String]) -> Result<BTreeSet<NodeId>, ApiError> {
         self.linearize().await?;
         names.iter().map(|name| self.resolve(name)).collect()

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::incident::Outage;
 use super::problems::{Code, Problem};
-use crate::service::{LISTING_TIMEOUT, Service};
+use crate::service::{LISTING_TIMEOUT, NodeApi};
 
 /// How long a document counts as new.
 const FRESH: Duration = Duration::from_millis(900);
@@ -73,7 +73,7 @@ pub(in crate::service) struct Overviews {
 }
 
 #[service]
-impl OverviewService for Service {
+impl OverviewService for NodeApi {
     async fn overview(&self) -> Result<OverviewDocument, ApiError> {
         let mut last = self.overviews.last.lock().await;
         if let Some((_, document)) = last.as_ref().filter(|(built, _)| built.elapsed() < FRESH) {
@@ -109,7 +109,7 @@ impl OverviewService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn build_overview(&self) -> Result<OverviewDocument, ApiError> {
         self.refresh_slow_answers().await;
         let active =

@@ -19,7 +19,7 @@ use super::{Member, rate, scores};
 use crate::fleet::presence::thresholds::UNSTEADY_WITHIN;
 use crate::fleet::ring::PartitionReplica;
 use crate::metrics::HealthSource;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::points::point_problems;
 use crate::service::points::views::unprotected;
 use crate::service::views::{engine_view, leader_name, list_names, role};
@@ -36,7 +36,7 @@ const SKEW_WARNING_MS: i64 = 5_000;
 const MEMORY_LOW_PART: u64 = 20;
 
 #[service]
-impl StatusService for Service {
+impl StatusService for NodeApi {
     async fn fleet_identity(&self) -> Result<FleetIdentity, ApiError> {
         Ok(FleetIdentity { fleet: self.core.fleet.to_string() })
     }
@@ -83,7 +83,7 @@ impl StatusService for Service {
     }
 }
 
-impl HealthSource for Service {
+impl HealthSource for NodeApi {
     fn health_here(&self) -> (BTreeMap<Component, u8>, BTreeSet<&'static str>) {
         let problems = self.own_problems();
         let active = problems.iter().filter(|problem| !problem.is_muted);
@@ -91,7 +91,7 @@ impl HealthSource for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// A replica without a vote holds no election, so it remembers a leader that has died.
     fn control_status(&self) -> GroupStatus {
         let mut status = self.core.group.status();
@@ -329,7 +329,7 @@ impl Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// What to do if no peer answers. The addresses of the peers or of this node may have changed.
     fn nobody_answers(&self, state: &ControlState) -> Option<Problem> {
         let mut peers = state.membership.members().filter(|node| node.id != self.core.me).peekable();

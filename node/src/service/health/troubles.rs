@@ -8,7 +8,7 @@ use longshore_model::control::Command;
 use longshore_model::control::troubles::{Trouble, Troubles};
 
 use super::problems::{Code, Problem};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::list_names;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ const DETOUR_MAX: Duration = Duration::from_secs(3);
 /// Most problems of one kind that are taken from other nodes.
 const SAME_KIND_MAX: usize = 8;
 
-impl Service {
+impl NodeApi {
     /// The peers that this node only reaches through a third one.
     pub(super) fn broken_links(&self) -> Option<Problem> {
         let mut detours = self.core.relay.detours();

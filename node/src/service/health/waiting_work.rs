@@ -8,7 +8,7 @@ use longshore_core::machine::LogTime;
 use longshore_model::operations::{Operation, OperationId, SubState};
 
 use super::problems::{Code, Problem};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Work that has waited for longer is a problem. Five pulls of large images take less.
 const WAITS_MAX: Duration = Duration::from_secs(10 * 60);
@@ -37,7 +37,7 @@ fn add<'a>(
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Nodes with work that waits, as far as this node's replicas know.
     pub(in crate::service) fn waiting_work(&self) -> Vec<Problem> {
         let mut longest = BTreeMap::new();

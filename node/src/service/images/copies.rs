@@ -9,7 +9,7 @@ use longshore_model::layers::{COPIES_MIN, ImageKey, Platform, Variant};
 
 use crate::containers::images::ImageRisk;
 use crate::docker::ImageStep;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
 
@@ -36,7 +36,7 @@ fn risk_problem(risks: &[ImageRisk]) -> Option<Problem> {
     Some(Problem::new(Code::ImageAtRisk, what, remedy))
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) fn image_problem(&self) -> Option<Problem> {
         risk_problem(&self.work.projects.layers().at_risk())
     }

@@ -26,7 +26,7 @@ use longshore_model::operations::{IMAGES_MAX, SessionId};
 use self::catalog::Entry;
 use super::policy::checks::shown_session;
 use super::views::list_names;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::containers::images::LayersError;
 use crate::fleet::membership::formats::until_agreed;
 
@@ -65,7 +65,7 @@ fn still_needed(entry: &Entry) -> ApiError {
 }
 
 #[service]
-impl StoredImageService for Service {
+impl StoredImageService for NodeApi {
     async fn list_stored_images(&self, query: StoredImageQuery) -> Result<Vec<StoredImageView>, ApiError> {
         if self.core.formats.agreed() < FormatLevel::V0_20 {
             return Ok(Vec::new());
@@ -166,7 +166,7 @@ impl StoredImageService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Afterwards this node's records are at least as new as the needs.
     async fn current_image_needs(&self) -> Result<Vec<ImageNeed>, ApiError> {
         until_agreed(&self.core, FormatLevel::V0_20).await.map_err(group_error)?;

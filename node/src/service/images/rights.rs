@@ -14,7 +14,7 @@ use super::invalid;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::policy::checks::{shown_session, unusable_policy};
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// The session of root's requests that name none.
 const ROOT_SESSION: &str = "images";
@@ -57,7 +57,7 @@ fn is_of_service(tag: &ImageReference, project: &str, service: &str) -> bool {
     tag.tag() == Some(LOCAL_BUILD_TAG) && (rest.is_empty() || is_of_a_mount)
 }
 
-impl Service {
+impl NodeApi {
     /// The session of a push or a removal, if the client may build in it.
     pub(super) async fn image_session(&self, named: Option<&str>) -> Result<SessionId, ApiError> {
         let session: SessionId = match (named, self.caller.actor.user()) {

@@ -15,7 +15,7 @@ use super::problems::Duty;
 use super::{INTERVAL, NODES_AT_ONCE, UNUSED_INTERVAL};
 use crate::containers::projects::FrontState;
 use crate::ports::EdgeProgram;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Within a LAN.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ const ADDRESSES_MAX: usize = 64;
 const ADDRESSES_INTERVAL: Duration = Duration::from_secs(2);
 const PROGRAM_PAUSE: Duration = Duration::from_secs(10);
 
-impl Service {
+impl NodeApi {
     /// Whether a proxy of this fleet answers there.
     pub(super) async fn ask_up(
         &self,

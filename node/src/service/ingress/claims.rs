@@ -14,7 +14,7 @@ use longshore_model::projects::{self as model, ProjectInfo};
 
 use super::delegation::{check_delegates, notes_on_borrowers, routes_of};
 use crate::fleet::history::Event;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::views::list_names;
 
@@ -85,7 +85,7 @@ pub(super) fn check_ports<'a>(
     Err(ApiError::new(ErrorCode::Conflict, message).hint(hint))
 }
 
-impl Service {
+impl NodeApi {
     /// Returns notes for the user. `is_dry`: it only checks.
     pub(in crate::service) async fn claim_names(
         &self,

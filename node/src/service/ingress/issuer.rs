@@ -11,7 +11,7 @@ use longshore_model::ingress::{ISSUANCES_MAX, Ingress, Source, Tls};
 use super::INTERVAL;
 use super::orders::{Attempt, Chore, Shared};
 use crate::containers::projects::RoutedName;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const AT_ONCE: usize = 4;
 
@@ -43,7 +43,7 @@ fn apex(name: &str) -> String {
     name.trim_start_matches("*.").to_owned()
 }
 
-impl Service {
+impl NodeApi {
     /// Never returns.
     pub(super) async fn keep_certificates(&self) {
         loop {

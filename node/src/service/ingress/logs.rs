@@ -5,12 +5,12 @@ use longshore_core::NodeId;
 
 use super::invalid;
 use crate::containers::projects::{LoggedRequest, RequestFilter};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const TAIL_USUAL: u16 = 100;
 const TAIL_MAX: u16 = 1_000;
 
-impl Service {
+impl NodeApi {
     fn request_details(&self, through: NodeId, line: LoggedRequest) -> LoggedRequestDetails {
         let LoggedRequest { at_ms, status, latency_us, client, method, host, path, service, .. } = line;
         let node = self.node_name(through);

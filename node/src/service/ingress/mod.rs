@@ -31,7 +31,7 @@ use longshore_model::ingress::{Certificate, FILE_BYTES_MAX, Ingress, IngressComm
 
 pub(super) use self::delegation::mark_borrowed;
 pub(super) use self::problems::FailingDuties;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::core::credentials::{SITE_KEY, open_project_secret, seal_project_secret};
 use crate::fleet::membership::formats::until_agreed;
 use crate::ports::certificates::{Checked, Secret};
@@ -63,7 +63,7 @@ pub(super) fn subject_of(command: &IngressCommand) -> Option<String> {
     })
 }
 
-impl Service {
+impl NodeApi {
     /// Never returns.
     pub(crate) async fn keep_ingress(self: Arc<Self>) {
         let hosting = self.work.projects.hosting();

@@ -13,7 +13,7 @@ use super::INTERVAL;
 use super::problems::Duty;
 use crate::ports::EdgeProgram;
 use crate::ports::certificates::{AcmeError, Certifier, Login, Progress, Proof};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// For the authority's check of the name, and its signature.
@@ -73,7 +73,7 @@ async fn call<T>(request: impl Future<Output = Result<T, AcmeError>>) -> Result<
 }
 
 pub(super) struct Attempt<'a> {
-    service: &'a Service,
+    service: &'a NodeApi,
     certifier: &'a dyn Certifier,
     name: String,
     /// With the fleet's time then.
@@ -88,7 +88,7 @@ pub(super) struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub(super) fn new(service: &'a Service, name: String, now_ms: u64, shared: &'a Shared) -> Self {
+    pub(super) fn new(service: &'a NodeApi, name: String, now_ms: u64, shared: &'a Shared) -> Self {
         let (certifier, record) = (
             &*service.work.outside.certifier,
             service.ingress(|it| it.issuances.get(&name).cloned().unwrap_or_default()),

@@ -7,7 +7,7 @@ use longshore_core::Instant;
 use longshore_model::ingress::covers_subnet;
 use parking_lot::Mutex;
 
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
 /// Something that the control leader does for the ingress.
@@ -71,7 +71,7 @@ impl FailingDuties {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Those that only this host sees.
     pub(in crate::service) fn ingress_problems(&self) -> Vec<Problem> {
         let mut failing = self.failing_duties.0.lock().clone();

@@ -10,7 +10,7 @@ use longshore_model::ingress::{FILE_BYTES_MAX, IngressCommand, domain_name, wild
 use super::claims::check_ports;
 use super::invalid;
 use super::views::certificate_view;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 /// A certificate may be this much newer than the node's clock.
@@ -21,7 +21,7 @@ fn not_found(what: String) -> ApiError {
 }
 
 #[service]
-impl IngressService for Service {
+impl IngressService for NodeApi {
     async fn inspect_ingress(&self) -> Result<IngressView, ApiError> {
         let (mut names, mut silent) = (self.domain_views(|_, _| true), Vec::new());
         if !names.is_empty() {
@@ -167,7 +167,7 @@ impl IngressService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn set_pause(&self, project: String, page: Option<String>) -> Result<Vec<DomainView>, ApiError> {
         let (this, info) = self.to_change(&project, &[Permission::Run]).await?;
         match &page {

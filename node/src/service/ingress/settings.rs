@@ -9,7 +9,7 @@ use longshore_certificates::tls::has_certificates;
 use longshore_model::ingress::{Authority, FILE_BYTES_MAX, Settings, check_subnets, is_service_name};
 
 use super::invalid;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 const NAMED: [(&str, &str); 2] = [
@@ -40,7 +40,7 @@ fn email(given: &str) -> Result<String, ApiError> {
     Ok(address.to_owned())
 }
 
-impl Service {
+impl NodeApi {
     fn authority(&self, name: &str, change: &IngressChange) -> Result<Authority, ApiError> {
         let edit: &IngressEdit = &change.edit;
         let directory =

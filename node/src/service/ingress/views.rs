@@ -6,7 +6,7 @@ use longshore_model::ingress::{Certificate, Ingress, Route, Source, Tls};
 use longshore_model::projects::Project;
 
 use crate::containers::projects::RoutedName;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
 const NO_AUTHORITY: &str =
@@ -73,7 +73,7 @@ fn sentence(code: Code, views: &[DomainView]) -> Option<(String, Vec<&DomainView
     Some((what, meant))
 }
 
-impl Service {
+impl NodeApi {
     /// By name, without their requests.
     pub(super) fn domain_views(&self, is_meant: impl Fn(&str, &RoutedName) -> bool) -> Vec<DomainView> {
         let (names, now_ms) = (self.work.projects.hosting().routed_names(), Runtime::unix_time_ms());

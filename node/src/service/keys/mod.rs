@@ -13,7 +13,7 @@ use longshore_model::keys::limits::{check_key, check_namespace, check_ttl, check
 use longshore_model::keys::{Condition, KeyCommand, KeyError, KeyReply, Lifetime, Scan};
 use longshore_redis::{KeyAnswer, KeyWork};
 
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::fleet::ring::PartitionRouterError;
 use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 
@@ -21,7 +21,7 @@ use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 const PAGE_DEFAULT: u32 = 100;
 
 #[service]
-impl KeyService for Service {
+impl KeyService for NodeApi {
     async fn get_key(&self, namespace: String, key: Vec<u8>) -> Result<Option<KeyValue>, ApiError> {
         check_namespace(&namespace).and_then(|()| check_key(&key)).map_err(key_error)?;
         self.permit_namespace(&namespace).await?;
@@ -101,7 +101,7 @@ impl KeyService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn change_key(&self, command: KeyCommand) -> Result<KeyReply, ApiError> {
         let verb = if matches!(command, KeyCommand::Delete { .. }) { KeyVerb::Del } else { KeyVerb::Set };
         let verb = counted(command.namespace(), verb);

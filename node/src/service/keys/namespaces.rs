@@ -12,7 +12,7 @@ use longshore_model::control::{
 
 use crate::cache::{ACTIVITY_WINDOW, NamespaceActivity};
 use crate::fleet::membership::formats::{known_by_all, until_agreed};
-use crate::service::{LISTING_TIMEOUT, Service, group_error, name_of};
+use crate::service::{LISTING_TIMEOUT, NodeApi, group_error, name_of};
 
 /// Memory of a namespace without a limit of its own.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -24,7 +24,7 @@ const ACTIVE_MAX: usize = 100;
 const MEASURED_AT_ONCE: usize = 25;
 
 #[service]
-impl NamespaceService for Service {
+impl NamespaceService for NodeApi {
     async fn list_namespaces(&self) -> Result<Vec<NamespaceView>, ApiError> {
         self.linearize().await?;
         let mut views = Vec::new();
@@ -132,7 +132,7 @@ impl NamespaceService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn change_namespace(&self, command: Command) -> Result<(), ApiError> {
         if matches!(command, Command::Cache(_)) {
             until_agreed(&self.core, FormatLevel::V0_9).await.map_err(group_error)?;

@@ -13,7 +13,7 @@ use super::namespaces::stored_eviction;
 use super::{key_error, router_error};
 use crate::cache::WholeError;
 use crate::fleet::membership::formats::until_agreed;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 fn conflict(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
@@ -53,7 +53,7 @@ fn updated(old: WholeSettings, update: &NamespaceUpdate) -> Result<WholeSettings
     })
 }
 
-impl Service {
+impl NodeApi {
     pub(super) fn whole(&self, name: &str) -> Option<WholeRecord> {
         self.work.cache.wholes.record(name)
     }

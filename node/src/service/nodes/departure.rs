@@ -23,7 +23,7 @@ use crate::fleet::ring::{NodeWork, OpenPart};
 use crate::service::containers::volumes::staying_views;
 use crate::service::operations::operation_error;
 use crate::service::views::{leader_name, leads, list_names, name_of};
-use crate::service::{LISTING_TIMEOUT, Service};
+use crate::service::{LISTING_TIMEOUT, NodeApi};
 
 /// Interval at which a leaving node checks for open work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const FAILED_WITHIN: Duration = Duration::from_secs(20);
 const STATE_POLL: Duration = Duration::from_millis(100);
 
 #[service]
-impl DepartureService for Service {
+impl DepartureService for NodeApi {
     async fn node_work(&self, node: String) -> Result<NodeWorkView, ApiError> {
         self.linearize().await?;
         let id = self.resolve(&node)?;
@@ -156,7 +156,7 @@ impl DepartureService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Waits while a node is silent but does not count as dead yet, as after it was switched off.
     pub(in crate::service) async fn until_alive_or_failed(&self, node: NodeId) {
         let since = Instant::now();

@@ -16,7 +16,7 @@ use longshore_model::access::Permission;
 use longshore_model::audit::EventKind;
 use longshore_model::control::Command;
 
-use super::Service;
+use super::NodeApi;
 use super::views::{list_names, name_of, node_view};
 
 pub(super) fn no_such_node(error: impl ToString) -> ApiError {
@@ -24,7 +24,7 @@ pub(super) fn no_such_node(error: impl ToString) -> ApiError {
 }
 
 #[service]
-impl NodeService for Service {
+impl NodeService for NodeApi {
     async fn list_nodes(&self) -> Result<NodeList, ApiError> {
         let stale = !self.linearize_briefly().await;
         let status = self.core.group.status();
@@ -54,7 +54,7 @@ impl NodeService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) fn resolve(&self, node: &str) -> Result<NodeId, ApiError> {
         if node == "self" {
             return Ok(self.core.me);
@@ -138,7 +138,7 @@ fn availability_of(wanted: NodeAvailability) -> Availability {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Labels that limit roles decide where other users may work.
     async fn permit_labels(&self, update: &NodeUpdate) -> Result<(), ApiError> {
         let limits_roles = |label: &&String| {

@@ -15,7 +15,7 @@ use longshore_raft::transport::{Lane, TransportError};
 use crate::fleet::recovery::{
     LostGroup, RecoveryCall, RecoveryReply, Survey, best_replica, lost_groups, survey_nodes,
 };
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::{list_names, name_of};
 use crate::wire;
 
@@ -37,7 +37,7 @@ struct FleetSurvey {
 }
 
 #[service]
-impl RecoveryService for Service {
+impl RecoveryService for NodeApi {
     async fn recovery(&self) -> Result<RecoveryView, ApiError> {
         let has_quorum = self.linearize_briefly().await;
         let mut view = self.core.group.with_state(|state| {
@@ -86,7 +86,7 @@ impl RecoveryService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Asks every member what it has, and finds out what is lost.
     async fn survey(&self) -> Result<FleetSurvey, ApiError> {
         let has_quorum = self.linearize_briefly().await;

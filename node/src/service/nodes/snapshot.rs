@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::fleet::group_states::{GroupImageError, GroupImageFetcher, SavedGroup};
 use crate::ports::VERSION;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const NOTE_MOMENTS: &str = "The control state and each group are of a moment of their own.";
 const NOTE_WITHOUT_KEYS: &str = "Saved without keys, for support: it cannot be restored.";
@@ -26,7 +26,7 @@ const NOTE_STALE: &str = "Read from local copies, which may have been behind.";
 type Pieces = mpsc::Sender<Result<Bytes, ApiError>>;
 
 #[service]
-impl SnapshotService for Service {
+impl SnapshotService for NodeApi {
     async fn save_snapshot(&self, query: SnapshotQuery) -> Result<ApiStream<Bytes>, ApiError> {
         let busy = || ApiError::new(ErrorCode::Busy, "this node is already saving another snapshot");
         let turn = Arc::clone(&self.snapshots).try_acquire_owned().map_err(|_| busy())?;
@@ -34,7 +34,7 @@ impl SnapshotService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// `turn`: that of a client. Without one, a snapshot that cannot be finished ends with an error.
     pub(in crate::service) async fn snapshot(
         &self,

@@ -12,13 +12,13 @@ use longshore_model::control::token::TTL_MAX_MS;
 use longshore_model::control::{Command, TokenRecord, TokenState as State};
 
 use crate::fleet::membership::admission::authority;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Lifetime of a token if the request has none.
 const TTL_DEFAULT_MS: u64 = 3_600_000;
 
 #[service]
-impl TokenService for Service {
+impl TokenService for NodeApi {
     async fn create_token(&self, request: TokenCreate) -> Result<TokenCreated, ApiError> {
         let ttl_ms = request.ttl_ms.unwrap_or(TTL_DEFAULT_MS);
         if ttl_ms == 0 || ttl_ms > TTL_MAX_MS {

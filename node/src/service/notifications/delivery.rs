@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::formats::{self, Outgoing};
 use super::refusals::{self, Undelivered};
 use crate::core::credentials::{RECEIVER_URL, open_project_secret};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::Code;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ struct Minority {
     said: Option<Notice>,
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn call_receiver(
         &self,
         receiver: &Receiver,

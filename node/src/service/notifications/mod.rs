@@ -24,7 +24,7 @@ use longshore_model::control::{Command, Notifications, NotifyCommand, Receiver, 
 
 pub(crate) use self::notifier::Notifier;
 use super::health::problems::{Code, Problem};
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::core::credentials::{RECEIVER_URL, seal_project_secret};
 use crate::fleet::membership::formats::until_agreed;
 
@@ -57,7 +57,7 @@ fn details(all: &Notifications, name: &str, receiver: &Receiver) -> ReceiverDeta
 }
 
 #[service]
-impl NotificationService for Service {
+impl NotificationService for NodeApi {
     async fn list_receivers(&self) -> Result<Vec<ReceiverView>, ApiError> {
         Ok(self.list_receiver_details().await?.into_iter().map(|details| details.receiver).collect())
     }
@@ -119,7 +119,7 @@ impl NotificationService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn change_notifications(&self, command: NotifyCommand) -> Result<(), ApiError> {
         self.propose(Command::Notify(Box::new(command))).await.map(drop)
     }

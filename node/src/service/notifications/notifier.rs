@@ -14,7 +14,7 @@ use longshore_model::control::{ANNOUNCED_MAX, Notice, Notification, NotifyComman
 use longshore_raft::transport::Lane;
 
 use super::digest::{Digest, Present};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::wire::{self, Answer, Kind, Message, Responder};
 
@@ -33,7 +33,7 @@ impl Message for Call {
 }
 
 /// See the module's docs. One per node.
-pub(crate) struct Notifier(Arc<Service>);
+pub(crate) struct Notifier(Arc<NodeApi>);
 
 /// One for each node and subject of each problem.
 fn notices(problems: Vec<Problem>) -> impl Iterator<Item = Notice> {
@@ -75,7 +75,7 @@ impl Responder for Notifier {
 }
 
 impl Notifier {
-    pub(crate) fn new(service: Arc<Service>) -> Arc<Self> {
+    pub(crate) fn new(service: Arc<NodeApi>) -> Arc<Self> {
         Arc::new(Self(service))
     }
 

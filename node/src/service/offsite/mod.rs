@@ -24,7 +24,7 @@ use super::keys::router_error;
 use super::points::jobs::failed;
 use super::points::sessions::parse_session;
 use super::views::list_names;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::fleet::membership::formats::until_agreed;
 use crate::offsite::{
     History, OpenTarget, RecoveryKey, TargetSecrets, as_arguments, is_rehearsal, location, point_keys,
@@ -91,7 +91,7 @@ fn check_dispensable(history: &History, writer: WriterId, pinned: &BTreeSet<Stri
 }
 
 #[service]
-impl TargetService for Service {
+impl TargetService for NodeApi {
     async fn list_targets(&self) -> Result<Vec<TargetView>, ApiError> {
         self.linearize().await?;
         let mut targets = self.target_views();
@@ -296,7 +296,7 @@ impl TargetService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn offsite_status(&self) -> OffsiteStatus {
         let mut facts = self.work.points.copies().await;
         facts.sort_by(|a, b| a.session.cmp(&b.session));

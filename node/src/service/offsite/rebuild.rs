@@ -16,7 +16,7 @@ use longshore_offsite::WriterId;
 
 use super::target_error;
 use crate::offsite::{History, OpenTarget, point_view};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::points::jobs::failed;
 use crate::service::points::sessions::{parse_session, session_error};
@@ -65,7 +65,7 @@ fn check_listing(listed: &[TargetPointView], session: &Session, rebuild: &Rebuil
 }
 
 #[service]
-impl RebuildService for Service {
+impl RebuildService for NodeApi {
     async fn inspect_rebuild(
         &self,
         RebuildQuery { until_ms, session }: RebuildQuery,
@@ -156,7 +156,7 @@ impl RebuildService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn rebuild_application(
         &self,
         name: String,

@@ -22,7 +22,7 @@ use longshore_offsite::{ErrorKind, TargetError};
 use parking_lot::Mutex;
 
 use crate::offsite::{RecoveryKey, is_rehearsal};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 const EVERY_MS: u64 = 3_600_000;
@@ -160,7 +160,7 @@ impl Attempt {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Never returns.
     pub(crate) async fn store_snapshots(self: Arc<Self>) {
         // By the sealed credentials, so that new ones are tried at once.

@@ -12,7 +12,7 @@ use longshore_model::operations::placement::lot;
 use super::placing::{PlacementInputs, PlacementPlan, PlacementRequest};
 use super::requested_work::{RequestedWork, each_at};
 use crate::containers::operations::{PendingPlacement, images_of, open_parts};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// How long a submission waits until nodes have reported what it requires.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -20,7 +20,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long engines may take to list their taken ports. Without an answer, a node counts as free.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Service {
+impl NodeApi {
     /// Chooses the nodes, and counts all that this node has placed a moment ago. `salt`: what
     /// distinguishes this request from others.
     pub(super) fn place(

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::containers::builds::ContextError;
 use crate::core::credentials::seal_secret;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Most uploads that a node remembers. A client sends the others again.
 const UPLOADS_MAX: usize = 4_096;
@@ -85,7 +85,7 @@ fn context_error(error: impl Into<ContextError>) -> ApiError {
 }
 
 #[service]
-impl BuildContextService for Service {
+impl BuildContextService for NodeApi {
     async fn list_contexts(&self) -> Result<ContextList, ApiError> {
         let limits = self.work.contexts.limits();
         Ok(ContextList {
@@ -130,7 +130,7 @@ impl BuildContextService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     fn may_use_context(&self, digest: BlobDigest) -> bool {
         let upload = (self.owner_label(), digest);
         self.caller.rights.has_without_limits(Permission::Build) || self.uploads.0.lock().contains(&upload)
@@ -187,7 +187,7 @@ impl Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The options that release 0.3.0 added, with sealed secrets.
     fn extra_options(&self, request: &BuildRequest) -> Result<ExtraBuildOptions, ApiError> {
         let invalid = |error: String| ApiError::new(ErrorCode::Invalid, error);

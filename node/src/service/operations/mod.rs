@@ -28,7 +28,7 @@ use super::access::request_rights::{Existing, needed_again, needed_for};
 use super::keys::router_error;
 use super::policy::checks::{POLICY_RETRIES, limit_reached, policy_keeps_changing};
 use super::views::operation_view;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::containers::operations::{OFFERED_MAX, Offer, PendingPlacement, Pool};
 use crate::fleet::history::{merged, reaches_beyond};
 use crate::fleet::membership::formats::{until_agreed, until_raised};
@@ -46,7 +46,7 @@ const NEWER_MAX: u32 = 100;
 const KEY_BYTES_MAX: usize = 255;
 
 #[service]
-impl OperationService for Service {
+impl OperationService for NodeApi {
     async fn submit_operation(
         &self,
         request: OperationRequest,
@@ -272,7 +272,7 @@ impl OperationService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// `received`: when the request arrived. `unplaced`: why the submission has no parts. With a
     /// key it is committed anyway: the operation may already exist, from a time when nodes were
     /// available.

@@ -11,7 +11,7 @@ use longshore_model::image::ImageReference;
 use longshore_model::operations::{ContainerTarget, OperationKind, Part, RunSpec, SessionId, Upkeep};
 
 use super::placing::PlacementRequest;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::access::request_rights::needed_for;
 use crate::service::containers::engines::{LocatedContainer, copy_of, target};
 
@@ -64,7 +64,7 @@ pub(super) fn each_at(nodes: &[NodeId]) -> Vec<Part> {
     nodes.iter().zip(0..).map(|(node, work)| Part { node: *node, work, why: None }).collect()
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) async fn requested(
         &self,
         action: Action,

@@ -15,7 +15,7 @@ use longshore_raft::transport::Lane;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
 use crate::telemetry::traces::{Kind, RELEASED_MAX, Release, Span, Step, Timer, Trace};
 use crate::wire;
@@ -75,7 +75,7 @@ pub(super) struct Submitted {
     pub(in crate::service) placed: Instant,
 }
 
-impl Service {
+impl NodeApi {
     /// Records how this node has submitted an operation.
     pub(super) fn trace_submission(&self, id: OperationId, client: Option<&TraceParent>, times: Submitted) {
         let Some(trace) = self.core.tracer.trace(id, client) else { return };

@@ -8,7 +8,7 @@ use longshore_model::projects::{Project, ProjectChange, surveyed_network};
 use longshore_model::sessions::{Retained, Session, Task, explicit_names};
 
 use super::jobs::{Draft, failed};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 impl Draft {
@@ -46,7 +46,7 @@ fn offer_of_a_waiver(name: &SessionId, asked: &JobSubmission, is_rebuilding: boo
     Some(format!("to go on without that data, run `{command} --without-paths`"))
 }
 
-impl Service {
+impl NodeApi {
     /// The project that would run after a job, with what the hosts have at its paths right now.
     pub(super) async fn project_to_bring_back(&self, draft: &Draft) -> Result<Option<Project>, ApiError> {
         let projects = &self.work.projects;

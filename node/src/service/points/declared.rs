@@ -16,7 +16,7 @@ use longshore_model::sessions::*;
 use super::failover::failover_change;
 use super::sessions::{needs_restore, update_of};
 use crate::fleet::membership::formats::until_agreed;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 const NO_BACKUP: &str = "backup: false";
 const MAX_LOSS: &str = "failover.max_loss";
@@ -192,7 +192,7 @@ fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) 
     notes
 }
 
-impl Service {
+impl NodeApi {
     /// Checks the settings and the client's rights for them. Changes nothing.
     pub(in crate::service) async fn plan_settings(
         &self,

@@ -9,9 +9,9 @@ use crate::fleet::membership::formats::until_agreed;
 use crate::points::OneCopy;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
-impl Service {
+impl NodeApi {
     pub(super) fn present_defaults(&self) -> FleetDefaults {
         let mut defaults = FleetDefaults::default();
         defaults.backups = self.work.points.has_default_backups();

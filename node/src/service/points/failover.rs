@@ -6,12 +6,12 @@ use longshore_model::access::Permission;
 use longshore_model::control::{Command, LeaseCommand};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{
-    FailoverChange, Job, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
+    DataJob, FailoverChange, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
 };
 
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// A shorter wait does not outlast a reboot.
 const ADVISED_WAIT_MIN_MS: u64 = 60_000;
@@ -42,7 +42,7 @@ pub(super) fn failover_change(
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) fn failover_details(&self, info: &SessionInfo) -> FailoverDetails {
         let session = &info.session;
         let home = info.home().ok().flatten().unwrap_or(self.core.me);
@@ -131,8 +131,9 @@ impl Service {
         &self,
         info: &'a SessionInfo,
         asked: &JobSubmission,
-    ) -> Result<Option<&'a Job>, ApiError> {
-        let Some(job @ Job { task: Task::AutoFailover { epoch }, home: Some(node), .. }) = &info.session.job
+    ) -> Result<Option<&'a DataJob>, ApiError> {
+        let Some(job @ DataJob { task: Task::AutoFailover { epoch }, home: Some(node), .. }) =
+            &info.session.job
         else {
             return Ok(None);
         };

@@ -11,7 +11,7 @@ use longshore_model::sessions::*;
 use super::jobs::failed;
 use super::sessions::session_error;
 use super::views::kind_of;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Another group without a quorum must not delay a restore.
 const PROJECTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ fn present_volumes(info: &SessionInfo) -> BTreeMap<String, String> {
     info.volumes().into_iter().map(|name| (session.given_name(&name).to_owned(), name)).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// The retained generations by number, and then the present one.
     pub(super) async fn generation_views(
         &self,

@@ -13,7 +13,7 @@ use longshore_model::sessions::{JobRequest, Task};
 
 use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Failure, Imported};
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 fn from_client(pieces: ApiStream<Bytes>) -> BoxStream<'static, Result<Bytes, Failure>> {
     pieces.map_err(|error| Failure { text: error.message, may_pass: false }).boxed()
@@ -24,7 +24,7 @@ fn refused(failure: Failure) -> ApiError {
     ApiError::new(code, failure.text).hint("nothing was changed")
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn import_own(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
         self.until_sessions_are_known().await?;
         let imported = self.work.points.import(from_client(pieces)).await.map_err(refused)?;

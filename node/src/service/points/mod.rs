@@ -22,7 +22,7 @@ use longshore_model::sessions::*;
 
 use self::jobs::failed;
 use self::sessions::parse_session;
-use super::Service;
+use super::NodeApi;
 use super::health::problems::{Code, Problem};
 use super::keys::router_error;
 use crate::points::{Duty, Failure, Gap};
@@ -31,7 +31,7 @@ use crate::points::{Duty, Failure, Gap};
 const PROBLEMS_MAX: usize = 8;
 
 #[service]
-impl PointService for Service {
+impl PointService for NodeApi {
     async fn list_points(&self, session: String) -> Result<Vec<PointView>, ApiError> {
         let name = parse_session(&session)?;
         let info =
@@ -155,7 +155,7 @@ pub(super) fn point_problems(gaps: &[Gap]) -> impl Iterator<Item = Problem> {
     gaps.iter().filter(|gap| gap.is_failure).take(PROBLEMS_MAX).map(problem)
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn known_point(&self, id: &str) -> Result<(SessionInfo, Point), ApiError> {
         let hint = "`longshore point ls SESSION` lists the points";
         let id: PointId = id.parse().map_err(|why| ApiError::new(ErrorCode::Invalid, why).hint(hint))?;

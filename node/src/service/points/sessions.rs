@@ -17,10 +17,10 @@ use crate::service::operations::invalid_session;
 use crate::service::operations::placing::PlacementRequest;
 use crate::service::operations::requested_work::RequestedWork;
 use crate::service::policy::checks::shown_session;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 #[service]
-impl SessionService for Service {
+impl SessionService for NodeApi {
     async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError> {
         self.until_sessions_are_known().await?;
         let mut all = self.router.all_sessions(None).await.map_err(router_error)?;
@@ -233,7 +233,7 @@ pub(in crate::service) fn session_error(name: &SessionId, error: SessionError) -
     ApiError::new(code, format!("{name}: {error}")).hint(hint)
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn until_sessions_are_known(&self) -> Result<(), ApiError> {
         until_agreed(&self.core, FormatLevel::V0_10).await.map_err(group_error)
     }

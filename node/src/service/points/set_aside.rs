@@ -7,10 +7,10 @@ use longshore_model::sessions::{Session, SetAside};
 
 use crate::fleet::ring::PartitionReplica;
 use crate::offsite::utc;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
-impl Service {
+impl NodeApi {
     pub(super) fn set_aside_view(&self, session: &Session, entry: &SetAside) -> SetAsideWrites {
         let mut view = SetAsideWrites::default();
         view.from_at_ms = entry.from_ms;

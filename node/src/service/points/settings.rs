@@ -4,7 +4,7 @@ use longshore_api::types::*;
 use longshore_model::offsite::Retention;
 use longshore_model::sessions::{BackupSetting, OffsitePolicy, SessionInfo};
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const DEFAULT: &str = "default";
 
@@ -27,7 +27,7 @@ fn policy(given: OffsiteSchedule, before: Option<&SessionInfo>) -> OffsitePolicy
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Waits until the fleet knows their formats.
     pub(super) async fn backup_settings(
         &self,

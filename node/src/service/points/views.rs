@@ -1,13 +1,13 @@
 //! Sessions, points and jobs as the API shows them.
 
-use longshore_api::types::*;
+use longshore_api::types::{FailoverView, *};
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::operations::{Kept, RunPlan};
 use longshore_model::sessions::*;
 
 use crate::points::{Gap, Points};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
 
 /// Most sessions that the manifest of a snapshot names.
@@ -73,7 +73,7 @@ fn job_view(id: JobId, task: &Task, step: Step) -> JobView {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) fn node_name(&self, node: NodeId) -> String {
         self.core.group.with_state(|state| name_of(state, node))
     }

@@ -1,6 +1,6 @@
 //! Enforces the policy for requests of clients: decides, records refusals, and registers sessions.
 //!
-//! Call [`Service::authorize`] after `linearize`: then a policy counts from the moment at which the
+//! Call [`NodeApi::authorize`] after `linearize`: then a policy counts from the moment at which the
 //! request that set it has returned.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use longshore_model::policy::{LimitReached, Place, check_texts};
 use parking_lot::Mutex;
 
 use crate::core::policy::{ActivePolicy, UnusablePolicy};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 /// How often a request is decided again because the policy has changed in the meantime.
@@ -75,7 +75,7 @@ pub(in crate::service) fn policy_keeps_changing() -> ApiError {
     ApiError::new(ErrorCode::Busy, "the policy keeps changing, and nothing was done; try again")
 }
 
-impl Service {
+impl NodeApi {
     fn is_admin(&self) -> bool {
         self.caller.rights.has(Permission::Admin)
     }

@@ -19,7 +19,7 @@ use longshore_model::policy::{
     CompiledPolicy, FORMAT, ImageAction, Policy, PolicyError, decide, suggest, suggest_sessions,
 };
 
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::core::credentials::allowed;
 use crate::fleet::membership::formats::until_agreed;
 
@@ -40,7 +40,7 @@ fn view(record: &PolicyRecord) -> PolicyView {
 }
 
 #[service]
-impl PolicyService for Service {
+impl PolicyService for NodeApi {
     async fn policy(&self, revision: Option<u64>) -> Result<PolicyView, ApiError> {
         self.linearize().await?;
         self.core.group.with_state(|state| match revision {
@@ -153,7 +153,7 @@ impl PolicyService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The digest that a tag has at this moment, for a client that may pull.
     async fn digest_now(&self, image: &ImageReference) -> Option<String> {
         let engine = self.core.engine.as_ref()?;

@@ -6,7 +6,7 @@ use longshore_model::access::{Actor, Permission, Target};
 use longshore_model::operations::CopyState;
 use longshore_model::projects::{self as model, *};
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 fn state_of(one_off: &OneOff, info: &ProjectInfo) -> &'static str {
     let is_starting = |launch: Launch| {
@@ -38,7 +38,7 @@ fn job_view(job: &model::Service, info: &ProjectInfo) -> Option<ScheduledJobView
     })
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) fn activity_of(&self, info: &ProjectInfo) -> ActivityView {
         let (project, automation) = (&info.project, &info.project.daily.automation);
         // An error may quote a line of the repository.

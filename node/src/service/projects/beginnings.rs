@@ -13,7 +13,7 @@ use longshore_model::projects::{Deployment, Pin, Project};
 use longshore_model::sessions::*;
 
 use crate::containers::projects::Found;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// A volume that starts without the data that it had.
 pub(super) struct Beginning {
@@ -111,7 +111,7 @@ fn candidates(
     volumes.into_iter().filter_map(candidate).collect()
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn beginnings_of_deploy(
         &self,
         name: &SessionId,

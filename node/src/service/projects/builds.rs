@@ -13,7 +13,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, HostState, Project};
 
 use super::images::LOOKUPS_AT_ONCE;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 fn hash(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut hasher = blake3::Hasher::new();
@@ -106,7 +106,7 @@ struct Local {
     pinned: Option<ImageReference>,
 }
 
-impl Service {
+impl NodeApi {
     /// Removes the builds of images that are pulled instead. Returns, for each service, the images
     /// that its builds and mounts depend on.
     pub(super) async fn choose_builds(

@@ -8,7 +8,7 @@ use longshore_model::projects::{self as model, Deployment, Project, cache_name};
 
 use super::changes::{blindness, names_other};
 use super::{conflict, invalid};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
 const WAY_OUT: &str = "remove `cache` to run a Redis container";
@@ -55,7 +55,7 @@ fn reservations(project: &SessionId, services: &[model::Service]) -> Vec<Reserva
     services.iter().filter(|it| it.cache.is_some()).map(reservation).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// Returns notes for the user.
     pub(super) async fn check_caches(
         &self,

@@ -10,7 +10,7 @@ use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::Session;
 
 use super::conflict;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// The project once the deploy is on record. `None`: the log will refuse it, and say why.
 fn after(deployment: &Deployment, session: &Session, known: Option<&ProjectInfo>) -> Option<ProjectInfo> {
@@ -51,7 +51,7 @@ fn check_paths(info: &ProjectInfo, fleet: &[Candidate], is_chosen: bool) -> Resu
     Ok(())
 }
 
-impl Service {
+impl NodeApi {
     /// Adds the answers of the hosts to a deploy, and returns notes for its user.
     pub(super) async fn check_comeback(
         &self,

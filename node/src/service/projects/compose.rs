@@ -8,7 +8,7 @@ use longshore_core::NodeId;
 use longshore_model::container::{ComposeSetup, VolumeSpec};
 use longshore_model::projects::{self as model, Project};
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 const COMPOSE_LABELS: &str = "com.docker.compose.";
 
@@ -108,7 +108,7 @@ fn differences(wanted: &VolumeSpec, found: &VolumeSpec) -> Vec<&'static str> {
     parts.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// `node`: the likely host of the project.
     pub(super) async fn compose_notes(
         &self,

@@ -19,7 +19,7 @@ use longshore_model::projects::{self as model, Deployment, Project, ProjectInfo}
 use super::builds::is_built_name;
 use crate::core::policy::ActivePolicy;
 use crate::docker::gateway::{KeyRefusal, References, Refusal, check_service};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::policy::checks::unusable_policy;
 
 /// Keeps the cache mounts of a project's builds apart from those of others. Source: "BuildKit
@@ -110,7 +110,7 @@ fn host_access(project: &Project, policy: &ActivePolicy) -> Option<HostAccess> {
     })
 }
 
-impl Service {
+impl NodeApi {
     /// Of several roles, that one counts which allows most nodes.
     pub(super) fn deployer(&self, name: &SessionId) -> Result<Deployer, ApiError> {
         let (rights, session) = (&self.caller.rights, name.as_str());

@@ -12,7 +12,7 @@ use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo};
 
 use super::left_behind::OnDataNotes;
 use super::{check_settled, chosen, conflict, routines};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 fn names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, ApiError> {
     check_settled(project)?;
@@ -20,7 +20,7 @@ fn names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, 
 }
 
 #[service]
-impl DailyService for Service {
+impl DailyService for NodeApi {
     async fn project_activity(&self, name: String) -> Result<ActivityView, ApiError> {
         Ok(self.activity_of(&self.project_named(&name).await?))
     }
@@ -163,7 +163,7 @@ impl DailyService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn authorize_named(
         &self,
         project: &Project,

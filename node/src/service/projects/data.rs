@@ -17,7 +17,7 @@ use longshore_model::sessions::{Session, rename_volume};
 use super::{conflict, invalid};
 use crate::containers::projects::Survey;
 use crate::ports::{FolderState, Located};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::operations::contexts::unsent;
 use crate::service::views::list_names;
 
@@ -217,7 +217,7 @@ pub(super) fn share_sources(new: &[model::Service], left: &mut [model::Service])
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Lets the project's host report the latest writes. Without that, they are at most seconds old.
     pub(in crate::service) async fn tend_project(&self, name: &SessionId) {
         let Ok(Some(info)) = self.router.project(name).await else { return };

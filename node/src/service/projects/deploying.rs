@@ -19,7 +19,7 @@ use crate::core::credentials::keep_sealed;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::ingress::mark_borrowed;
 use crate::service::keys::router_error;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// How often a deploy is prepared again because another one, or a new policy, came first.
 const TRIES: usize = 4;
@@ -86,7 +86,7 @@ pub(super) fn check_pinned(services: &[model::Service], must_pin: &BTreeSet<Stri
     ))
 }
 
-impl Service {
+impl NodeApi {
     /// Checks the rights of the client, and that the fleet knows all that the request uses.
     async fn admit_deploy(
         &self,

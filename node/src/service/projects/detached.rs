@@ -9,7 +9,7 @@ use longshore_model::sessions::*;
 
 use super::{conflict, invalid};
 use crate::projects::SUBFOLDERS_MAX;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::points::sessions::session_error;
 use crate::service::views::list_names;
 
@@ -30,7 +30,7 @@ fn is_confined(project: &Project) -> bool {
     project.services.iter().any(|service| service.container.is_confined())
 }
 
-impl Service {
+impl NodeApi {
     async fn replacement(&self, project: &Project, path: &str) -> Result<Replacement, ApiError> {
         let name = &project.name;
         let unknown =

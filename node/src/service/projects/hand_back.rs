@@ -8,9 +8,9 @@ use longshore_model::projects::DataKind;
 use super::conflict;
 use super::detached::hashed;
 use crate::points::{Failure, Order, Parcel, Plan, Stage};
-use crate::service::Service;
+use crate::service::NodeApi;
 
-impl Service {
+impl NodeApi {
     fn item_of(&self, parcel: &Parcel) -> HandBackItem {
         let mut item = HandBackItem::default();
         item.data = parcel.item.to_string();

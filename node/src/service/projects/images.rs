@@ -12,7 +12,7 @@ use longshore_model::projects::{self as model, Project};
 
 use super::conflict;
 use crate::projects::Resolved;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Requests to registries at a time.
 pub(super) const LOOKUPS_AT_ONCE: usize = 16;
@@ -79,7 +79,7 @@ fn lookup(
         .then(|| (container.image.clone(), lookup))
 }
 
-impl Service {
+impl NodeApi {
     /// Lets the engine of `node` look them up. Returns notes for the user.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use longshore_model::container::{Spot, absolute_path, written_path};
 use longshore_model::projects::{self as model, Deployment, Pin, Project, cache_name};
 
 use super::beginnings::Beginning;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// What a deploy does if it has notes about data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
     notes
 }
 
-impl Service {
+impl NodeApi {
     /// All notes about the data with which the services of a deploy start.
     pub(super) fn data_notes(
         &self,

@@ -14,7 +14,7 @@ use crate::containers::projects::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::Container;
 use crate::service::containers::engines::copy_of;
 use crate::service::keys::router_error;
-use crate::service::{LISTING_TIMEOUT, Service};
+use crate::service::{LISTING_TIMEOUT, NodeApi};
 
 const STALE: &str = "its group has no quorum, so this is the last known deploy; see `longshore status`";
 
@@ -95,7 +95,7 @@ fn services_by_labels(project: &str, mut containers: Vec<(String, Container)>) -
     services.into_values().collect()
 }
 
-impl Service {
+impl NodeApi {
     /// A project as its group has it. If that does not answer at once: as this node's replica or
     /// catalog has it, or else as its containers show it.
     pub(super) async fn last_known_view(&self, name: String) -> Result<ProjectView, ApiError> {

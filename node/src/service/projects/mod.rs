@@ -52,7 +52,7 @@ use longshore_model::projects::{
 pub(super) use self::automation::FollowedCommit;
 use super::keys::router_error;
 use super::operations::refused;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::fleet::membership::formats::until_agreed;
 
 pub(super) fn invalid(error: impl ToString) -> ApiError {
@@ -81,7 +81,7 @@ pub(super) fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
 }
 
 #[service]
-impl ProjectService for Service {
+impl ProjectService for NodeApi {
     async fn list_projects(&self) -> Result<Vec<ProjectView>, ApiError> {
         self.all_project_views().await
     }
@@ -163,7 +163,7 @@ impl ProjectService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn project_named(&self, name: &str) -> Result<ProjectInfo, ApiError> {
         let session: SessionId = name.parse().map_err(|_| no_project(name))?;
         self.router.project(&session).await.map_err(router_error)?.ok_or_else(|| no_project(name))

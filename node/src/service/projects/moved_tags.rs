@@ -13,7 +13,7 @@ use longshore_model::sessions::BEFORE_UPDATE;
 use super::conflict;
 use crate::core::credentials::credentials_for;
 use crate::projects::DOCKER_HUB;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Docker Hub's limits for 6 hours, from its page "Pulls": without a login, and with a free
 /// account.
@@ -36,7 +36,7 @@ fn hub_lookups<'a>(services: impl Iterator<Item = &'a model::Service>) -> BTreeM
     all
 }
 
-impl Service {
+impl NodeApi {
     /// The image of the last deploy, if a registry has moved the service's tag since.
     fn outdated_image<'a>(
         &self,

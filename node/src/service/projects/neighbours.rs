@@ -7,7 +7,7 @@ use longshore_model::projects::{
     self as model, Deployment, Hold, HostState, Neighbour, Project, ProjectInfo,
 };
 
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::points::sessions::parse_session;
 use crate::service::views::list_names;
 
@@ -16,7 +16,7 @@ pub(super) fn others(name: &SessionId, all: &[ProjectInfo]) -> Vec<Neighbour> {
     all.iter().filter(|info| info.project.name != *name).filter_map(|info| info.project.neighbour()).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// Sends a project without data to the host of those on its networks, and returns that host.
     /// `is_chosen`: the user has named the host of `deployment`.
     pub(super) fn join_neighbours(

@@ -13,7 +13,7 @@ use longshore_model::projects::{self as model, Project};
 use super::builds::builds_of;
 use super::confining::Deployer;
 use super::conflict;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// Whether a service runs the image that `up --build local` pushes for it.
 fn runs_local_build(project: &SessionId, service: &model::Service) -> bool {
@@ -76,7 +76,7 @@ fn further_tags(service: &model::Service) -> Vec<ImageReference> {
     service.setup().builds().flat_map(|build| build.tags.iter().skip(1).cloned()).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// `known` may have images from before release 0.28.0, which nobody has claimed.
     pub(super) async fn claim_images_of(
         &self,

@@ -20,7 +20,7 @@ use crate::points::{Deletion, Fate};
 use crate::ports::FolderState;
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 const REPLACED: &str = "replaced data";
 const MAY_BE_USERS: &str = "it may be yours or Compose's, and a new deploy would start on it";
@@ -139,7 +139,7 @@ fn data_of(project: &Project, session: &Session) -> ProjectData {
     data
 }
 
-impl Service {
+impl NodeApi {
     /// The records of a project, with the latest writes of its containers.
     async fn records_with_writes(&self, project: &Project) -> Result<(Project, Session), ApiError> {
         let name = &project.name;

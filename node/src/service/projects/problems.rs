@@ -7,7 +7,7 @@ use longshore_model::projects::{Cause, Outcome, Phase, Project, STUCK_AFTER_MS};
 
 use crate::containers::projects::{PortRemark, RemarkKind, ServiceNames};
 use crate::fleet::ring::PartitionReplica;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
 
@@ -81,7 +81,7 @@ fn refused_login(project: &Project) -> Option<Problem> {
     Some(Problem::new(Code::LoginRefused, what, remedy).about([name]))
 }
 
-impl Service {
+impl NodeApi {
     /// Those of this host's proxy, and of the projects in groups with a replica here.
     pub(in crate::service) fn project_problems(&self) -> Vec<Problem> {
         let of_fleet = self.short_services(self.replicas.all()).into_iter().chain(self.projects_apart());

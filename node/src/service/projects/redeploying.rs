@@ -11,7 +11,7 @@ use super::left_behind::OnDataNotes;
 use super::secrets::secret_mount;
 use super::{changes, check_settled, chosen, conflict, neighbours, networks, project_error, walls};
 use crate::core::credentials::keep_sealed;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 /// The present services, of which a deploy only includes these and those that restart with them.
@@ -67,7 +67,7 @@ fn target_of(project: &Project, to: Option<u64>) -> Result<&DeployEntry, ApiErro
     Err(conflict(why, format!("longshore history {name}")))
 }
 
-impl Service {
+impl NodeApi {
     /// Asks the present policy about services that an earlier deploy has pinned.
     pub(super) async fn authorize_deployed(
         &self,

@@ -7,10 +7,10 @@ use longshore_model::projects::{Deployment, SavedProject};
 
 use super::deploying::check_unique;
 use super::{neighbours, networks, project_error, walls};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
-impl Service {
+impl NodeApi {
     /// Other projects may have taken its ports and names since the point. Unless it `is_dry`, the
     /// project gets its host names and its caches. Returns the checks that its routes lose.
     pub(in crate::service) async fn admit_restored(

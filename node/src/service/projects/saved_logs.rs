@@ -12,14 +12,14 @@ use longshore_model::access::Permission;
 
 use super::{chosen, no_project};
 use crate::containers::projects::{ContainerLog, LogFilter, newest_within};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::access::request_rights::Existing;
 
 const HOSTS_AT_ONCE: usize = 8;
 const BYTES_MAX: usize = 8 << 20;
 const PIECE_LINES: usize = 64;
 
-impl Service {
+impl NodeApi {
     pub(super) async fn gather_logs(
         &self,
         project: String,

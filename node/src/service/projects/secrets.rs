@@ -14,7 +14,7 @@ use crate::core::credentials::seal_project_secret;
 use crate::docker::gateway::Refusal;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 fn no_secret(name: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("the fleet has no secret {name:?}"))
@@ -92,7 +92,7 @@ fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
         .collect()
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn secret_views(&self) -> Result<Vec<SecretView>, ApiError> {
         let all = self.router.projects().await.map_err(router_error)?;
         Ok(self.core.group.with_state(|state| {

@@ -16,7 +16,7 @@ use longshore_model::projects::{self as model, Condition, Copies, Project, Publi
 use super::builds::{builds_of, built_name, is_same_build};
 use super::secrets::secret_mount;
 use super::{compose, invalid};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::operations::contexts::unsent;
 use crate::service::operations::placing::named;
 use crate::service::operations::requested_work::run_spec;
@@ -183,7 +183,7 @@ fn name_builds(
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The services in the order of the request, without versions. In a dry run, archives need not
     /// exist.
     pub(super) async fn read_services(

@@ -7,9 +7,9 @@ use longshore_model::container::{Spot, folder_volume, written_path};
 use longshore_model::projects::{HostState, Hosts, Pin, ProjectInfo, spot_of};
 
 use crate::ports::FolderState;
-use crate::service::Service;
+use crate::service::NodeApi;
 
-impl Service {
+impl NodeApi {
     /// Single files are left out until they are data. Locations are only asked between deploys.
     pub(super) async fn store_views(&self, info: &ProjectInfo, hosts: &Hosts) -> Vec<StoreView> {
         let (project, mut all) = (&info.project, BTreeMap::new());

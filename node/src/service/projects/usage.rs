@@ -7,9 +7,9 @@ use longshore_core::{FormatLevel, NodeId, Runtime};
 
 use crate::fleet::membership::formats::until_agreed;
 use crate::host::usage::{Span, StepMean};
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
-impl Service {
+impl NodeApi {
     pub(super) async fn gather_usage(&self, name: &str, span: UsageSpan) -> Result<ProjectUsage, ApiError> {
         until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
         let deploys = self.project_named(name).await?.project.history();

@@ -11,7 +11,7 @@ use longshore_model::projects::{self as model, *};
 
 use super::ports;
 use crate::containers::projects::ProxyState;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::list_names;
 
 /// Projects whose hosts are asked at a time.
@@ -92,7 +92,7 @@ fn undelivered_files(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<String> {
     containers.map(|it| &*it.undelivered).filter(|files| !files.is_empty()).map(warning).collect()
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
         let hosts = self.work.projects.hosts();
         let is_settled =

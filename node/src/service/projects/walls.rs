@@ -12,7 +12,7 @@ use longshore_model::projects::{self as model, Project, ProjectInfo, Walls};
 use super::changes::words;
 use super::{conflict, invalid};
 use crate::fleet::ring::claims::project_claims;
-use crate::service::{LISTING_TIMEOUT, Service};
+use crate::service::{LISTING_TIMEOUT, NodeApi};
 
 /// `allow` of a route lists clients. Beside `domain` an address would pass for a project, and leave
 /// the name open to all.
@@ -105,7 +105,7 @@ pub(super) fn still_open(
     services.iter().filter(|it| !it.walls.is_closed).filter_map(finding).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// [`check_names`] for volumes that another user has made outside a project, and could go on
     /// reading.
     pub(super) async fn check_new_volumes(

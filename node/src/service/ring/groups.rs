@@ -11,10 +11,10 @@ use super::no_ring;
 use crate::fleet::ring::PartitionReplica;
 use crate::service::keys::router_error;
 use crate::service::views::{leader_name, name_of};
-use crate::service::{LISTING_TIMEOUT, Service, group_error};
+use crate::service::{LISTING_TIMEOUT, NodeApi, group_error};
 
 #[service]
-impl GroupService for Service {
+impl GroupService for NodeApi {
     async fn list_groups(&self, query: GroupQuery) -> Result<GroupList, ApiError> {
         let stale = !self.linearize_briefly().await;
         let placements = self.with_ring(|observed| {
@@ -69,7 +69,7 @@ impl GroupService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn transfer_control(&self, to: &str) -> Result<TransferView, ApiError> {
         let (node, status) = (self.resolve(to)?, self.core.group.status());
         let (from, to) =

@@ -20,7 +20,7 @@ use longshore_core::{GroupId, NodeId};
 use longshore_macros::service;
 use longshore_model::control::{ControlState, node_spec};
 
-use super::Service;
+use super::NodeApi;
 use super::health::problems::{Code, Problem};
 use super::views::{list_names, name_of, node_state};
 use crate::core::Core;
@@ -32,7 +32,7 @@ pub(super) fn no_ring() -> ApiError {
 }
 
 #[service]
-impl RingService for Service {
+impl RingService for NodeApi {
     async fn ring(&self) -> Result<RingView, ApiError> {
         let stale = !self.linearize_briefly().await;
         self.with_ring(|observed| {
@@ -61,7 +61,7 @@ impl RingService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Problems of the ring that need an operator. Empty if there is no ring yet.
     pub(super) fn ring_problems(&self) -> Vec<Problem> {
         self.with_ring(|observed| Ok(observed.problems())).unwrap_or_default()

@@ -17,7 +17,7 @@ use longshore_model::control::{Command, ControlState, Refusal, RingCommand, node
 use super::{no_ring, spread};
 use crate::fleet::ring::voter_of_two;
 use crate::service::views::name_of;
-use crate::service::{Service, refused};
+use crate::service::{NodeApi, refused};
 
 /// Most nodes that a plan can add. The computation takes longer with each node, and blocks the node
 /// that does it.
@@ -26,7 +26,7 @@ const PLAN_NODES_MAX: usize = 64;
 const REBALANCE_TRIES: u32 = 3;
 
 #[service]
-impl RingPlanService for Service {
+impl RingPlanService for NodeApi {
     async fn plan_ring(&self, query: RingPlanQuery) -> Result<RingPlanView, ApiError> {
         if query.add.len() > PLAN_NODES_MAX {
             let message = format!("a plan adds at most {PLAN_NODES_MAX} nodes");

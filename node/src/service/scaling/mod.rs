@@ -17,7 +17,7 @@ use longshore_model::scaling::{Goal, LOAD_MAX, ScaleError, ScalePolicy};
 use parking_lot::Mutex;
 
 use super::operations::operation_error;
-use super::{Service, group_error};
+use super::{NodeApi, group_error};
 use crate::fleet::membership::formats::until_agreed;
 
 /// How long a name stands for the same run in reports, and how many names are remembered.
@@ -69,7 +69,7 @@ fn edited(before: Option<ScalePolicy>, edit: &ScaleEdit, name: &str) -> Result<S
 }
 
 #[service]
-impl ScaleService for Service {
+impl ScaleService for NodeApi {
     async fn list_scaling(&self) -> Result<Vec<ScaleView>, ApiError> {
         let mut runs = self.scalable().await?;
         runs.retain(|kept| kept.scaling.as_ref().is_some_and(|scaling| scaling.policy.is_some()));
@@ -152,7 +152,7 @@ impl ScaleService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// Returns whether the run's policy needs the load.
     async fn give_load(&self, kept: &Kept, load: f64) -> Result<bool, ApiError> {
         self.permit_run(Permission::Run, kept).await?;

@@ -10,7 +10,7 @@ use longshore_model::scaling::Goal;
 
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// How long a reply waits for the plan to follow a new number of replicas.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ fn obstacle(kept: &Kept, info: Option<&ProjectInfo>, change: &ScaleChange) -> Op
     rigid.or(unlimited.map(|why| (why.to_string(), "set `cpus` or `mem_limit` in its file, and deploy it")))
 }
 
-impl Service {
+impl NodeApi {
     /// The runs outside projects, and one for each service.
     pub(super) async fn scalable(&self) -> Result<Vec<Kept>, ApiError> {
         let mut all = self.kept().await?;

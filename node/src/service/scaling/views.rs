@@ -5,7 +5,7 @@ use longshore_model::operations::Kept;
 use longshore_model::scaling::{Assessment, Cause, Decision, Hold, Mean};
 
 use crate::scaling::{Seen, Status};
-use crate::service::Service;
+use crate::service::NodeApi;
 
 fn cause(cause: Cause) -> ScaleCause {
     match cause {
@@ -75,7 +75,7 @@ fn round(Seen { age_ms, status, .. }: &Seen, why_down: Option<String>) -> RoundV
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) fn scale_view(&self, kept: &Kept, seen: Option<Seen>) -> ScaleView {
         let (run, scaling) = (self.run_view(kept), kept.scaling.as_deref().cloned().unwrap_or_default());
         let seen = seen.filter(|seen| scaling.policy.is_some_and(|it| it.goal.measures_as(seen.status.goal)));

@@ -14,7 +14,7 @@ use longshore_model::control::{self, ControlState};
 use longshore_raft::transport::pki::Identity;
 
 use super::host_checks::host_findings;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::{list_names, name_of};
 
@@ -106,7 +106,7 @@ impl Exposure {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn examine_fleet(&self) -> Checkup {
         let members: Vec<NodeId> =
             self.core.group.with_state(|state| state.membership.members().map(|node| node.id).collect());

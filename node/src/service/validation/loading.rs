@@ -15,7 +15,7 @@ use super::CALL_TIMEOUT;
 use super::calls::{Share, ShareWork};
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::operations::watch;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 /// Loads that one node sends at once.
 pub(in crate::service) const LOADS_MAX: usize = 4;
@@ -56,7 +56,7 @@ fn share_of(request: &LoadRequest, place: u32) -> Share {
     Share { work, count: count / nodes + u32::from(place < count % nodes), over_ms, delay_us }
 }
 
-impl Service {
+impl NodeApi {
     /// Lets each node send its part, and adds up the results.
     pub(super) async fn spread_load(&self, request: LoadRequest) -> Result<LoadResult, ApiError> {
         let nodes = self.validated(&request.through)?;

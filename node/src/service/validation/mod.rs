@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::calls::{Call, Share};
-use super::Service;
+use super::NodeApi;
 use super::views::name_of;
 use crate::wire::{self, Answer, Responder};
 
@@ -31,7 +31,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const KILL_DELAY: Duration = Duration::from_millis(100);
 
 #[service]
-impl ValidationService for Service {
+impl ValidationService for NodeApi {
     async fn checkup(&self) -> Result<Checkup, ApiError> {
         Ok(self.examine_fleet().await)
     }
@@ -67,7 +67,7 @@ fn json(reply: &impl Serialize) -> Result<Vec<u8>, String> {
     serde_json::to_vec(reply).map_err(|error| error.to_string())
 }
 
-impl Responder for Service {
+impl Responder for NodeApi {
     type Call = Call;
     const TASK: &'static str = "validation for another node";
 
@@ -76,7 +76,7 @@ impl Responder for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn respond(&self, call: Call) -> Result<Vec<u8>, String> {
         match call {
             Call::Examine => json(&self.examine_here().await),

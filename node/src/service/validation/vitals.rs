@@ -9,7 +9,7 @@ use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{NodeId, Runtime};
 use longshore_storage::MinFreeSpace;
 
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// A host with less of its memory or disk free gets no load.
 const FREE_PERCENT_MIN: u64 = 15;
@@ -32,7 +32,7 @@ fn total(histogram: &Histogram) -> TimeTotal {
     TimeTotal { count: read.count(), sum_s: read.sum_s }
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn vitals_of(&self, nodes: Vec<NodeId>) -> Vitals {
         let mut vitals = self.core.group.with_state(|state| Vitals {
             short_of_room: state.membership.members().filter_map(|node| self.shortage(node)).collect(),

@@ -22,7 +22,7 @@ use longshore_what_if::{
 };
 
 use self::survey::Detail;
-use super::Service;
+use super::NodeApi;
 use super::keys::router_error;
 use super::projects::{invalid, project_error};
 
@@ -36,7 +36,7 @@ fn limits_of(query: &WhatIfQuery) -> Limits {
 }
 
 #[service]
-impl WhatIfService for Service {
+impl WhatIfService for NodeApi {
     async fn what_if(&self, query: WhatIfQuery) -> Result<WhatIfReport, ApiError> {
         let (event, limits) = (self.foreseen_event(&query)?, limits_of(&query));
         self.foresee(Detail::Full, move |fleet| match &event {
@@ -85,7 +85,7 @@ impl WhatIfService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn foresee<T: Send + 'static>(
         &self,
         detail: Detail,

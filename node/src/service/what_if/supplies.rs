@@ -10,7 +10,7 @@ use longshore_what_if::{Application, Source, Supply, service_of};
 
 use super::survey::answers;
 use crate::containers::builds::has_context;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// By the digest of an archive.
 type Holders = BTreeMap<[u8; 32], BTreeSet<NodeId>>;
@@ -23,7 +23,7 @@ fn prepared(it: &Application, run: &Kept) -> BTreeSet<NodeId> {
     running.chain(standby).chain(point.into_iter().flat_map(|it| it.complete())).collect()
 }
 
-impl Service {
+impl NodeApi {
     /// For each application.
     pub(super) async fn supplies_of(&self, all: &[Application]) -> Vec<Vec<Supply>> {
         let mut likely: BTreeMap<_, &BuildContext> = BTreeMap::new();

@@ -18,7 +18,7 @@ use longshore_what_if::{Application, Fleet, Front, Group, service_of};
 
 use crate::fleet::presence::thresholds::{PROJECTS_MOVE_AFTER, RUNS_MOVE_AFTER};
 use crate::ports::EdgeProgram;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::Code;
 use crate::service::keys::router_error;
 
@@ -40,7 +40,7 @@ pub(super) async fn answers<T>(questions: Vec<BoxFuture<'_, Option<T>>>) -> Vec<
     all.collect::<Vec<_>>().await.into_iter().flatten().collect()
 }
 
-impl Service {
+impl NodeApi {
     pub(super) async fn survey_fleet(&self, detail: Detail) -> Result<Fleet, ApiError> {
         let is_current = self.linearize_briefly().await;
         let (mut fleet, mut all) = (self.known_here()?, Vec::new());

@@ -11,10 +11,10 @@ use clap::{Args, Subcommand};
 
 use super::or_list;
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::server::{ServerCommands, UserKey};
-use crate::cli::session::Session;
 use longshore_api::types::CertificateCreate;
 
 #[derive(Debug, Subcommand)]
@@ -50,7 +50,7 @@ pub(crate) struct CreateArgs {
 }
 
 pub(super) async fn certificate(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: CertificateCommand,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
@@ -67,7 +67,7 @@ pub(super) async fn certificate(
 }
 
 async fn create(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     args: CreateArgs,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {

@@ -10,10 +10,10 @@ use clap::{Args, Subcommand};
 use longshore_model::access::Permission;
 
 use super::args::FormatArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, NONE};
 use super::server::ServerCommands;
-use super::session::Session;
 use certificate::CertificateCommand;
 use longshore_api::client::ClientError;
 use longshore_api::config::names;
@@ -102,7 +102,7 @@ fn permission_parser() -> PossibleValuesParser {
 }
 
 pub(super) async fn access(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: AccessCommand,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
@@ -119,7 +119,7 @@ pub(super) async fn access(
     }
 }
 
-async fn can(session: &mut Session<'_>, args: CanArgs) -> Result<(), CliError> {
+async fn can(session: &mut CliContext<'_>, args: CanArgs) -> Result<(), CliError> {
     let CanArgs { user, action, container, session: within, on, format } = args;
     let query = AccessQuery { user, action, session: within, node: on, owner: None };
     let queries = match container {
@@ -152,7 +152,7 @@ async fn can(session: &mut Session<'_>, args: CanArgs) -> Result<(), CliError> {
 
 /// The containers with this name or id. There is at least one.
 async fn containers(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     on: Option<&str>,
 ) -> Result<Vec<ContainerView>, CliError> {

@@ -4,9 +4,9 @@ use clap::{Args, Subcommand};
 
 use super::{or_list, permission_parser, permissions_text};
 use crate::cli::args::ListArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Text};
-use crate::cli::session::Session;
 use longshore_api::types::{RoleUpdate, RoleView};
 
 #[derive(Debug, Subcommand)]
@@ -42,7 +42,7 @@ pub(crate) struct SetArgs {
     own_containers: bool,
 }
 
-pub(super) async fn role(session: &mut Session<'_>, command: RoleCommand) -> Result<(), CliError> {
+pub(super) async fn role(session: &mut CliContext<'_>, command: RoleCommand) -> Result<(), CliError> {
     match command {
         RoleCommand::Ls(args) => list(session, args).await,
         RoleCommand::Set(args) => {
@@ -60,7 +60,7 @@ pub(super) async fn role(session: &mut Session<'_>, command: RoleCommand) -> Res
     }
 }
 
-pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
+pub(super) async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
     let roles = session.client.list_roles().await?;
     if args.quiet {
         let names: String = roles.iter().map(|role| format!("{}\n", role.name)).collect();

@@ -11,9 +11,9 @@ use longshore_core::Runtime;
 
 use super::{LimitArgs, grants_text, or_list};
 use crate::cli::args::{Format, FormatArgs, ListArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
-use crate::cli::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{AccessTokenCreate, AccessTokenView};
 
@@ -59,7 +59,7 @@ pub(crate) struct CreateArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn token(session: &mut Session<'_>, command: TokenCommand) -> Result<(), CliError> {
+pub(super) async fn token(session: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
         TokenCommand::Create(args) => create(session, args).await,
         TokenCommand::Ls(args) => {
@@ -80,7 +80,7 @@ pub(super) async fn token(session: &mut Session<'_>, command: TokenCommand) -> R
     }
 }
 
-async fn create(session: &mut Session<'_>, args: CreateArgs) -> Result<(), CliError> {
+async fn create(session: &mut CliContext<'_>, args: CreateArgs) -> Result<(), CliError> {
     let CreateArgs { user, ttl, roles, out, limits, format } = args;
     // Opens the file first: a token that cannot be written would be lost.
     let mut file = out.as_deref().map(new_file).transpose()?;

@@ -4,9 +4,9 @@ use clap::{Args, Subcommand};
 
 use super::{LimitArgs, grants_text, or_list, role};
 use crate::cli::args::ListArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, NONE, Text};
-use crate::cli::session::Session;
 use longshore_api::types::{UserCreate, UserView};
 
 const USERS_HINT: &str = "`longshore access user ls` lists the users";
@@ -77,7 +77,7 @@ pub(crate) struct GrantArgs {
     limits: LimitArgs,
 }
 
-pub(super) async fn user(session: &mut Session<'_>, command: UserCommand) -> Result<(), CliError> {
+pub(super) async fn user(session: &mut CliContext<'_>, command: UserCommand) -> Result<(), CliError> {
     match command {
         UserCommand::Add(args) => {
             let AddArgs { name, uids, roles, limits } = args;
@@ -113,7 +113,7 @@ pub(super) async fn user(session: &mut Session<'_>, command: UserCommand) -> Res
 }
 
 /// Prints a user after a change.
-fn show(session: &mut Session<'_>, user: &UserView) -> Result<(), CliError> {
+fn show(session: &mut CliContext<'_>, user: &UserView) -> Result<(), CliError> {
     let roles = if user.grants.is_empty() { "no roles".to_owned() } else { grants_text(&user.grants) };
     session.print(&format!("{}: {roles}\n", user.name))
 }

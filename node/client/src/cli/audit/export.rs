@@ -8,9 +8,9 @@ use longshore_model::audit::Positions;
 use serde::Deserialize;
 
 use super::since_ms;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::reconnection::Reconnection;
-use crate::cli::session::Session;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::AuditExportQuery;
 
@@ -40,7 +40,7 @@ struct LinePosition {
     seq: u64,
 }
 
-pub(super) async fn export(session: &mut Session<'_>, args: ExportArgs) -> Result<(), CliError> {
+pub(super) async fn export(session: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
     let ExportArgs { since, follow, format: ExportFormat::Jsonl } = args;
     let (since_ms, mut positions) = (since_ms(since), Positions::default());
     let (mut reconnection, mut has_ended) = (Reconnection::default(), false);

@@ -14,9 +14,9 @@ use longshore_core::Runtime;
 use longshore_model::audit::{EventKind, Severity};
 
 use super::args::{Format, ListArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, Text};
-use super::session::Session;
 use export::ExportArgs;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
@@ -138,7 +138,7 @@ fn severity(event: &AuditEventView) -> Text {
     Text(event.severity.clone(), color)
 }
 
-pub(super) async fn audit(session: &mut Session<'_>, command: AuditCommand) -> Result<(), CliError> {
+pub(super) async fn audit(session: &mut CliContext<'_>, command: AuditCommand) -> Result<(), CliError> {
     match command {
         AuditCommand::Ls(args) => list(session, args).await,
         AuditCommand::Tail(args) => tail::tail(session, args).await,
@@ -147,7 +147,7 @@ pub(super) async fn audit(session: &mut Session<'_>, command: AuditCommand) -> R
     }
 }
 
-async fn list(session: &mut Session<'_>, args: LsArgs) -> Result<(), CliError> {
+async fn list(session: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
     let LsArgs { filter, limit, list } = args;
     let (events, has_more) = read(session, filter.query(), limit as usize).await?;
     if list.quiet {
@@ -165,7 +165,7 @@ async fn list(session: &mut Session<'_>, args: LsArgs) -> Result<(), CliError> {
 
 /// Reads pages until there are enough events. Returns whether there are more.
 async fn read(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut query: AuditQuery,
     limit: usize,
 ) -> Result<(Vec<AuditEventView>, bool), CliError> {

@@ -5,10 +5,10 @@ use longshore_model::audit::{EventId, Positions};
 
 use super::{EventFilterArgs, local_time, read};
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::reconnection::Reconnection;
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// Number of earlier events that are shown first.
@@ -23,7 +23,7 @@ pub(crate) struct TailArgs {
     format: Format,
 }
 
-pub(super) async fn tail(session: &mut Session<'_>, args: TailArgs) -> Result<(), CliError> {
+pub(super) async fn tail(session: &mut CliContext<'_>, args: TailArgs) -> Result<(), CliError> {
     let TailArgs { filter, format } = args;
     let is_limited = filter.since.is_none();
     let mut query = filter.query();
@@ -69,7 +69,7 @@ pub(super) async fn tail(session: &mut Session<'_>, args: TailArgs) -> Result<()
 
 /// Prints an event, unless it was printed before, and remembers its position.
 fn print(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     positions: &mut Positions,
     event: &AuditEventView,
     format: Format,

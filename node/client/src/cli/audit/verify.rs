@@ -8,9 +8,9 @@ use clap::Args;
 use longshore_model::audit::ExportChecker;
 
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, NONE};
-use crate::cli::session::Session;
 use longshore_api::types::{AuditFaultView, AuditVerification};
 
 /// Longest line of an export: more than the largest event takes.
@@ -28,7 +28,7 @@ pub(crate) struct VerifyArgs {
     format: Format,
 }
 
-pub(super) async fn verify(session: &mut Session<'_>, args: VerifyArgs) -> Result<(), CliError> {
+pub(super) async fn verify(session: &mut CliContext<'_>, args: VerifyArgs) -> Result<(), CliError> {
     if let Some(file) = args.file {
         return verify_file(session, &file);
     }
@@ -85,7 +85,7 @@ fn counted(events: u64, groups: usize) -> String {
     format!("{events} in {}", output::count(groups, "group"))
 }
 
-fn verify_file(session: &mut Session<'_>, path: &Path) -> Result<(), CliError> {
+fn verify_file(session: &mut CliContext<'_>, path: &Path) -> Result<(), CliError> {
     let unreadable = |error: std::io::Error| {
         CliError::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
     };

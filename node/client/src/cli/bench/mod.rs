@@ -28,8 +28,8 @@ use stats::{Report, Setup, Tally};
 use tokio_util::sync::CancellationToken;
 
 use super::args::Format;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use longshore_api::client::{Client, ClientError};
 use longshore_api::config::units::{parse_duration, parse_size};
 use longshore_api::types::ErrorCode;
@@ -136,7 +136,7 @@ struct Load {
     tally: Mutex<Tally>,
 }
 
-pub(super) async fn bench(session: &mut Session<'_>, args: BenchArgs) -> Result<(), CliError> {
+pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Result<(), CliError> {
     check_namespace(&args.namespace).map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
     let nodes: Vec<Client> = session.clients().cloned().collect();
     if !args.redis.is_empty() && args.redis.len() != nodes.len() {
@@ -207,7 +207,7 @@ type Work = longshore_core::runtime::JoinHandle<Result<(), ClientError>>;
 
 /// Starts a task for each client, spread over the nodes.
 fn run_clients<F: Future<Output = Result<(), ClientError>> + Send + 'static>(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     clients: u32,
     work: impl Fn(u32, Client) -> F,
 ) -> Vec<Work> {
@@ -218,7 +218,7 @@ fn run_clients<F: Future<Output = Result<(), ClientError>> + Send + 'static>(
 
 /// Waits for all clients. Ctrl-C ends them, as does the first error that a retry cannot fix.
 async fn until_done(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     work: Vec<Work>,
     stop: &CancellationToken,
 ) -> Result<(), CliError> {

@@ -9,8 +9,8 @@ use super::folder::{Entry, Folder, IGNORE_FILE, What, find_ignore, open_root, us
 use super::pack::{HashingWriter, PackError, pack};
 use super::stages::{self, Replacements};
 use super::{check_size, dockerfile, failed, off_thread, send};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
-use crate::cli::session::Session;
 
 /// The name under which a Dockerfile is sent that is not in its context.
 const ADDED_DOCKERFILE: &str = ".longshore.Dockerfile";
@@ -160,7 +160,7 @@ pub(in crate::cli) fn write_archive(packed: Packed, input: std::process::ChildSt
 
 /// `sends`: otherwise it is only read. `limit`: the most bytes that the node takes.
 pub(in crate::cli) async fn archive(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     packed: Packed,
     limit: u64,
     sends: bool,

@@ -27,9 +27,9 @@ use parking_lot::Mutex;
 pub(super) use stages::{Replacements, images_of, is_same_image};
 use tokio::sync::mpsc;
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 use super::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use longshore_api::config::Variables;
 use longshore_api::types::{Action, BuildRequest, ContextView};
@@ -88,7 +88,7 @@ fn failed(error: PackError) -> CliError {
     }
 }
 
-pub(super) async fn build(session: &mut Session<'_>, args: BuildArgs) -> Result<(), CliError> {
+pub(super) async fn build(session: &mut CliContext<'_>, args: BuildArgs) -> Result<(), CliError> {
     let BuildArgs { path, tags, file, args, target, no_cache, pull, options, mut place, how } = args;
     if let Some(error) = tags.iter().find_map(|tag| tag.trim().parse::<ImageReference>().err()) {
         return Err(CliError::new(Exit::Usage, error.to_string()));
@@ -171,7 +171,7 @@ fn check_size(folder: &Folder, bytes: u64, limit: u64) -> Result<(), CliError> {
 
 /// Sends the folder while it is read.
 async fn send(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     folder: &Arc<Folder>,
     bytes: u64,
     is_quiet: bool,
@@ -225,7 +225,7 @@ async fn send(
     }
 }
 
-fn progress_bar(session: &Session<'_>, bytes: u64, is_quiet: bool) -> ProgressBar {
+fn progress_bar(session: &CliContext<'_>, bytes: u64, is_quiet: bool) -> ProgressBar {
     let is_shown = session.terminal.stderr_is_terminal && !is_quiet;
     let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let template = "sending the folder [{bar:24}] {bytes} of {total_bytes}";

@@ -8,8 +8,8 @@ use data_encoding::BASE64;
 use longshore_model::build::SECRETS_BYTES_MAX;
 use longshore_model::operations::BuildKit;
 
+use super::super::cli_context::CliContext;
 use super::super::error::{CliError, Exit};
-use super::super::session::Session;
 use super::super::submit::PlacementArgs;
 use super::dockerfile::{self, BuilderRequirement};
 use longshore_api::config::Variables;
@@ -100,7 +100,7 @@ fn read_secret(path: &Path) -> Result<Vec<u8>, CliError> {
 /// If no node can build it, or the classic builder was requested for a Dockerfile that needs
 /// BuildKit.
 pub(super) async fn builder(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     dockerfile: &str,
     text: &str,
     has_secrets: bool,

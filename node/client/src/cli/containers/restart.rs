@@ -5,10 +5,10 @@ use std::time::Duration;
 use longshore_core::Runtime;
 
 use super::{StopArgs, checked_grace, runs_named};
+use crate::cli::cli_context::CliContext;
 use crate::cli::engines::render_runs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::scale::{check_started, until_up};
-use crate::cli::session::Session;
 use crate::cli::submit::{self, PlacementArgs, StrategyArg, SubmitArgs};
 use longshore_api::client::{Client, ClientError};
 use longshore_api::timer::within;
@@ -16,7 +16,7 @@ use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(250);
 
-pub(in crate::cli) async fn restart(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn restart(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
     let grace_s = checked_grace(session, &args).await?;
     let mut args = args.containers;
     let mut restarted = Vec::new();
@@ -40,7 +40,7 @@ pub(in crate::cli) async fn restart(session: &mut Session<'_>, args: StopArgs) -
 }
 
 async fn restart_service(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     run: &RunView,
     how: &SubmitArgs,

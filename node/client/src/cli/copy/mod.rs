@@ -12,9 +12,9 @@ use data_encoding::BASE64;
 use futures_util::stream;
 use tokio::sync::mpsc;
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
-use super::session::Session;
 use super::streams;
 use longshore_api::client::Watch;
 use longshore_api::types::{AttachRequest, ExecRequest, FilesView, InputView, OutputStream, OutputView};
@@ -55,7 +55,7 @@ fn failed(message: impl Into<String>) -> CliError {
     CliError::new(Exit::Failed, message)
 }
 
-pub(in crate::cli) async fn copy(session: &mut Session<'_>, args: CopyArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn copy(session: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
     let on = args.on.as_deref();
     let (bytes, to) = match (in_container(&args.from), in_container(&args.to)) {
         (Some((container, path)), None) => {
@@ -92,7 +92,7 @@ struct ArchiveStream {
 
 impl ArchiveStream {
     async fn begin(
-        session: &Session<'_>,
+        session: &CliContext<'_>,
         container: &str,
         on: Option<&str>,
         path: &str,
@@ -125,7 +125,7 @@ impl ArchiveStream {
 
 /// Copies from a container. Returns the number of bytes.
 async fn fetch(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     container: &str,
     on: Option<&str>,
     path: &str,
@@ -182,7 +182,7 @@ enum PathKind {
 
 /// Follows links from a path in a container. Returns what is at the end, and its path.
 async fn follow(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     container: &str,
     on: Option<&str>,
     to: &str,
@@ -210,7 +210,7 @@ fn resolve_link(path: &str, target: &str) -> String {
 
 /// The folder in the container that receives the files, and the name of the first file in it.
 async fn place(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     container: &str,
     on: Option<&str>,
     from: &Path,
@@ -246,7 +246,7 @@ async fn place(
 
 /// Copies to a container. Returns the number of bytes.
 async fn send(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     from: &str,
     container: &str,
     on: Option<&str>,

@@ -9,9 +9,9 @@ use super::show::{or_none, printable};
 use super::source::take_project;
 use super::{conclude, find, history};
 use crate::cli::args::{Format, FormatArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct UpdateArgs {
@@ -70,20 +70,20 @@ fn check_answered(all: &[ImageStatusView]) -> Result<(), CliError> {
     failed.map_or(Ok(()), |why| Err(CliError::new(Exit::Partial, printable(&why))))
 }
 
-pub(super) async fn outdated(session: &mut Session<'_>, args: ProjectArgs) -> Result<(), CliError> {
+pub(super) async fn outdated(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(session).await?;
     let all = session.client.project_images(&project).await?;
     session.show(format, &all, |all, colour| images(all, colour))?;
     check_answered(&all)
 }
 
-async fn revision_of(session: &Session<'_>, project: &str) -> Result<u64, CliError> {
+async fn revision_of(session: &CliContext<'_>, project: &str) -> Result<u64, CliError> {
     Ok(find(session, project).await?.map_or(0, |view| view.revision))
 }
 
 /// Waits for the end of the deploy after `before`, if the fleet has begun one.
 async fn follow_next(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     view: &ActivityView,
     before: u64,
     format: Format,
@@ -108,7 +108,7 @@ async fn follow_next(
     conclude(session, &begun, format, (false, false)).await
 }
 
-pub(super) async fn update(session: &mut Session<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
+pub(super) async fn update(session: &mut CliContext<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
     let project = take_project(session, &mut args.names).await?;
     let (before, format) = (revision_of(session, &project).await?, args.format.format);
     let all = session
@@ -135,7 +135,10 @@ pub(super) async fn update(session: &mut Session<'_>, mut args: UpdateArgs) -> R
 }
 
 /// Waits until the fleet has looked at the repository.
-async fn until_looked(session: &mut Session<'_>, mut view: ActivityView) -> Result<ActivityView, CliError> {
+async fn until_looked(
+    session: &mut CliContext<'_>,
+    mut view: ActivityView,
+) -> Result<ActivityView, CliError> {
     while view.git.as_ref().is_some_and(|git| git.looking) {
         if let Some(why) = &view.automation_waits {
             return Err(CliError::new(
@@ -154,7 +157,7 @@ async fn until_looked(session: &mut Session<'_>, mut view: ActivityView) -> Resu
     }
 }
 
-pub(super) async fn follow(session: &mut Session<'_>, args: FollowArgs) -> Result<(), CliError> {
+pub(super) async fn follow(session: &mut CliContext<'_>, args: FollowArgs) -> Result<(), CliError> {
     let FollowArgs { url, branch, files, project, profiles, key_secret, env_secret, take_over, format } =
         args;
     let folder = files.first().and_then(|file| longshore_compose::project_name(file.rsplit('/').nth(1)?));
@@ -180,14 +183,14 @@ pub(super) async fn follow(session: &mut Session<'_>, args: FollowArgs) -> Resul
     }
 }
 
-pub(super) async fn sync(session: &mut Session<'_>, args: ProjectArgs) -> Result<(), CliError> {
+pub(super) async fn sync(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(session).await?;
     let (before, view) = (revision_of(session, &project).await?, session.client.sync_source(&project).await?);
     let view = until_looked(session, view).await?;
     follow_next(session, &view, before, format).await
 }
 
-pub(super) async fn resume(session: &mut Session<'_>, args: ProjectArgs) -> Result<(), CliError> {
+pub(super) async fn resume(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(session).await?;
     let (before, view) =
         (revision_of(session, &project).await?, session.client.resume_project(&project).await?);
@@ -195,7 +198,7 @@ pub(super) async fn resume(session: &mut Session<'_>, args: ProjectArgs) -> Resu
     follow_next(session, &view, before, format).await
 }
 
-pub(super) async fn unfollow(session: &mut Session<'_>, args: ProjectArgs) -> Result<(), CliError> {
+pub(super) async fn unfollow(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(session).await?;
     let view = session.client.unfollow_source(&project).await?;
     session.show(format, &view, |_, _| format!("{project} follows no repository; what runs stays\n"))

@@ -9,8 +9,8 @@ use super::clones::Clones;
 use super::mounts::Packer;
 use super::secrets::value_of;
 use crate::cli::build::{Packed, Replacements, images_of, is_same_image};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// How the loader begins the option for a mount with `type: image`.
@@ -69,7 +69,7 @@ impl<'a> Builds<'a> {
 
     pub(super) async fn add(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         service: &compose::Service,
         request: &mut ServiceRequest,
@@ -115,7 +115,7 @@ impl<'a> Builds<'a> {
 
     async fn plan(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         builder: Builder<'a>,
     ) -> Result<Vec<ServiceBuild>, CliError> {
@@ -158,7 +158,7 @@ impl<'a> Builds<'a> {
     /// The builds that make images of further folders, and the image for each further context.
     async fn plan_contexts(
         &self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         builder: Builder<'a>,
     ) -> Result<(Vec<ServiceBuild>, BTreeMap<String, String>), CliError> {
@@ -194,7 +194,7 @@ impl<'a> Builds<'a> {
     /// Sends the context. The result has no names, and all images that it reads as its bases.
     async fn request(
         &self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         build: &Build,
         images: BTreeMap<String, String>,

@@ -14,8 +14,8 @@ use longshore_model::projects::remote_name;
 use tokio::process::Command;
 
 use super::show::printable;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 /// A submodule could otherwise name a repository of this machine.
 const PROTOCOLS: &str = "git:http:https:ssh";
@@ -49,7 +49,7 @@ impl Clones {
     /// The same build, with paths of this machine.
     pub(super) async fn localize(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         build: &Build,
     ) -> Result<Build, CliError> {
         let Some(repository) = &build.repository else { return Ok(build.clone()) };

@@ -8,8 +8,8 @@ use super::data_notes::DataNotes;
 use super::source::{project_or_own, take_project};
 use super::{conclude, follow, history, show};
 use crate::cli::args::{Format, FormatArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 /// Those that are the same at the top level, and after `deploy`.
 #[derive(Debug, clap::Subcommand)]
@@ -111,13 +111,13 @@ pub(super) enum Change {
 }
 
 impl ProjectArgs {
-    pub(super) async fn resolve(self, session: &mut Session<'_>) -> Result<(String, Format), CliError> {
+    pub(super) async fn resolve(self, session: &mut CliContext<'_>) -> Result<(String, Format), CliError> {
         Ok((project_or_own(session, self.project).await?, self.format.format))
     }
 }
 
 impl ProjectVerb {
-    pub(in crate::cli) async fn run(self, session: &mut Session<'_>) -> Result<(), CliError> {
+    pub(in crate::cli) async fn run(self, session: &mut CliContext<'_>) -> Result<(), CliError> {
         match self {
             Self::History(args) => history::show(session, args, history::deploys).await,
             Self::Jobs(args) => history::show(session, args, history::jobs).await,
@@ -132,7 +132,7 @@ impl ProjectVerb {
     }
 }
 
-async fn roll_back(session: &mut Session<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
+async fn roll_back(session: &mut CliContext<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
     let to = args.deploy.or_else(|| args.project.take_if(|word| word.parse::<u64>().is_ok())?.parse().ok());
     let project = project_or_own(session, args.project).await?;
     let mut data_notes = DataNotes::new(args.yes);
@@ -142,7 +142,7 @@ async fn roll_back(session: &mut Session<'_>, mut args: RollbackArgs) -> Result<
 }
 
 impl ChangeArgs {
-    pub(super) async fn run(mut self, session: &mut Session<'_>, change: Change) -> Result<(), CliError> {
+    pub(super) async fn run(mut self, session: &mut CliContext<'_>, change: Change) -> Result<(), CliError> {
         let project = take_project(session, &mut self.names).await?;
         change.run(session, (project, self.names), self.format.format, self.detach).await
     }
@@ -151,7 +151,7 @@ impl ChangeArgs {
 impl Change {
     pub(super) async fn run(
         self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         (project, services): (String, Vec<String>),
         format: Format,
         detach: bool,

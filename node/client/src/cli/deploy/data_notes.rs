@@ -7,9 +7,9 @@ use longshore_api::types::*;
 
 use super::show::printable;
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::points::error_of_job;
-use crate::cli::session::Session;
 
 /// The notes about data that the user has seen and accepted.
 pub(super) struct DataNotes {
@@ -32,7 +32,7 @@ impl DataNotes {
     }
 
     /// Prints the notes that are new to the user, and asks on a terminal.
-    fn confirm(&mut self, session: &mut Session<'_>, mut notes: Vec<String>) -> Result<(), CliError> {
+    fn confirm(&mut self, session: &mut CliContext<'_>, mut notes: Vec<String>) -> Result<(), CliError> {
         notes.retain(|note| !self.accepted.contains(note));
         if notes.is_empty() {
             return Ok(());
@@ -47,7 +47,7 @@ impl DataNotes {
 
     /// A script's `up` must not fail for a point that it has not asked for. The newer image may be
     /// what mends the project.
-    fn go_on_without_a_point(&self, session: &mut Session<'_>, why: &str) -> Result<(), CliError> {
+    fn go_on_without_a_point(&self, session: &mut CliContext<'_>, why: &str) -> Result<(), CliError> {
         session.terminal.report(&format!("warning: there is no recovery point: {}\n", printable(why)));
         session.terminal.confirm("Deploy without it?", self.yes)
     }
@@ -55,7 +55,7 @@ impl DataNotes {
     /// Makes a dry run, for a deploy that may change folders before it begins.
     pub(super) async fn rehearse(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         project: &str,
         request: &DeployRequest,
     ) -> Result<DeployView, CliError> {
@@ -72,7 +72,7 @@ impl DataNotes {
     /// Orders the deploy again after each thing that it has stopped for.
     pub(super) async fn deploy(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         project: &str,
         mut order: DeployOrder,
     ) -> Result<DeployView, CliError> {
@@ -103,7 +103,7 @@ impl DataNotes {
 
     async fn deploy_on_older_node(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         project: &str,
         DeployOrder { request, routes, .. }: &DeployOrder,
     ) -> Result<DeployView, CliError> {
@@ -124,7 +124,7 @@ impl DataNotes {
 
     pub(super) async fn roll_back(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         project: &str,
         request: &RollbackRequest,
     ) -> Result<DeployView, CliError> {

@@ -19,9 +19,9 @@ use longshore_core::Runtime;
 use longshore_model::container::written_path;
 
 use crate::cli::build::{Packed, archive};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, time};
-use crate::cli::session::Session;
 
 /// The clock that stamps files lags by up to a tick of the kernel.
 const TICK_MS: u64 = 10;
@@ -125,7 +125,7 @@ impl UserFolder<'_> {
     /// `None`: the containers have never used it in place, or still do.
     pub(super) async fn view(
         &self,
-        session: &Session<'_>,
+        session: &CliContext<'_>,
     ) -> Result<Option<DetachedFolderView>, ClientError> {
         match session.client.compare_folder(self.project, &self.query).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
@@ -153,7 +153,7 @@ impl UserFolder<'_> {
     }
 
     /// The written files, and what has arrived that the project's host lacks.
-    async fn news(&self, session: &Session<'_>, after_ms: u64) -> Result<Entries, CliError> {
+    async fn news(&self, session: &CliContext<'_>, after_ms: u64) -> Result<Entries, CliError> {
         let changed = self.scan(vec![PathBuf::new()], after_ms).await?;
         let arrived =
             Vec::from_iter(changed.arrived.keys().filter_map(|path| path.to_str()).map(str::to_owned));
@@ -173,7 +173,7 @@ impl UserFolder<'_> {
     /// are not among the `news`. Their times cannot tell the user's edits from discarded data.
     async fn warn_of_newer_files(
         &self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         point_ms: u64,
         news: &Entries,
     ) -> Result<(), CliError> {
@@ -202,7 +202,7 @@ impl UserFolder<'_> {
     /// the host only looks for conflicts.
     async fn send(
         &self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         paths: Vec<PathBuf>,
         limit: u64,
         scanned_ms: u64,
@@ -228,7 +228,7 @@ impl UserFolder<'_> {
     /// Returns a note for the user. `limit`: the most bytes that the node takes.
     pub(super) async fn send_changes(
         self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         view: &DetachedFolderView,
         limit: u64,
         dry_run: bool,

@@ -9,8 +9,8 @@ use longshore_model::container::written_path;
 use super::data_notes::DataNotes;
 use super::detached::UserFolder;
 use crate::cli::build::{Packed, archive};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// A folder in place is sent too, so that another host can stand in until a container writes to it.
@@ -133,7 +133,7 @@ impl Writable {
     /// Sends what the host needs of it. Returns a note.
     async fn pack(
         &self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         (folder, plan): (&mut DeployFolder, &FolderPlan),
         (limit, sends): (u64, bool),
     ) -> Result<Option<String>, CliError> {
@@ -179,7 +179,7 @@ impl Writable {
 /// Adds the writable folders to a request. Asks the node first what it needs: a folder on the
 /// project's own host may be far too large to read. Returns notes for the user.
 pub(super) async fn add(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     (project, known): (&Project, Option<&ProjectView>),
     request: &mut DeployRequest,
     detached: Detached,

@@ -7,8 +7,8 @@ use longshore_core::{Instant, Runtime};
 use super::find;
 use super::progress::Progress;
 use super::show::printable;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -25,7 +25,7 @@ const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthch
 
 /// The project after a moment. `None`: it is gone.
 pub(super) async fn look_again(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
@@ -34,7 +34,7 @@ pub(super) async fn look_again(
 
 /// Its activity after a moment.
 pub(super) async fn activity_again(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<ActivityView, CliError> {
@@ -42,9 +42,9 @@ pub(super) async fn activity_again(
 }
 
 async fn ask_again<T>(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     (name, what): (&str, &str),
-    ask: impl AsyncFn(&Session<'_>) -> Result<T, ClientError>,
+    ask: impl AsyncFn(&CliContext<'_>) -> Result<T, ClientError>,
 ) -> Result<T, CliError> {
     let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore ls {name}`"));
     let mut interrupt = std::mem::replace(&mut session.interrupt, Box::pin(std::future::pending()));
@@ -68,7 +68,7 @@ async fn ask_again<T>(
 
 /// Returns when the deploy has ended, or has waited for a host for too long.
 pub(super) async fn until_ended(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     begun: &DeployView,
 ) -> Result<ProjectView, CliError> {
     let mut progress = Progress::default();
@@ -101,7 +101,10 @@ pub(super) async fn until_ended(
     }
 }
 
-pub(super) async fn until_removed(session: &mut Session<'_>, before: &ProjectView) -> Result<(), CliError> {
+pub(super) async fn until_removed(
+    session: &mut CliContext<'_>,
+    before: &ProjectView,
+) -> Result<(), CliError> {
     let mut began = Some(Instant::now());
     while look_again(session, &before.name, "removal")
         .await?
@@ -190,7 +193,7 @@ pub(super) fn has_stopped(service: &ServiceView) -> bool {
 
 /// Returns when no service lags, or the project has been stuck for too long.
 pub(super) async fn until_none_lags(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut view: ProjectView,
     what: &str,
     lags: impl Fn(&ServiceView) -> bool,

@@ -17,8 +17,8 @@ use tokio::sync::mpsc;
 use super::short_forms::{means_a_project, running_container};
 use super::show::printable;
 use super::source::take_project;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::signals;
 use crate::cli::streams::with_list_hint;
 
@@ -187,7 +187,7 @@ async fn listen(address: SocketAddr, remote: u16) -> Result<(TcpListener, Socket
 }
 
 /// Takes the names from the start of the line, and leaves its ports.
-async fn destination(session: &mut Session<'_>, args: &mut ForwardArgs) -> Result<Destination, CliError> {
+async fn destination(session: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result<Destination, CliError> {
     let mut name = args.name.clone();
     let mut project = None;
     if args.index.is_some() || means_a_project(session, Some(&name)).await? {
@@ -207,7 +207,7 @@ async fn destination(session: &mut Session<'_>, args: &mut ForwardArgs) -> Resul
 }
 
 pub(in crate::cli) async fn forward(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut args: ForwardArgs,
 ) -> Result<(), CliError> {
     let destination = destination(session, &mut args).await?;
@@ -255,7 +255,7 @@ pub(in crate::cli) async fn forward(
 }
 
 /// A failed connection ends the command only if the user has lost the right to it.
-fn report_end(session: &mut Session<'_>, name: &str, ended: Result<(), CliError>) -> Result<(), CliError> {
+fn report_end(session: &mut CliContext<'_>, name: &str, ended: Result<(), CliError>) -> Result<(), CliError> {
     match ended {
         Err(error) if error.exit != Exit::Denied => {
             session

@@ -5,12 +5,12 @@ use longshore_api::types::*;
 
 use super::daily::ProjectArgs;
 use super::show::{or_none, printable};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Text};
-use crate::cli::session::Session;
 
 pub(super) async fn show(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     args: ProjectArgs,
     render: fn(&ActivityView, bool) -> String,
 ) -> Result<(), CliError> {

@@ -18,8 +18,8 @@ use longshore_model::container::written_path;
 
 use super::detached::{FOLDER_TIMEOUT, UserFolder};
 use super::follow;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 /// A folder that can return.
 struct Return {
@@ -84,7 +84,7 @@ impl Return {
         fs::rename(&self.former, &self.local)
     }
 
-    async fn run(self, session: &Session<'_>, project: &str) -> Result<(), CliError> {
+    async fn run(self, session: &CliContext<'_>, project: &str) -> Result<(), CliError> {
         let copied = Runtime::blocking(move || (self.copy(), self)).await;
         let (copied, this) = copied.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
         copied.map_err(|error| this.failed(error))?;
@@ -105,7 +105,7 @@ impl Return {
 }
 
 async fn plan(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     project: &ProjectView,
     request: &DeployRequest,
 ) -> Result<Vec<Return>, CliError> {
@@ -158,7 +158,7 @@ fn is_interrupted(project: &ProjectView) -> bool {
 
 /// Stops the project and returns its folders. If there are any, `request` replaces all containers.
 pub(super) async fn return_folders(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     request: &mut DeployRequest,
 ) -> Result<(), CliError> {

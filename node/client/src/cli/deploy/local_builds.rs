@@ -19,10 +19,10 @@ use longshore_model::layers::{Platform, Sha256};
 use super::builds::{Builds, IMAGE_MOUNT};
 use super::mounts::Packer;
 use crate::cli::build::{Packed, is_same_image, write_archive};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::images::manifests::SavedImage;
 use crate::cli::images::{docker, push};
-use crate::cli::session::Session;
 
 /// The nodes of the fleet, and the names or ids of those that the project uses or is sent to.
 struct Hosts {
@@ -113,7 +113,7 @@ impl LocalBuilds {
     /// Replaces the builds of the project by their images. `on`: the node that `--on` names.
     pub(super) async fn replace_builds(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         project: &mut Project,
         known: Option<&ProjectView>,
         on: Option<&String>,
@@ -145,7 +145,7 @@ impl LocalBuilds {
 
     async fn replace_in(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &Packer<'_>,
         service: &mut compose::Service,
         plan: ServiceRequest,
@@ -174,7 +174,7 @@ impl LocalBuilds {
     /// Runs these builds, and pushes the image of the last. Returns its name with its digest.
     async fn provide(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &Packer<'_>,
         chain: &[ServiceBuild],
         platforms: &BTreeSet<Platform>,
@@ -211,7 +211,7 @@ impl LocalBuilds {
 
     async fn build(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packer: &Packer<'_>,
         build: &ServiceBuild,
         platform: &Platform,
@@ -229,7 +229,7 @@ impl LocalBuilds {
     }
 
     /// Removes the pushed names, so that the images go once the project no longer needs them.
-    pub(super) async fn release(self, session: &mut Session<'_>) {
+    pub(super) async fn release(self, session: &mut CliContext<'_>) {
         for (.., name) in self.pushed {
             let removal = ImageRemoval { name, untag: true, session: Some(self.project.clone()) };
             if let Err(error) = session.client.remove_stored_image(&removal).await {

@@ -5,8 +5,8 @@ use clap::Args;
 use super::compose::show_logs;
 use super::last_known;
 use super::source::{SourceArgs, has_service, of_folder, refuse_a_cache};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::streams::{self, LogOptions};
 use longshore_api::client::ClientError;
 use longshore_api::types::{ErrorCode, LogsQuery, SavedLogsQuery};
@@ -30,7 +30,7 @@ pub(super) struct ProjectLogOptions {
     shown: LogOptions,
 }
 
-pub(in crate::cli) async fn logs(session: &mut Session<'_>, args: LogsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn logs(session: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
     let LogsArgs { name, service, options } = args;
     if let (Some(word), None) = (&name, &service)
         && let Some((own, _)) = of_folder(session).await
@@ -81,7 +81,7 @@ fn is_missing(error: &ClientError) -> bool {
 }
 
 pub(super) async fn of_project(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: String,
     service: Option<String>,
     options: ProjectLogOptions,
@@ -106,7 +106,7 @@ pub(super) async fn of_project(
 }
 
 async fn saved(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &str,
     service: Option<String>,
     options: &LogOptions,

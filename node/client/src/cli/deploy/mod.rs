@@ -55,8 +55,8 @@ pub(super) use self::show::{LsArgs, ls, printable, warnings, whereabouts};
 use self::source::SourceArgs;
 pub(super) use self::source::{check_implied, own_project, project_or_own};
 use super::args::{Format, FormatArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -226,7 +226,7 @@ fn scale(text: &str) -> Result<(String, u32), &'static str> {
     parsed.ok_or("write a service and a number, such as web=3")
 }
 
-pub(super) async fn deploy(session: &mut Session<'_>, args: DeployArgs) -> Result<(), CliError> {
+pub(super) async fn deploy(session: &mut CliContext<'_>, args: DeployArgs) -> Result<(), CliError> {
     match args.command {
         None => up(session, args.up).await,
         Some(DeployCommand::Up(args)) => up(session, *args).await,
@@ -264,7 +264,7 @@ fn load_with_builder(mut input: Input, args: &mut UpArgs) -> Result<Project, Str
     Ok(project)
 }
 
-fn load(session: &mut Session<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
+fn load(session: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
     let input = Input {
         services: args.services.clone(),
         skips_dependencies: args.no_deps,
@@ -281,7 +281,7 @@ fn load(session: &mut Session<'_>, args: &mut UpArgs) -> Result<Project, CliErro
 }
 
 /// The project as the fleet has it.
-async fn find(session: &Session<'_>, name: &str) -> Result<Option<ProjectView>, ClientError> {
+async fn find(session: &CliContext<'_>, name: &str) -> Result<Option<ProjectView>, ClientError> {
     match session.client.inspect_project(name).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
         found => found.map(Some),
@@ -289,7 +289,7 @@ async fn find(session: &Session<'_>, name: &str) -> Result<Option<ProjectView>, 
 }
 
 /// The project, for commands that only need its containers. Works without a majority.
-async fn last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, ClientError> {
+async fn last_known(session: &CliContext<'_>, name: &str) -> Result<ProjectView, ClientError> {
     match session.client.last_known_project(name).await {
         // Nodes before release 0.27.0 lack that endpoint.
         Err(ClientError::Api { error, .. }) if error.code != ErrorCode::NoQuorum => {
@@ -299,13 +299,13 @@ async fn last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, Cl
     }
 }
 
-pub(super) async fn up(session: &mut Session<'_>, mut args: UpArgs) -> Result<(), CliError> {
+pub(super) async fn up(session: &mut CliContext<'_>, mut args: UpArgs) -> Result<(), CliError> {
     let project = load(session, &mut args)?;
     Box::pin(roll_out(session, project, args)).await
 }
 
 /// Deploys a project that has been read, and shows the result.
-async fn roll_out(session: &mut Session<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
+async fn roll_out(session: &mut CliContext<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
     let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
     let has_plain_failover = project.protection.has_plain_failover;
     let begun = Box::pin(put_on_record(session, project, args)).await?;
@@ -318,7 +318,7 @@ async fn roll_out(session: &mut Session<'_>, project: Project, args: UpArgs) -> 
 
 /// The result has the notes that the user has yet to see.
 async fn put_on_record(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: Project,
     args: UpArgs,
 ) -> Result<DeployView, CliError> {
@@ -334,7 +334,7 @@ async fn put_on_record(
 }
 
 pub(super) async fn what_if(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut args: UpArgs,
     limits: &WhatIfQuery,
 ) -> Result<WhatIfReport, CliError> {
@@ -353,7 +353,7 @@ pub(super) async fn what_if(
 
 /// Puts the deploy on record.
 async fn begin(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut project: Project,
     args: UpArgs,
     local: &mut LocalBuilds,
@@ -380,7 +380,7 @@ async fn begin(
 
 /// Sends all that the deploy needs, and adds to the project's notes.
 async fn prepare(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &mut Project,
     args: UpArgs,
     local: &mut LocalBuilds,
@@ -442,7 +442,7 @@ async fn prepare(
 
 /// Shows what a deploy changes, and waits for its end.
 async fn conclude(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     begun: &DeployView,
     format: Format,
     (dry_run, detach): (bool, bool),

@@ -10,8 +10,8 @@ use longshore_model::container::REQUIRED_PATHS_LABEL;
 use super::absolute;
 use super::folders::{Writable, is_special, path_of, writable};
 use crate::cli::build::{Archive, Packed, archive};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// Packs each folder once, and gathers notes.
@@ -65,7 +65,7 @@ impl<'a> Packer<'a> {
 
     pub(super) async fn pack(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         packed: Packed,
     ) -> Result<Archive, CliError> {
         if let Some((_, known)) = self.packed.iter().find(|(other, _)| *other == packed) {
@@ -84,7 +84,7 @@ impl<'a> Packer<'a> {
     /// Adds the mounts of a service, and its configs that are files.
     pub(super) async fn mount(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
@@ -143,7 +143,7 @@ impl<'a> Packer<'a> {
 
     async fn mount_local(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         service: &compose::Service,
         mount: &Mount,
         request: &mut ServiceRequest,

@@ -7,8 +7,8 @@ use super::follow::{activity_again, look_again};
 use super::show::printable;
 use super::source::take_project;
 use crate::cli::attach::{self, AttachOptions};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::streams::{self, Printer, StreamEnd};
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(super) struct RunArgs {
     words: Vec<String>,
 }
 
-pub(super) async fn run(session: &mut Session<'_>, mut args: RunArgs) -> Result<(), CliError> {
+pub(super) async fn run(session: &mut CliContext<'_>, mut args: RunArgs) -> Result<(), CliError> {
     let project = take_project(session, &mut args.words).await?;
     let Some((service, command)) = args.words.split_first() else {
         return Err(CliError::new(Exit::Usage, "the service is missing")
@@ -64,7 +64,7 @@ pub(super) async fn run(session: &mut Session<'_>, mut args: RunArgs) -> Result<
 
 /// Unless the request is detached, returns at the end of the container, with its exit code.
 pub(super) async fn start(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &str,
     request: OneOffRequest,
 ) -> Result<(), CliError> {
@@ -95,7 +95,7 @@ fn find_run(view: ActivityView, number: u64) -> Result<OneOffView, CliError> {
 }
 
 async fn until_ended(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &str,
     mut run: OneOffView,
     attached: AttachOptions,

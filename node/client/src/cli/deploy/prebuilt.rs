@@ -8,8 +8,8 @@ use longshore_api::types::*;
 use longshore_model::image::ImageReference;
 
 use crate::cli::args::args_of;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
-use crate::cli::session::Session;
 use crate::cli::submit::{self, PlacementArgs, StrategyArg};
 
 /// Ends the name of a service that stands for another one during `compose run`.
@@ -39,7 +39,7 @@ impl BuildHost {
         Self { project: project.to_owned(), node, is_quiet, built: Vec::new() }
     }
 
-    pub(super) async fn submit(&self, session: &mut Session<'_>, action: Action) -> Result<(), CliError> {
+    pub(super) async fn submit(&self, session: &mut CliContext<'_>, action: Action) -> Result<(), CliError> {
         let words = ["--session", &self.project, "--quiet"];
         let how = args_of(if self.is_quiet { &words[..] } else { &words[..2] })?;
         let place = PlacementArgs::on_node(self.node.clone());
@@ -47,7 +47,7 @@ impl BuildHost {
     }
 
     /// The names of its images. Without an engine, or the right to list them, there are none.
-    async fn tags(&self, session: &Session<'_>) -> Vec<String> {
+    async fn tags(&self, session: &CliContext<'_>) -> Vec<String> {
         let listed = session.client.list_images(Some(self.node.as_deref().unwrap_or("self"))).await;
         listed.unwrap_or_default().images.into_iter().flat_map(|image| image.tags).collect()
     }
@@ -55,7 +55,7 @@ impl BuildHost {
     /// Builds the image of a service, after those that it needs.
     pub(super) async fn build(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         service: &ServiceRequest,
         overrides: &BuildOverrides,
     ) -> Result<(), CliError> {
@@ -104,7 +104,7 @@ fn tag_of(project: &str, planned: &ServiceBuild) -> Option<String> {
 /// Replaces builds by the images that `compose build` has made of the same files. `rebuilds`: those
 /// are first built again, as `--build` asks.
 pub(super) async fn use_images(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut host: BuildHost,
     services: &mut [ServiceRequest],
     rebuilds: bool,

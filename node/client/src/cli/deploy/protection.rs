@@ -9,8 +9,8 @@ use longshore_compose::{Consistency, Protection};
 use longshore_core::{Instant, Runtime};
 
 use super::show::printable;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 /// A longer first backup goes on without `up`.
 const FIRST_BACKUP_WAIT: Duration = Duration::from_secs(15);
@@ -121,7 +121,7 @@ async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> Str
 
 /// Ends `up` with what the death of the project's host would do. The deploy is done, so this never
 /// fails, and Ctrl-C only skips it.
-pub(super) async fn report(session: &mut Session<'_>, name: &str, has_plain_failover: bool) {
+pub(super) async fn report(session: &mut CliContext<'_>, name: &str, has_plain_failover: bool) {
     let client = session.client.clone().with_reply_timeout(LINE_TIMEOUT);
     let text = tokio::select! {
         biased;

@@ -9,9 +9,9 @@ use super::show::printable;
 use super::source::{self, SourceArgs};
 use super::{find, follow};
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::count;
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct DownArgs {
@@ -43,7 +43,7 @@ pub(super) struct RemoveOptions {
     format: FormatArgs,
 }
 
-pub(in crate::cli) async fn down(session: &mut Session<'_>, args: DownArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn down(session: &mut CliContext<'_>, args: DownArgs) -> Result<(), CliError> {
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
         if args.options.volumes && args.name.is_some() {
             refuse_a_service(session, name).await?;
@@ -63,7 +63,7 @@ pub(in crate::cli) async fn down(session: &mut Session<'_>, args: DownArgs) -> R
 }
 
 /// In Compose, `down -v db` means a service. It must not delete a project of that name.
-async fn refuse_a_service(session: &mut Session<'_>, name: &str) -> Result<(), CliError> {
+async fn refuse_a_service(session: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
     let input = SourceArgs::default().input(session.terminal)?;
     let is_service = match longshore_compose::load(&input) {
         Ok(own) => own.name != name && own.services.keys().chain(&own.others).any(|it| it == name),
@@ -89,7 +89,7 @@ fn if_found(data: Result<ProjectData, ClientError>) -> Result<Option<ProjectData
 }
 
 pub(super) async fn remove(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &str,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
@@ -105,7 +105,10 @@ pub(super) async fn remove(
 
 /// Removes a project so that its record has all data. Redis, for one, first writes when it ends, and
 /// only a deployed project takes note of that.
-pub(super) async fn remove_after_last_writes(session: &mut Session<'_>, name: &str) -> Result<(), CliError> {
+pub(super) async fn remove_after_last_writes(
+    session: &mut CliContext<'_>,
+    name: &str,
+) -> Result<(), CliError> {
     let Some(mut view) = find(session, name).await? else { return Ok(()) };
     let is_settled = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
     if is_settled && !view.services.is_empty() {
@@ -121,7 +124,7 @@ pub(super) async fn remove_after_last_writes(session: &mut Session<'_>, name: &s
 }
 
 async fn remove_with_data(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     options: RemoveOptions,
 ) -> Result<(), CliError> {

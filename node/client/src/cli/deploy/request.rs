@@ -8,14 +8,14 @@ use longshore_model::container::{PortMapping, Protocol};
 use super::builds::{Builds, pairs};
 use super::mounts::Packer;
 use super::secrets::secrets;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 /// The services, and notes for the user. `known`: the project as it is. `sends`: otherwise files
 /// are only read.
 pub(super) async fn services(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &Project,
     known: Option<&ProjectView>,
     sends: bool,

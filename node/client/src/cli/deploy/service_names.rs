@@ -7,15 +7,18 @@ use longshore_api::types::{ErrorCode, ProjectView};
 
 use super::compose::short_form;
 use super::source::{has_service, of_folder};
+use crate::cli::cli_context::CliContext;
 use crate::cli::containers::{self, RemoveArgs};
 use crate::cli::copy::{CopyArgs, in_container};
 use crate::cli::error::CliError;
 use crate::cli::scale::ResizeArgs;
-use crate::cli::session::Session;
 use crate::cli::stats::StatsArgs;
 
 /// This folder's project, if all names are its services, and none is a container.
-pub(in crate::cli) async fn own_services(session: &mut Session<'_>, names: &[String]) -> Option<ProjectView> {
+pub(in crate::cli) async fn own_services(
+    session: &mut CliContext<'_>,
+    names: &[String],
+) -> Option<ProjectView> {
     let (own, _) = of_folder(session).await?;
     if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
         return None;
@@ -28,7 +31,7 @@ pub(in crate::cli) async fn own_services(session: &mut Session<'_>, names: &[Str
     (!is_taken).then_some(own)
 }
 
-pub(in crate::cli) async fn copy(session: &mut Session<'_>, args: CopyArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn copy(session: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
     let place = in_container(&args.from).or(in_container(&args.to));
     let names = Vec::from_iter(place.map(|(name, _)| name.to_owned()));
     if args.on.is_none() && own_services(session, &names).await.is_some() {
@@ -37,7 +40,7 @@ pub(in crate::cli) async fn copy(session: &mut Session<'_>, args: CopyArgs) -> R
     crate::cli::copy::copy(session, args).await
 }
 
-pub(in crate::cli) async fn stats(session: &mut Session<'_>, mut args: StatsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn stats(session: &mut CliContext<'_>, mut args: StatsArgs) -> Result<(), CliError> {
     if let Some(own) = own_services(session, &args.names).await {
         let services = own.services.into_iter().filter(|service| args.names.contains(&service.name));
         let containers = Vec::from_iter(services.flat_map(|service| service.containers).map(|it| it.name));
@@ -50,7 +53,7 @@ pub(in crate::cli) async fn stats(session: &mut Session<'_>, mut args: StatsArgs
 }
 
 pub(in crate::cli) async fn remove_containers(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     args: RemoveArgs,
 ) -> Result<(), CliError> {
     if args.containers.on.is_some() || own_services(session, &args.containers.names).await.is_none() {
@@ -61,7 +64,7 @@ pub(in crate::cli) async fn remove_containers(
     Box::pin(short_form(session, &words)).await
 }
 
-pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn resize(session: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
     // A run that waits for a host or an image has no container.
     let is_service = own_services(session, std::slice::from_ref(&args.run)).await.is_some()
         && matches!(

@@ -9,14 +9,14 @@ use super::source::{check_origin, has_service, of_folder, refuse_a_cache, take_p
 use super::{last_known, show};
 use crate::cli::args::Format;
 use crate::cli::attach::AttachOptions;
+use crate::cli::cli_context::CliContext;
 use crate::cli::containers::{self, ContainersArgs, StopArgs};
 use crate::cli::engines::{self, PsArgs};
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::streams::{self, ExecArgs};
 
 pub(super) async fn means_a_project(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     first: Option<&String>,
 ) -> Result<bool, CliError> {
     let Some(name) = first else { return Ok(true) };
@@ -30,7 +30,7 @@ pub(super) async fn means_a_project(
 }
 
 /// The project and the services that have containers with these names, such as `shop-web`.
-async fn of_containers(session: &Session<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
+async fn of_containers(session: &CliContext<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
     session.client.list_projects().await.ok()?.into_iter().find_map(|project| {
         let service = |name: &String| {
             let is_named = |it: &&ServiceView| {
@@ -45,7 +45,7 @@ async fn of_containers(session: &Session<'_>, names: &[String]) -> Option<(Strin
 
 /// Returns whether the names have meant a project.
 async fn change(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     change: Change,
     args: &ContainersArgs,
     has_grace: bool,
@@ -77,7 +77,7 @@ async fn change(
         .map(|()| true)
 }
 
-pub(in crate::cli) async fn restart(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn restart(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
     if change(session, Change::Restart, &args.containers, args.grace.is_some()).await? {
         Ok(())
     } else {
@@ -85,7 +85,7 @@ pub(in crate::cli) async fn restart(session: &mut Session<'_>, args: StopArgs) -
     }
 }
 
-pub(in crate::cli) async fn stop(session: &mut Session<'_>, args: StopArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn stop(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
     if change(session, Change::Stop, &args.containers, args.grace.is_some()).await? {
         Ok(())
     } else {
@@ -93,7 +93,10 @@ pub(in crate::cli) async fn stop(session: &mut Session<'_>, args: StopArgs) -> R
     }
 }
 
-pub(in crate::cli) async fn start(session: &mut Session<'_>, args: ContainersArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn start(
+    session: &mut CliContext<'_>,
+    args: ContainersArgs,
+) -> Result<(), CliError> {
     if change(session, Change::Start, &args, false).await? {
         Ok(())
     } else {
@@ -101,7 +104,7 @@ pub(in crate::cli) async fn start(session: &mut Session<'_>, args: ContainersArg
     }
 }
 
-pub(in crate::cli) async fn exec(session: &mut Session<'_>, mut args: ExecArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn exec(session: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() || means_a_project(session, Some(&args.name)).await? {
         if !args.interactive && !args.tty {
             let usual = AttachOptions::implied(session.terminal);
@@ -114,7 +117,10 @@ pub(in crate::cli) async fn exec(session: &mut Session<'_>, mut args: ExecArgs) 
     }
 }
 
-pub(super) async fn exec_in_service(session: &mut Session<'_>, mut args: ExecArgs) -> Result<(), CliError> {
+pub(super) async fn exec_in_service(
+    session: &mut CliContext<'_>,
+    mut args: ExecArgs,
+) -> Result<(), CliError> {
     args.command.insert(0, args.name.clone());
     let project = take_project(session, &mut args.command).await?;
     let view = last_known(session, &project).await?;
@@ -156,7 +162,7 @@ pub(super) fn running_container<'a>(
 }
 
 /// What a script reads does not depend on its folder.
-pub(in crate::cli) async fn ps(session: &mut Session<'_>, args: PsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn ps(session: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
     let is_plain = !args.all && args.engines.on.is_none() && !args.engines.list.quiet;
     let own =
         if is_plain && args.engines.list.format == Format::Table { of_folder(session).await } else { None };

@@ -6,11 +6,11 @@ use comfy_table::Color;
 use longshore_core::Runtime;
 
 use crate::cli::args::ListArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::error::Exit;
 use crate::cli::images::shortened;
 use crate::cli::output::{self, NONE, Text};
-use crate::cli::session::Session;
 use crate::cli::ways_back::ways_back;
 use longshore_api::types::*;
 
@@ -280,7 +280,7 @@ pub(in crate::cli) struct LsArgs {
     list: ListArgs,
 }
 
-pub(in crate::cli) async fn ls(session: &mut Session<'_>, args: LsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn ls(session: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
     match show_projects(session, args).await {
         Err(error) if error.exit == Exit::NoQuorum => {
             for way in ways_back(&session.client).await {
@@ -294,7 +294,10 @@ pub(in crate::cli) async fn ls(session: &mut Session<'_>, args: LsArgs) -> Resul
     }
 }
 
-async fn show_projects(session: &mut Session<'_>, LsArgs { project, list }: LsArgs) -> Result<(), CliError> {
+async fn show_projects(
+    session: &mut CliContext<'_>,
+    LsArgs { project, list }: LsArgs,
+) -> Result<(), CliError> {
     let lines =
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
     if let Some(name) = project {
@@ -320,7 +323,7 @@ async fn show_projects(session: &mut Session<'_>, LsArgs { project, list }: LsAr
     check_current(&views)
 }
 
-async fn present_or_last_known(session: &Session<'_>, name: &str) -> Result<ProjectView, CliError> {
+async fn present_or_last_known(session: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
     match session.client.inspect_project(name).await.map_err(CliError::from) {
         Err(error) if error.exit == Exit::NoQuorum => {
             let listed = session.client.list_projects().await.unwrap_or_default();

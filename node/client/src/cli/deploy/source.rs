@@ -9,8 +9,8 @@ use longshore_compose::Input;
 use longshore_model::projects::remote_name;
 
 use super::show::printable;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 
 #[derive(Debug, Default, Args)]
@@ -139,7 +139,7 @@ pub(in crate::cli) fn own_project(terminal: &mut Terminal) -> Option<(String, Pa
 
 /// Refuses a project that only shares its name with a folder. Other errors are the command's to report.
 pub(in crate::cli) async fn check_implied(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     name: &str,
     folder: &Path,
 ) -> Result<(), CliError> {
@@ -150,14 +150,14 @@ pub(in crate::cli) async fn check_implied(
 }
 
 /// The project of the working folder with that folder, if the fleet has one of its name.
-pub(super) async fn of_folder(session: &mut Session<'_>) -> Option<(ProjectView, PathBuf)> {
+pub(super) async fn of_folder(session: &mut CliContext<'_>) -> Option<(ProjectView, PathBuf)> {
     let (name, folder) = own_project(session.terminal)?;
     Some((super::last_known(session, &name).await.ok()?, folder))
 }
 
 /// The project with this name, or else that of the working folder.
 pub(in crate::cli) async fn project_or_own(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: Option<String>,
 ) -> Result<String, CliError> {
     if let Some(name) = name {
@@ -171,7 +171,7 @@ pub(in crate::cli) async fn project_or_own(
 
 /// Takes the project from `[PROJECT] [SERVICE]...`. Without one, the services are this folder's.
 pub(super) async fn take_project(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     words: &mut Vec<String>,
 ) -> Result<String, CliError> {
     let Some(first) = words.first() else { return project_or_own(session, None).await };

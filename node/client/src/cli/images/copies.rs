@@ -9,8 +9,8 @@ use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
 use super::{is_from_older_node, shortened};
+use crate::cli::cli_context::CliContext;
 use crate::cli::output::{bytes, one_line};
-use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -103,7 +103,7 @@ impl Awaited {
 }
 
 /// `images`: the name and the key of each. Ctrl-C ends the wait.
-pub(super) async fn wait_for(session: &mut Session<'_>, images: Vec<(String, String)>) {
+pub(super) async fn wait_for(session: &mut CliContext<'_>, images: Vec<(String, String)>) {
     let (client, began) = (session.client.clone().with_reply_timeout(REPLY_TIMEOUT), Instant::now());
     let awaited =
         |(name, key)| Awaited { name, key, transfers: Vec::new(), changed_at: began, shown_at: began };
@@ -128,7 +128,7 @@ pub(super) async fn wait_for(session: &mut Session<'_>, images: Vec<(String, Str
 }
 
 /// Waits for the images of a project's present version.
-pub(in crate::cli) async fn wait_for_project(session: &mut Session<'_>, project: &str) {
+pub(in crate::cli) async fn wait_for_project(session: &mut CliContext<'_>, project: &str) {
     let client = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
     match client.list_stored_images(&StoredImageQuery { project: Some(project.to_owned()) }).await {
         Ok(mut images) => {

@@ -20,9 +20,9 @@ use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
-use super::session::Session;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ImageCommand {
@@ -128,7 +128,7 @@ fn table(all: &[StoredImageView], colour: bool) -> String {
     output::table(&["NAME", "ORIGIN", "PLATFORM", "SIZE", "HOLDERS", "NEEDED BY"], rows, colour)
 }
 
-async fn ls(session: &mut Session<'_>, project: Option<String>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(session: &mut CliContext<'_>, project: Option<String>, list: ListArgs) -> Result<(), CliError> {
     let query = StoredImageQuery { project };
     let all = session.client.list_stored_images(&query).await.map_err(request_error)?;
     if let Some(project) = query.project.filter(|_| all.is_empty()) {
@@ -150,7 +150,7 @@ async fn ls(session: &mut Session<'_>, project: Option<String>, list: ListArgs) 
 
 /// Goes on after a failure, as `docker image rm` does.
 async fn remove(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     names: Vec<String>,
     named: Option<String>,
 ) -> Result<(), CliError> {
@@ -189,7 +189,7 @@ fn pruned(all: &[StoredImageView], dry_run: bool) -> String {
     all.iter().map(|it| format!("{} {done}\n", shortened(&it.name))).collect()
 }
 
-pub(super) async fn image(session: &mut Session<'_>, command: ImageCommand) -> Result<(), CliError> {
+pub(super) async fn image(session: &mut CliContext<'_>, command: ImageCommand) -> Result<(), CliError> {
     match command {
         ImageCommand::Push(args) => push::push(session, args).await,
         ImageCommand::Ls { project, list } => ls(session, project, list).await,

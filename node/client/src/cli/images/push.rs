@@ -19,9 +19,9 @@ use super::archive::{Archive, Member, temporary_folder};
 use super::manifests::{SavedImage, images_named};
 use super::{copies, docker, request_error};
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
-use crate::cli::session::Session;
 
 /// Of a layer, read at a time. The node ends an upload that pauses, so each is sent at once,
 /// however well it compresses.
@@ -82,7 +82,7 @@ fn keep_platforms(
 }
 
 async fn read_archive(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     path: PathBuf,
     image: ImageReference,
 ) -> Result<Vec<SavedImage>, CliError> {
@@ -103,7 +103,7 @@ async fn read_archive(
     })
 }
 
-pub(super) async fn push(session: &mut Session<'_>, args: PushArgs) -> Result<(), CliError> {
+pub(super) async fn push(session: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
     let parsed = args.name.trim().parse::<ImageReference>();
     let is_file = [".tar", ".gz", ".tgz", ".zst"].iter().any(|end| args.name.ends_with(end));
     if is_file && std::path::Path::new(&args.name).is_file() {
@@ -131,7 +131,7 @@ pub(super) async fn push(session: &mut Session<'_>, args: PushArgs) -> Result<()
 
 /// Returns when one node has the image. `project`: see [`ImagePush::session`].
 pub(in crate::cli) async fn send(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     images: Vec<SavedImage>,
     project: Option<String>,
@@ -165,7 +165,7 @@ pub(in crate::cli) async fn send(
     Ok(patient.push_image(&push).await?)
 }
 
-fn progress_bar(session: &Session<'_>, name: &str, bytes: u64) -> ProgressBar {
+fn progress_bar(session: &CliContext<'_>, name: &str, bytes: u64) -> ProgressBar {
     let is_shown = session.terminal.stderr_is_terminal;
     let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let template = "sending {msg} [{bar:24}] {bytes} of {total_bytes}";

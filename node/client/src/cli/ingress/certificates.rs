@@ -8,9 +8,9 @@ use longshore_core::{Instant, Runtime};
 use x509_parser::pem::Pem;
 
 use super::{read_text, show};
+use crate::cli::cli_context::CliContext;
 use crate::cli::deploy::printable;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 const POLL: Duration = Duration::from_millis(500);
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -51,7 +51,7 @@ Examples:
     Root,
 }
 
-async fn renew(session: &mut Session<'_>, name: &str) -> Result<String, CliError> {
+async fn renew(session: &mut CliContext<'_>, name: &str) -> Result<String, CliError> {
     let (before, began) = (session.client.renew_certificate(name).await?, Instant::now());
     session.terminal.report(&format!("getting a certificate for {}\n", before.name));
     while began.elapsed() < RENEWAL_TIMEOUT {
@@ -89,7 +89,7 @@ fn missing_issuer(file: &str) -> Option<String> {
     missing.map(|issuer| printable(&issuer.to_string()))
 }
 
-pub(super) async fn run(session: &mut Session<'_>, command: CertCommand) -> Result<(), CliError> {
+pub(super) async fn run(session: &mut CliContext<'_>, command: CertCommand) -> Result<(), CliError> {
     let said = match command {
         CertCommand::Add { chain, key } => {
             // Together, so that their order does not matter.

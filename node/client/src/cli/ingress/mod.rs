@@ -11,9 +11,9 @@ use longshore_api::types::*;
 use longshore_model::ingress::covers_subnet;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::deploy::project_or_own;
 use super::error::{CliError, Exit};
-use super::session::Session;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 /// One of the first networks that Docker gives to a project.
@@ -132,7 +132,7 @@ fn read_text(path: &Path) -> Result<String, CliError> {
     longshore_api::config::text::decode(&bytes).map(str::to_owned).map_err(|error| wrong(error.to_string()))
 }
 
-async fn set(session: &mut Session<'_>, args: SetArgs) -> Result<(), CliError> {
+async fn set(session: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
     let SetArgs { acme, accept_terms, email, trust, ports, float, .. } = args;
     let [acme_ca, eab] = [args.acme_ca, args.eab_file].map(|path| path.as_deref().map(read_text).transpose());
     let edit = IngressEdit { acme, accept_terms, acme_ca: acme_ca?, eab: eab?, trust, ports, float };
@@ -150,7 +150,7 @@ async fn set(session: &mut Session<'_>, args: SetArgs) -> Result<(), CliError> {
     session.show(args.format.format, &settings, |it, _| show::settings(it))
 }
 
-async fn check(session: &mut Session<'_>, name: &str, format: FormatArgs) -> Result<(), CliError> {
+async fn check(session: &mut CliContext<'_>, name: &str, format: FormatArgs) -> Result<(), CliError> {
     let all = session.client.check_domain(name).await?;
     session.show(format.format, &all, |all, _| show::addresses(all))?;
     let (message, hint) = match all.iter().find(|it| it.error.is_some()) {
@@ -167,7 +167,7 @@ async fn check(session: &mut Session<'_>, name: &str, format: FormatArgs) -> Res
 }
 
 async fn requests_of(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     project: &str,
     query: &AccessLogQuery,
 ) -> Result<AccessLogDetails, ClientError> {
@@ -181,7 +181,7 @@ async fn requests_of(
     }
 }
 
-pub(super) async fn ingress(session: &mut Session<'_>, command: IngressCommand) -> Result<(), CliError> {
+pub(super) async fn ingress(session: &mut CliContext<'_>, command: IngressCommand) -> Result<(), CliError> {
     match command {
         IngressCommand::Ls(args) => match session.client.inspect_ingress().await? {
             view if args.quiet => {

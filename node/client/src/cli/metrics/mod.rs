@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 
+use super::cli_context::CliContext;
 use super::error::CliError;
-use super::session::Session;
 use super::terminal::Terminal;
 use longshore_api::config::addresses::DEFAULT_PORT;
 use longshore_api::uri::encode;
@@ -58,7 +58,7 @@ pub(super) fn print_files(
     Ok(None)
 }
 
-pub(super) async fn metrics(session: &mut Session<'_>, args: MetricsArgs) -> Result<(), CliError> {
+pub(super) async fn metrics(session: &mut CliContext<'_>, args: MetricsArgs) -> Result<(), CliError> {
     let path = args.node.map_or("/metrics".to_owned(), |node| format!("/v1/nodes/{}/metrics", encode(&node)));
     let path = if args.core { format!("{path}?set=core") } else { path };
     let text = session.client.document(&path).await?;

@@ -16,10 +16,10 @@ pub(super) use self::rebuild::{RebuildArgs, rebuild};
 pub(super) use self::render::{details, retention, summary};
 pub(super) use self::targets::{TargetCommand, target};
 use super::args::ListArgs;
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output;
 use super::points::until_done;
-use super::session::Session;
 use super::terminal::Terminal;
 
 /// A request may list a large target, which may be slow.
@@ -42,12 +42,12 @@ impl Operator for AtTerminal<'_> {
     }
 }
 
-pub(super) fn patient(session: &Session<'_>) -> longshore_api::client::Client {
+pub(super) fn patient(session: &CliContext<'_>) -> longshore_api::client::Client {
     session.client.clone().with_reply_timeout(REPLY_TIMEOUT)
 }
 
 pub(super) async fn list_points(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     target: &str,
     name: Option<String>,
     list: ListArgs,
@@ -57,7 +57,7 @@ pub(super) async fn list_points(
 }
 
 pub(super) fn show_points(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     all: &[TargetPointView],
     list: ListArgs,
 ) -> Result<(), CliError> {
@@ -81,7 +81,7 @@ fn passed_over(all: &[&TargetPointView], chosen: &TargetPointView) -> Vec<String
 
 /// The point with this id, or the newest one of the session with this name.
 async fn choose(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     target: &str,
     name: &str,
     agrees: bool,
@@ -99,7 +99,7 @@ async fn choose(
 
 /// Imports the point that [`choose`] finds. Returns the id that it has in the fleet.
 pub(super) async fn fetch_named(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     target: &str,
     name: &str,
     agrees: bool,
@@ -110,7 +110,7 @@ pub(super) async fn fetch_named(
 
 /// The same, but an earlier import counts, so that browsing a point downloads and pins it once.
 pub(super) async fn fetch_once(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     target: &str,
     name: &str,
 ) -> Result<String, CliError> {
@@ -128,7 +128,7 @@ pub(super) async fn fetch_once(
 }
 
 async fn import(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     target: &str,
     point: &TargetPointView,
 ) -> Result<String, CliError> {
@@ -137,28 +137,32 @@ async fn import(
     Ok(id)
 }
 
-pub(super) fn report_import(session: &mut Session<'_>, point: &TargetPointView, id: &str) {
+pub(super) fn report_import(session: &mut CliContext<'_>, point: &TargetPointView, id: &str) {
     let original = output::one_line(&point.id);
     session.terminal.report(&format!(
         "{original} is imported as {id}, and stays until `longshore point pin --off {id}`\n"
     ));
 }
 
-async fn fetch(session: &mut Session<'_>, target: &str, point: &TargetPointView) -> Result<String, CliError> {
+async fn fetch(
+    session: &mut CliContext<'_>,
+    target: &str,
+    point: &TargetPointView,
+) -> Result<String, CliError> {
     let TargetPointView { id, session: name, taken_at_ms, .. } = point.clone();
     let plan = session.client.fetch_point(target, &PointFetch { session: name, id, taken_at_ms }).await?;
     until_imported(session, plan).await
 }
 
 /// Returns the id that the point has in the fleet.
-pub(super) async fn until_imported(session: &mut Session<'_>, plan: JobPlan) -> Result<String, CliError> {
+pub(super) async fn until_imported(session: &mut CliContext<'_>, plan: JobPlan) -> Result<String, CliError> {
     let job = plan.job.unwrap_or_default();
     until_done(session, &plan.session, &job, &plan.session).await?;
     Ok(job.replacen("job", "pt", 1))
 }
 
 /// Fails at Ctrl-C.
-async fn pause(session: &mut Session<'_>) -> Result<(), CliError> {
+async fn pause(session: &mut CliContext<'_>) -> Result<(), CliError> {
     tokio::select! {
         biased;
         () = &mut session.interrupt => Err(CliError::quiet(Exit::Interrupted)),

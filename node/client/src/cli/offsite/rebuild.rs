@@ -19,12 +19,12 @@ use zeroize::Zeroizing;
 use super::place::{PlaceArgs, read_key};
 use super::{AtTerminal, fetch, patient, pause, render};
 use crate::cli::args::GlobalArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::points::until_done;
 use crate::cli::server::{ServerCommands, SettingArgs};
 use crate::cli::service::{self, UNIT};
-use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 
 const NODE_LOG: &str = "rebuild.log";
@@ -113,7 +113,7 @@ pub(in crate::cli) fn rebuild(
         format!("{fleet}, is restored\n")
     })?;
     let query = &RebuildQuery { until_ms: args.at, session: None };
-    Session::of_this_host(&data_dir, terminal, async |session| {
+    CliContext::of_this_host(&data_dir, terminal, async |session| {
         start_node(session, &data_dir).await?;
         check_mode(&session.client, args.rehearse).await?;
         let view = match patient(session).inspect_rebuild(query).await {
@@ -141,7 +141,7 @@ async fn check_mode(client: &Client, wants_rehearsal: bool) -> Result<(), CliErr
 }
 
 /// Under systemd if that can run it, and otherwise as a process that outlives this one.
-async fn start_node(session: &mut Session<'_>, data_dir: &Path) -> Result<(), CliError> {
+async fn start_node(session: &mut CliContext<'_>, data_dir: &Path) -> Result<(), CliError> {
     let failed = |why: String| CliError::new(Exit::Failed, format!("cannot start the node: {why}"));
     let (log, mut child) = (data_dir.join(NODE_LOG), None::<Child>);
     let mut hint = format!("see {}", log.display());
@@ -183,7 +183,11 @@ async fn hosts_here(client: &Client) -> Result<u32, ClientError> {
     Ok(nodes.nodes.iter().filter(|node| node.state == NodeState::Alive).count() as u32)
 }
 
-async fn wait_for_hosts(session: &mut Session<'_>, wanted: u32, has_systemd: bool) -> Result<(), CliError> {
+async fn wait_for_hosts(
+    session: &mut CliContext<'_>,
+    wanted: u32,
+    has_systemd: bool,
+) -> Result<(), CliError> {
     let mut present = hosts_here(&session.client).await?;
     if present < wanted {
         let request = TokenCreate { ttl_ms: Some(TOKEN_TTL_MS), uses: Some(wanted - present) };
@@ -205,14 +209,18 @@ async fn wait_for_hosts(session: &mut Session<'_>, wanted: u32, has_systemd: boo
     Ok(())
 }
 
-async fn state_of(session: &Session<'_>, query: &RebuildQuery, name: &str) -> Result<RebuildState, CliError> {
+async fn state_of(
+    session: &CliContext<'_>,
+    query: &RebuildQuery,
+    name: &str,
+) -> Result<RebuildState, CliError> {
     let query = RebuildQuery { session: Some(name.to_owned()), ..query.clone() };
     let view = patient(session).inspect_rebuild(&query).await?;
     Ok(view.sessions.first().map_or(RebuildState::NoCopy, |it| it.state))
 }
 
 async fn bring_one(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     (target, query): (&str, &RebuildQuery),
     one: &RebuildSession,
     without_paths: bool,
@@ -265,7 +273,7 @@ async fn unready(client: &Client, name: &str) -> Option<String> {
 }
 
 async fn bring_back(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     view: RebuildView,
     query: &RebuildQuery,
     without_paths: bool,

@@ -10,10 +10,10 @@ use longshore_core::Instant;
 use super::place::PlaceArgs;
 use super::{patient, pause, render};
 use crate::cli::args::{FormatArgs, ListArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
 use crate::cli::points::warn_if_inconclusive;
-use crate::cli::session::Session;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a chore may wait for a node before the command gives up.
@@ -116,7 +116,7 @@ pub(in crate::cli) struct ChoreArgs {
 }
 
 pub(in crate::cli) async fn target(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: TargetCommand,
 ) -> Result<(), CliError> {
     match command {
@@ -161,7 +161,7 @@ pub(in crate::cli) async fn target(
     }
 }
 
-async fn named(session: &Session<'_>, name: Option<String>) -> Result<String, CliError> {
+async fn named(session: &CliContext<'_>, name: Option<String>) -> Result<String, CliError> {
     let Some(name) = name else {
         let first = session.client.list_targets().await?.into_iter().find(|it| it.default);
         let none = || CliError::new(Exit::Failed, "the fleet has no target").hint(render::ADD_HINT);
@@ -179,7 +179,7 @@ fn check_whole(copy: &OffsiteView) -> Result<(), CliError> {
     Err(CliError::new(Exit::Partial, message).hint(hint))
 }
 
-async fn chore(session: &mut Session<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
+async fn chore(session: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
     let (name, what) = (&args.session, if drill { "drill" } else { "copy" });
     let failed = |why: &str| {
         CliError::new(Exit::Failed, format!("the {what} of {name} has failed: {}", output::one_line(why)))

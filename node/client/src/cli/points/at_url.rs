@@ -9,10 +9,10 @@ use tokio::sync::mpsc;
 
 use super::files::{Destination, Meter, show_files};
 use super::{PointCommand, RestoreArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::offsite::{self, AtTerminal, TargetArgs};
 use crate::cli::output;
-use crate::cli::session::Session;
 
 /// Bytes that go to the node at a time. The time limit applies to each piece.
 const PIECE_BYTES: usize = 1 << 20;
@@ -31,7 +31,7 @@ impl PointCommand {
 }
 
 pub(in crate::cli) async fn point_at_url(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: PointCommand,
     reader: &dyn TargetReader,
 ) -> Result<(), CliError> {
@@ -76,7 +76,7 @@ pub(in crate::cli) async fn point_at_url(
 
 /// For commands that only read, and so ask nothing.
 async fn open(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     reader: &dyn TargetReader,
     from: &TargetArgs,
     name: &str,
@@ -85,14 +85,14 @@ async fn open(
     reader.open(&source, name, &mut AtTerminal { terminal: session.terminal, agrees: true }).await
 }
 
-fn report_damaged(session: &mut Session<'_>, files: &[String]) {
+fn report_damaged(session: &mut CliContext<'_>, files: &[String]) {
     for file in files {
         session.terminal.report(&format!("damaged: {}\n", output::one_line(file)));
     }
 }
 
 async fn save(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     point: &dyn PointReader,
     content: Content,
     mut destination: Destination<'_>,
@@ -122,7 +122,7 @@ async fn save(
 
 /// Returns the id that the point has in this fleet.
 async fn import(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     reader: &dyn TargetReader,
     args: &RestoreArgs,
 ) -> Result<String, CliError> {
@@ -152,7 +152,7 @@ async fn import(
     Ok(id)
 }
 
-async fn send(session: &mut Session<'_>, point: &dyn PointReader) -> Result<JobPlan, CliError> {
+async fn send(session: &mut CliContext<'_>, point: &dyn PointReader) -> Result<JobPlan, CliError> {
     let client = offsite::patient(session);
     let (from_target, mut batches) = mpsc::channel::<Bytes>(1);
     let (to_node, mut pieces) = mpsc::channel(1);

@@ -6,9 +6,9 @@ use longshore_api::what_if::words::listed;
 use longshore_model::sessions::{DEFAULT_PAUSE_MS, DEFAULT_POLICY};
 
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, one_line, span};
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct DefaultsArgs {
@@ -25,7 +25,7 @@ enum Switch {
     Off,
 }
 
-pub(super) async fn defaults(session: &mut Session<'_>, args: DefaultsArgs) -> Result<(), CliError> {
+pub(super) async fn defaults(session: &mut CliContext<'_>, args: DefaultsArgs) -> Result<(), CliError> {
     let mut edit = DefaultsEdit::default();
     edit.backups = args.backups.map(|switch| switch == Switch::On);
     let defaults = match edit.backups {
@@ -47,7 +47,7 @@ fn render(defaults: &FleetDefaults) -> String {
 }
 
 /// Says which settings are the fleet's, and which the next deploy sets again.
-pub(super) async fn note_origins(session: &mut Session<'_>, name: &str) {
+pub(super) async fn note_origins(session: &mut CliContext<'_>, name: &str) {
     // A node before release 0.29.0 has neither.
     let Ok(protection) = session.client.inspect_protection(name).await else { return };
     if protection.default_schedule {

@@ -4,8 +4,8 @@ use clap::Args;
 
 use super::jobs::{self, JobArgs};
 use super::{render, replacing};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ struct HowArgs {
 }
 
 /// Shows the loss before anything can be refused or asked.
-pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> Result<(), CliError> {
+pub(super) async fn failover(session: &mut CliContext<'_>, args: FailoverArgs) -> Result<(), CliError> {
     let FailoverArgs { session: name, to, point, how } = args;
     let (kind, confirmed_off) = (JobKind::Failover, how.confirmed_off);
     let asked = JobSubmission {
@@ -80,7 +80,7 @@ pub(super) async fn failover(session: &mut Session<'_>, args: FailoverArgs) -> R
 }
 
 /// Fails over all sessions of a node, one after another.
-pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn fence(session: &mut CliContext<'_>, args: FenceArgs) -> Result<(), CliError> {
     let node = session.client.inspect_node(&args.node).await?;
     if node.state == NodeState::Alive {
         return Err(CliError::new(Exit::Failed, format!("{} is not off: it responds", node.name))
@@ -94,13 +94,13 @@ pub(in crate::cli) async fn fence(session: &mut Session<'_>, args: FenceArgs) ->
 }
 
 /// The same for nodes that a recovery has removed. Its confirmation counts for this too.
-pub(in crate::cli) async fn take_over(session: &mut Session<'_>, lost: &[String]) -> Result<(), CliError> {
+pub(in crate::cli) async fn take_over(session: &mut CliContext<'_>, lost: &[String]) -> Result<(), CliError> {
     let how =
         HowArgs { confirmed_off: true, without_paths: false, dry_run: false, yes: true, job: JobArgs::USUAL };
     if lost.is_empty() { Ok(()) } else { fail_over_all(session, lost, how).await }
 }
 
-async fn fail_over_all(session: &mut Session<'_>, nodes: &[String], how: HowArgs) -> Result<(), CliError> {
+async fn fail_over_all(session: &mut CliContext<'_>, nodes: &[String], how: HowArgs) -> Result<(), CliError> {
     let (mut all, names) = (session.client.list_sessions().await?, nodes.join(", "));
     all.retain(|view| view.home.as_ref().is_some_and(|home| nodes.contains(home)));
     let mut failed = Vec::new();

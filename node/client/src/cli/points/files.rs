@@ -13,11 +13,11 @@ use longshore_core::Instant;
 
 use super::jobs::{self, JobArgs};
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::new_file::NewFile;
 use crate::cli::offsite::{self, TargetArgs};
 use crate::cli::output::{self, bytes};
-use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -127,7 +127,7 @@ pub(super) struct Destination<'a> {
 }
 
 impl<'a> Destination<'a> {
-    pub(super) fn create(session: &Session<'_>, path: &'a Path, force: bool) -> Result<Self, CliError> {
+    pub(super) fn create(session: &CliContext<'_>, path: &'a Path, force: bool) -> Result<Self, CliError> {
         let file = match path.to_str() {
             Some("-") if session.terminal.stdout_is_terminal => {
                 return Err(usage("standard output is a terminal", "name a file, or use a pipe"));
@@ -158,7 +158,7 @@ impl<'a> Destination<'a> {
 }
 
 impl ExportArgs {
-    pub(super) fn destination(&self, session: &Session<'_>) -> Result<Destination<'_>, CliError> {
+    pub(super) fn destination(&self, session: &CliContext<'_>) -> Result<Destination<'_>, CliError> {
         if !self.tar && self.file.extension().is_some_and(|extension| extension == "tar") {
             return Err(usage(
                 "without --tar, the file would be no tar",
@@ -170,7 +170,7 @@ impl ExportArgs {
 }
 
 /// A point in one of the fleet's targets is imported first.
-async fn find_in(session: &mut Session<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
+async fn find_in(session: &mut CliContext<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
     let name = match from.name()? {
         Some(target) => offsite::fetch_once(session, target, name).await?,
         None => name.to_owned(),
@@ -178,14 +178,14 @@ async fn find_in(session: &mut Session<'_>, name: &str, from: &TargetArgs) -> Re
     super::find(session, &name).await
 }
 
-pub(super) async fn export(session: &mut Session<'_>, args: ExportArgs) -> Result<(), CliError> {
+pub(super) async fn export(session: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
     let point = find_in(session, &args.point, &args.from).await?;
     let destination = Destination { meter: Meter::new(point.bytes), ..args.destination(session)? };
     let pieces = session.client.export_point(&point.id, args.tar).await?;
     save(session, &point.id, pieces, destination).await
 }
 
-pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<(), CliError> {
+pub(super) async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
     let id = find_in(session, &args.point, &args.from).await?.id;
     let files =
         session.client.list_point_files(&id, &PointPath { path: args.path.unwrap_or_default() }).await?;
@@ -193,7 +193,7 @@ pub(super) async fn list(session: &mut Session<'_>, args: ListArgs) -> Result<()
 }
 
 pub(super) fn show_files(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &[PointFile],
     format: FormatArgs,
 ) -> Result<(), CliError> {
@@ -218,7 +218,7 @@ pub(super) fn show_files(
     })
 }
 
-pub(super) async fn get(session: &mut Session<'_>, args: GetArgs) -> Result<(), CliError> {
+pub(super) async fn get(session: &mut CliContext<'_>, args: GetArgs) -> Result<(), CliError> {
     let id = find_in(session, &args.point, &args.from).await?.id;
     let pieces = session.client.read_point_file(&id, &args.path).await?;
     let destination = Destination::create(session, &args.output, args.force)?;
@@ -226,7 +226,7 @@ pub(super) async fn get(session: &mut Session<'_>, args: GetArgs) -> Result<(), 
 }
 
 async fn save(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     id: &str,
     mut pieces: Download,
     mut destination: Destination<'_>,
@@ -246,7 +246,7 @@ async fn save(
     }
 }
 
-pub(super) async fn import(session: &mut Session<'_>, args: ImportArgs) -> Result<(), CliError> {
+pub(super) async fn import(session: &mut CliContext<'_>, args: ImportArgs) -> Result<(), CliError> {
     let mut input: Box<dyn Read + Send> = match args.file.to_str() {
         Some("-") => Box::new(std::mem::replace(&mut session.terminal.stdin, Box::new(io::empty()))),
         _ if args.file.is_dir() => {

@@ -6,9 +6,9 @@ use longshore_api::types::*;
 use super::jobs::{self, JobArgs};
 use super::{render, replacing};
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Text, one_line};
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct UndoArgs {
@@ -63,14 +63,14 @@ fn table(all: &[GenerationView], colour: bool) -> String {
     text
 }
 
-pub(super) async fn list(session: &mut Session<'_>, name: &str, format: Format) -> Result<(), CliError> {
+pub(super) async fn list(session: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
     let all = session.client.list_generations(name).await?;
     session.show(format, &all, |all, colour| table(all, colour))
 }
 
 /// Makes a recovery point of a retained generation.
 pub(super) async fn save(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     number: u32,
     args: JobArgs,
@@ -81,7 +81,7 @@ pub(super) async fn save(
 }
 
 /// Shows what the undo sets aside before it begins.
-pub(super) async fn undo(session: &mut Session<'_>, args: UndoArgs) -> Result<(), CliError> {
+pub(super) async fn undo(session: &mut CliContext<'_>, args: UndoArgs) -> Result<(), CliError> {
     let name = &args.session;
     let mut all = replacing::known_generations(session, name).await;
     if args.to.is_none() && all.len() > 2 {

@@ -7,9 +7,9 @@ use longshore_core::{Instant, Runtime};
 
 use super::{proof, render};
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
-use crate::cli::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -38,7 +38,7 @@ impl JobArgs {
 
 /// Waits for a job that the session has already.
 pub(super) async fn begin(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
 ) -> Result<JobPlan, CliError> {
@@ -47,7 +47,7 @@ pub(super) async fn begin(
 
 /// The same for a job that may name a retained generation.
 pub(super) async fn begin_with(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     generation: Option<u32>,
@@ -72,7 +72,7 @@ pub(super) async fn begin_with(
 }
 
 /// `None`: Ctrl-C.
-async fn pause(session: &mut Session<'_>, duration: Duration) -> Option<()> {
+async fn pause(session: &mut CliContext<'_>, duration: Duration) -> Option<()> {
     tokio::select! {
         biased;
         () = &mut session.interrupt => None,
@@ -81,7 +81,7 @@ async fn pause(session: &mut Session<'_>, duration: Duration) -> Option<()> {
 }
 
 pub(super) async fn run(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     args: JobArgs,
@@ -95,7 +95,7 @@ pub(super) async fn run(
 
 /// Follows a job of the session `name` to its end. `about`: the session that tells why it failed.
 pub(in crate::cli) async fn until_done(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     id: &str,
     about: &str,
@@ -122,7 +122,7 @@ pub(in crate::cli) async fn until_done(
 
 /// Follows a job to its end. `None`: it has succeeded.
 pub(in crate::cli) async fn error_of_job(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     id: &str,
 ) -> Result<Option<String>, CliError> {
@@ -133,7 +133,11 @@ pub(in crate::cli) async fn error_of_job(
 }
 
 /// Follows the job of a plan, and prints the result.
-pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobArgs) -> Result<(), CliError> {
+pub(super) async fn finish(
+    session: &mut CliContext<'_>,
+    plan: &JobPlan,
+    args: JobArgs,
+) -> Result<(), CliError> {
     let Some(id) = &plan.job else {
         return session.show(args.format, plan, |plan, _| render::plan(plan) + "Nothing was changed.\n");
     };
@@ -168,7 +172,7 @@ pub(super) async fn finish(session: &mut Session<'_>, plan: &JobPlan, args: JobA
 }
 
 async fn follow(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     id: &str,
     progress: &mut Progress,
@@ -211,7 +215,7 @@ fn interrupted(name: &str, job: Option<&JobView>) -> CliError {
 }
 
 /// Ends the job of a session, and says which data that leaves it with.
-pub(super) async fn cancel(session: &mut Session<'_>, name: &str) -> Result<SessionView, CliError> {
+pub(super) async fn cancel(session: &mut CliContext<'_>, name: &str) -> Result<SessionView, CliError> {
     let view = session.client.cancel_job(name).await?;
     if let Some(job) = view.jobs.iter().rfind(|job| !job.running) {
         let data = render::data_at(name, job).map(|data| format!("; {data}")).unwrap_or_default();
@@ -229,7 +233,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn show(&mut self, session: &mut Session<'_>, job: &JobView) {
+    fn show(&mut self, session: &mut CliContext<'_>, job: &JobView) {
         // Steps that were over between two looks.
         for step in self.shown.as_ref().map_or(0, |((step, _), _)| step + 1)..job.step {
             self.end_line(session);
@@ -253,7 +257,7 @@ impl Progress {
         self.shown = Some((place, Instant::now()));
     }
 
-    fn end_line(&mut self, session: &mut Session<'_>) {
+    fn end_line(&mut self, session: &mut CliContext<'_>) {
         if std::mem::take(&mut self.is_line_open) {
             session.terminal.report("\n");
         }

@@ -6,12 +6,12 @@ use longshore_core::Runtime;
 use longshore_model::offsite::Retention;
 use longshore_model::sessions::PointId;
 
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, one_line, time};
-use crate::cli::session::Session;
 
 /// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
-pub(super) async fn notes_of(session: &Session<'_>, name: &str) -> Result<PointNotes, ClientError> {
+pub(super) async fn notes_of(session: &CliContext<'_>, name: &str) -> Result<PointNotes, ClientError> {
     match session.client.point_notes(name).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(PointNotes::default()),
         notes => notes,
@@ -19,7 +19,7 @@ pub(super) async fn notes_of(session: &Session<'_>, name: &str) -> Result<PointN
 }
 
 /// Says what a project's newest point has left out: a cache, or files in its dumps.
-pub(super) async fn warn_of_omissions(session: &mut Session<'_>, name: &str) {
+pub(super) async fn warn_of_omissions(session: &mut CliContext<'_>, name: &str) {
     // The point exists, so the command has succeeded. `status` has the warning too.
     if let Ok(PointNotes { omitted: Some(omitted), .. }) = notes_of(session, name).await {
         session.terminal.report(&format!("warning: {}\n", one_line(&omitted)));
@@ -29,7 +29,7 @@ pub(super) async fn warn_of_omissions(session: &mut Session<'_>, name: &str) {
 /// Refuses to take a project's name for its newest point, if that is from after a new beginning.
 /// `copy`: the value of `--as`.
 pub(super) async fn check_choice(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     target: Option<&str>,
     copy: Option<&str>,
@@ -72,7 +72,7 @@ pub(super) async fn check_choice(
 }
 
 async fn copies_in(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     target: &str,
     name: &str,
 ) -> Result<Vec<TargetPointView>, ClientError> {
@@ -89,7 +89,7 @@ fn keeps_fewer(new: PointRetention, old: PointRetention) -> bool {
 
 /// The number of points in the fleet that an edit no longer keeps.
 async fn expiring_points(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
 ) -> Result<usize, CliError> {
@@ -112,7 +112,7 @@ async fn expiring_points(
 
 /// The same for the copies in the project's target, in words.
 async fn expiring_copies(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
 ) -> Result<Option<String>, CliError> {
@@ -140,7 +140,7 @@ async fn expiring_copies(
 
 /// Says how many points an edit deletes, and asks on a terminal.
 pub(in crate::cli) async fn confirm_expiry(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
     yes: bool,

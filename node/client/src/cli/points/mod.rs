@@ -29,9 +29,9 @@ pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::offsite::{self, TargetArgs};
-use super::session::Session;
 use jobs::JobArgs;
 use longshore_api::types::*;
 
@@ -221,7 +221,7 @@ impl PointCommand {
     }
 }
 
-pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
+pub(super) async fn point(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
     let subject = command.subject();
     match (Box::pin(run(session, command)).await, subject) {
         (Err(error), Some((verb, name))) if error.exit == Exit::Failed => {
@@ -231,7 +231,7 @@ pub(super) async fn point(session: &mut Session<'_>, command: PointCommand) -> R
     }
 }
 
-async fn run(session: &mut Session<'_>, command: PointCommand) -> Result<(), CliError> {
+async fn run(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
     match command {
         PointCommand::Create(CreateArgs { session: name, generation: Some(number), job, .. }) => {
             generations::save(session, &name, number, job).await
@@ -287,7 +287,7 @@ async fn run(session: &mut Session<'_>, command: PointCommand) -> Result<(), Cli
 
 /// The point with this id, or the newest one of the session with this name. An import counts if no
 /// other point is intact.
-async fn find(session: &Session<'_>, name: &str) -> Result<PointView, CliError> {
+async fn find(session: &CliContext<'_>, name: &str) -> Result<PointView, CliError> {
     let numbers =
         name.strip_prefix("pt-").filter(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'));
     if numbers.is_some() {
@@ -303,7 +303,7 @@ async fn find(session: &Session<'_>, name: &str) -> Result<PointView, CliError> 
     })
 }
 
-async fn ls(session: &mut Session<'_>, name: Option<String>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(session: &mut CliContext<'_>, name: Option<String>, list: ListArgs) -> Result<(), CliError> {
     let names = match name {
         Some(name) => vec![name],
         None => {
@@ -322,7 +322,7 @@ async fn ls(session: &mut Session<'_>, name: Option<String>, list: ListArgs) -> 
 }
 
 async fn restore(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     source: SourceArgs,
     copy: Option<String>,
     asked: JobSubmission,
@@ -340,7 +340,7 @@ async fn restore(
 }
 
 /// Sessions take more names than compose files do, and released versions took them here.
-fn warn_of_an_unusable_name(session: &mut Session<'_>, name: &str) {
+fn warn_of_an_unusable_name(session: &mut CliContext<'_>, name: &str) {
     if longshore_compose::project_name(name).as_deref() != Some(name) {
         session.terminal.report(&format!(
             "warning: `up` cannot update a project named {}; a compose project has only a-z, 0-9, `_` and `-`\n",
@@ -349,7 +349,7 @@ fn warn_of_an_unusable_name(session: &mut Session<'_>, name: &str) {
     }
 }
 
-async fn verify(session: &mut Session<'_>, args: PointArgs) -> Result<(), CliError> {
+async fn verify(session: &mut CliContext<'_>, args: PointArgs) -> Result<(), CliError> {
     let id = find(session, &args.point).await?.id;
     let mut point = session.client.verify_point(&id).await?;
     session.terminal.report(&format!("the holders are reading {id}\n"));

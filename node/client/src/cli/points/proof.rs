@@ -1,14 +1,14 @@
 //! Says when a test or a drill has neither failed nor proved a restore.
 
 use super::last_points::notes_of;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::one_line;
-use crate::cli::session::Session;
 
 /// Returns whether it has warned. `tested`: the session with the result, which for a drill is the
 /// `project` itself.
 pub(in crate::cli) async fn warn_if_inconclusive(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     tested: &str,
     project: &str,
 ) -> Result<bool, CliError> {

@@ -4,9 +4,9 @@ use longshore_api::types::*;
 
 use super::jobs::{self, JobArgs};
 use super::render;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use crate::cli::output::one_line;
-use crate::cli::session::Session;
 
 /// Who keeps the old data if the project gets new volumes, and what no undo will bring back.
 fn notes(project: &str, generations: &[GenerationView]) -> Vec<String> {
@@ -40,25 +40,25 @@ fn notes(project: &str, generations: &[GenerationView]) -> Vec<String> {
 }
 
 /// Empty for a new copy, and if the node is older than the list of generations.
-pub(super) async fn known_generations(session: &Session<'_>, project: &str) -> Vec<GenerationView> {
+pub(super) async fn known_generations(session: &CliContext<'_>, project: &str) -> Vec<GenerationView> {
     session.client.list_generations(project).await.unwrap_or_default()
 }
 
-pub(super) fn report_notes(session: &mut Session<'_>, project: &str, generations: &[GenerationView]) {
+pub(super) fn report_notes(session: &mut CliContext<'_>, project: &str, generations: &[GenerationView]) {
     for note in notes(project, generations) {
         session.terminal.report(&format!("note: {}\n", one_line(&note)));
     }
 }
 
 /// Call it before a restore, a move or a failover.
-pub(super) async fn announce(session: &mut Session<'_>, project: &str) {
+pub(super) async fn announce(session: &mut CliContext<'_>, project: &str) {
     let generations = known_generations(session, project).await;
     report_notes(session, project, &generations);
 }
 
 /// Runs a restore or a test. On a terminal, it first shows the loss, and asks.
 pub(super) async fn restore(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     yes: bool,

@@ -13,10 +13,10 @@ use super::schedule::{BackupArgs, ScheduleArgs, shortfall};
 use super::waits;
 use super::{render, replacing};
 use crate::cli::args::{FormatArgs, ListArgs};
+use crate::cli::cli_context::CliContext;
 use crate::cli::engines::{self, EngineListArgs};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
-use crate::cli::session::Session;
 use crate::cli::suggest::options_for_setting;
 use longshore_api::client::ClientError;
 use longshore_api::config::units::{parse_duration, parse_size};
@@ -256,7 +256,7 @@ impl EditArgs {
 }
 
 pub(in crate::cli) async fn sessions(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: SessionCommand,
 ) -> Result<(), CliError> {
     match command {
@@ -274,7 +274,7 @@ pub(in crate::cli) async fn sessions(
 
 /// `noun`: the word that the user has typed.
 pub(in crate::cli) async fn project(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     noun: &str,
     command: ProjectCommand,
 ) -> Result<(), CliError> {
@@ -304,7 +304,7 @@ pub(in crate::cli) async fn project(
     Ok(())
 }
 
-async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+async fn set(session: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
     let name = &args.name.session;
     let present = match session.client.inspect_session(name).await {
         Ok(present) => present,
@@ -329,7 +329,7 @@ async fn set(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, 
     Ok(view)
 }
 
-async fn create(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+async fn create(session: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
     let name = &args.name.session;
     if session.client.inspect_session(name).await.is_ok_and(|view| view.version > 0) {
         return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
@@ -343,7 +343,7 @@ async fn create(session: &mut Session<'_>, args: &EditArgs) -> Result<SessionVie
     Ok(view)
 }
 
-async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let all = session.client.list_sessions().await?;
     match list.quiet {
         true => session.print(&all.iter().map(|view| format!("{}\n", view.name)).collect::<String>()),
@@ -351,7 +351,7 @@ async fn ls(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
     }
 }
 
-async fn get(session: &mut Session<'_>, name: NameArgs, key: Option<String>) -> Result<(), CliError> {
+async fn get(session: &mut CliContext<'_>, name: NameArgs, key: Option<String>) -> Result<(), CliError> {
     let state = session.client.session_state(&name.session).await?;
     let Some(key) = key else {
         let line = |(key, value): (&String, &String)| format!("{key}={}\n", output::one_line(value));
@@ -365,7 +365,7 @@ async fn get(session: &mut Session<'_>, name: NameArgs, key: Option<String>) -> 
     }
 }
 
-async fn remove(session: &mut Session<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {
+async fn remove(session: &mut CliContext<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {
     let points = session.client.inspect_session(name).await?.points;
     if force && points > 0 {
         let points = output::count(points as usize, "recovery point");
@@ -382,7 +382,7 @@ async fn remove(session: &mut Session<'_>, name: &str, force: bool, yes: bool) -
 }
 
 pub(in crate::cli) async fn volumes(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     command: VolumeCommand,
 ) -> Result<(), CliError> {
     let VolumeCommand::Ls { retained, list } = command;

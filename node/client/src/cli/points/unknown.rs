@@ -4,9 +4,9 @@ use longshore_api::client::ClientError;
 use longshore_api::types::ErrorCode;
 use longshore_model::sessions::PointId;
 
+use crate::cli::cli_context::CliContext;
 use crate::cli::deploy::{folder_has_service, own_project};
 use crate::cli::error::CliError;
-use crate::cli::session::Session;
 
 fn is_missing<T>(reply: Result<T, ClientError>) -> bool {
     matches!(reply, Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound)
@@ -14,7 +14,12 @@ fn is_missing<T>(reply: Result<T, ClientError>) -> bool {
 
 /// Replaces the `error` of a command about `name`, if the fleet has no session of that name.
 /// `verb`: the command, as it is typed in a project's folder.
-pub(super) async fn explain(session: &mut Session<'_>, verb: &str, name: &str, error: CliError) -> CliError {
+pub(super) async fn explain(
+    session: &mut CliContext<'_>,
+    verb: &str,
+    name: &str,
+    error: CliError,
+) -> CliError {
     if name.parse::<PointId>().is_ok() || !is_missing(session.client.inspect_session(name).await) {
         return error;
     }

@@ -8,9 +8,9 @@ use longshore_core::FormatLevel;
 use longshore_model::sessions::{Term, WAIT_MS};
 
 use crate::cli::args::Format;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, one_line, span};
-use crate::cli::session::Session;
 
 pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
     let wait = parse_duration(text).map_err(|error| error.to_string())?;
@@ -22,7 +22,7 @@ pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
 
 /// Call it before any change. Otherwise automatic failover could be turned on without its wait.
 pub(in crate::cli) async fn check_fleet(
-    session: &Session<'_>,
+    session: &CliContext<'_>,
     wait: Option<Duration>,
 ) -> Result<(), CliError> {
     if wait.is_some() && FormatLevel::known_by(&session.client.status().await?.formats) < FormatLevel::V0_27 {
@@ -33,7 +33,7 @@ pub(in crate::cli) async fn check_fleet(
 }
 
 pub(in crate::cli) async fn set_wait(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     name: &str,
     wait: Option<Duration>,
 ) -> Result<(), CliError> {
@@ -50,7 +50,7 @@ pub(in crate::cli) async fn set_wait(
 }
 
 /// For `project inspect`. Empty without automatic failover, and if the node is older than 0.27.0.
-pub(super) async fn describe_wait(session: &Session<'_>, view: &SessionView) -> String {
+pub(super) async fn describe_wait(session: &CliContext<'_>, view: &SessionView) -> String {
     if view.failover.is_none() {
         return String::new();
     }
@@ -70,7 +70,7 @@ pub(super) async fn describe_wait(session: &Session<'_>, view: &SessionView) -> 
     }
 }
 
-pub(super) async fn accept(session: &mut Session<'_>, name: &str, format: Format) -> Result<(), CliError> {
+pub(super) async fn accept(session: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
     let accepted = session.client.edit_failover(name, &FailoverEdit::accept()).await?.set_aside;
     session.show(format, &accepted, |accepted, _| {
         let mut text = String::new();

@@ -15,9 +15,9 @@ use longshore_model::image::{DEFAULT_REGISTRY, ImageReference};
 use longshore_model::policy::DOCUMENT_BYTES_MAX;
 
 use super::args::{FormatArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
-use super::session::Session;
 use longshore_api::client::ClientError;
 use longshore_api::config::text;
 use longshore_api::config::units::parse_duration;
@@ -154,7 +154,7 @@ fn action_parser() -> PossibleValuesParser {
     PossibleValuesParser::new(["pull", "run", "push", "tag"])
 }
 
-pub(super) async fn policy(session: &mut Session<'_>, command: PolicyCommand) -> Result<(), CliError> {
+pub(super) async fn policy(session: &mut CliContext<'_>, command: PolicyCommand) -> Result<(), CliError> {
     match command {
         PolicyCommand::Suggest => suggest(session).await,
         PolicyCommand::Test(args) => test(session, args).await,
@@ -190,7 +190,7 @@ pub(super) async fn policy(session: &mut Session<'_>, command: PolicyCommand) ->
     }
 }
 
-async fn suggest(session: &mut Session<'_>) -> Result<(), CliError> {
+async fn suggest(session: &mut CliContext<'_>) -> Result<(), CliError> {
     let PolicySuggestion { document, missing } = session.client.suggest_policy().await?;
     for MissingNode { node, why } in missing {
         session.terminal.report(&format!("note: the images of {node} are missing: {why}\n"));
@@ -198,7 +198,7 @@ async fn suggest(session: &mut Session<'_>) -> Result<(), CliError> {
     session.print(&document)
 }
 
-async fn test(session: &mut Session<'_>, args: TestArgs) -> Result<(), CliError> {
+async fn test(session: &mut CliContext<'_>, args: TestArgs) -> Result<(), CliError> {
     let TestArgs { image, user, action, resolve, format } = args;
     let query = PolicyQuery { image, action: Some(action), user };
     let decision = session.client.test_policy(&query).await?;
@@ -249,7 +249,7 @@ fn addresses(image: &str) -> Result<(String, String), String> {
     Ok((host.to_owned(), found.join(" ")))
 }
 
-async fn replay(session: &mut Session<'_>, args: ReplayArgs) -> Result<(), CliError> {
+async fn replay(session: &mut CliContext<'_>, args: ReplayArgs) -> Result<(), CliError> {
     let ReplayArgs { file, since, format } = args;
     let document = read_document(session, &file)?;
     let since_ms = Runtime::unix_time_ms().saturating_sub(since.as_millis() as u64);
@@ -271,7 +271,7 @@ async fn replay(session: &mut Session<'_>, args: ReplayArgs) -> Result<(), CliEr
     })
 }
 
-async fn compare(session: &mut Session<'_>, other: &Path) -> Result<(), CliError> {
+async fn compare(session: &mut CliContext<'_>, other: &Path) -> Result<(), CliError> {
     let revision = other.to_str().and_then(|text| text.parse::<u64>().ok());
     let current = session.client.policy(None).await?;
     let now = format!("revision {}", current.revision);
@@ -288,7 +288,7 @@ async fn compare(session: &mut Session<'_>, other: &Path) -> Result<(), CliError
     session.print(&text)
 }
 
-async fn log(session: &mut Session<'_>, list: ListArgs) -> Result<(), CliError> {
+async fn log(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let revisions = session.client.list_policy_revisions().await?;
     if list.quiet {
         let numbers: String = revisions.iter().map(|record| format!("{}\n", record.revision)).collect();
@@ -328,7 +328,7 @@ fn name(file: &Path) -> String {
 }
 
 /// Reads a policy from a file or from standard input.
-fn read_document(session: &mut Session<'_>, file: &Path) -> Result<String, CliError> {
+fn read_document(session: &mut CliContext<'_>, file: &Path) -> Result<String, CliError> {
     let failed = |why: String| CliError::new(Exit::Usage, format!("{}: {why}", name(file)));
     let mut bytes = Vec::new();
     // One byte more than the limit, to detect a larger file.

@@ -15,8 +15,8 @@ use longshore_model::scaling::{COPIES_MAX, LOAD_MAX};
 pub(super) use resize::{ResizeArgs, check_started, resize, until_up};
 
 use super::args::{FormatArgs, GlobalArgs, ListArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use super::terminal::Terminal;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::*;
@@ -186,7 +186,9 @@ pub(super) fn scale(
 ) -> Result<(), CliError> {
     match command {
         ScaleCommand::Try(args) => trial::run(&args, terminal),
-        ScaleCommand::Fleet(command) => Session::with(global, terminal, async |s| in_fleet(s, command).await),
+        ScaleCommand::Fleet(command) => {
+            CliContext::with(global, terminal, async |s| in_fleet(s, command).await)
+        }
     }
 }
 
@@ -205,7 +207,7 @@ impl FleetCommand {
     }
 }
 
-async fn in_fleet(session: &mut Session<'_>, mut command: FleetCommand) -> Result<(), CliError> {
+async fn in_fleet(session: &mut CliContext<'_>, mut command: FleetCommand) -> Result<(), CliError> {
     if let Some(name) = command.service()
         && let Some(project) = super::deploy::own_services(session, std::slice::from_ref(name)).await
     {
@@ -254,7 +256,7 @@ async fn in_fleet(session: &mut Session<'_>, mut command: FleetCommand) -> Resul
     }
 }
 
-async fn edit(session: &mut Session<'_>, args: RunArgs, edit: ScaleEdit) -> Result<(), CliError> {
+async fn edit(session: &mut CliContext<'_>, args: RunArgs, edit: ScaleEdit) -> Result<(), CliError> {
     let view = session.client.edit_scaling(&args.run, &edit).await?;
     session.show(args.format.format, &view, |view, _| explain::policy(view))?;
     if let Some(ScaleGoal::Load(_)) = edit.goal {

@@ -7,10 +7,10 @@ use longshore_core::{Instant, Runtime};
 
 use super::parse_copies;
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::engines::render_runs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::one_line;
-use crate::cli::session::Session;
 use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ fn count(run: &RunView, state: CopyStateView) -> usize {
 
 /// Returns the run once no copy is down or starting, or the rest makes no progress.
 pub(in crate::cli) async fn until_up(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut run: RunView,
 ) -> Result<RunView, CliError> {
     let (mut shown, mut progressed) = (None, Instant::now());
@@ -62,7 +62,7 @@ pub(in crate::cli) async fn until_up(
     }
 }
 
-pub(in crate::cli) async fn resize(session: &mut Session<'_>, args: ResizeArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn resize(session: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
     let mut run = session.client.resize_run(&args.run, args.copies).await?;
     let waits = !args.detach && !run.stopped;
     if waits {

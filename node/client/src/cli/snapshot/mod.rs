@@ -12,10 +12,10 @@ use longshore_core::{Instant, Runtime};
 use serde::Serialize;
 
 use super::args::{FormatArgs, GlobalArgs};
+use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output;
 use super::server::{ServerCommands, SettingArgs};
-use super::session::Session;
 use super::terminal::Terminal;
 use longshore_api::command::{RestoreSource, RestoredFleet, open_file, unusable};
 use longshore_api::config::SystemHost;
@@ -111,7 +111,9 @@ pub(super) fn snapshot(
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
     match command {
-        SnapshotCommand::Save(args) => Session::with(global, terminal, async |s| save::save(s, args).await),
+        SnapshotCommand::Save(args) => {
+            CliContext::with(global, terminal, async |s| save::save(s, args).await)
+        }
         SnapshotCommand::Inspect(args) => inspect(args, terminal),
         SnapshotCommand::Restore(args) => restore(global, args, terminal, server),
     }

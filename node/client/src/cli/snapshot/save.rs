@@ -8,10 +8,10 @@ use longshore_core::Runtime;
 use tokio::sync::mpsc;
 
 use super::{Progress, SaveArgs, SnapshotView, show, unusable};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::new_file::NewFile;
 use crate::cli::output;
-use crate::cli::session::Session;
 use longshore_api::client::Download;
 use longshore_api::snapshot::{Passphrase, SnapshotError, SnapshotReader, WORK_FACTOR, seal};
 use longshore_api::types::SnapshotQuery;
@@ -19,7 +19,7 @@ use longshore_api::types::SnapshotQuery;
 /// Maximum number of pieces that wait for the disk.
 const PIECES_WAITING: usize = 16;
 
-pub(super) async fn save(session: &mut Session<'_>, args: SaveArgs) -> Result<(), CliError> {
+pub(super) async fn save(session: &mut CliContext<'_>, args: SaveArgs) -> Result<(), CliError> {
     if !args.force && args.file.symlink_metadata().is_ok() {
         return Err(exists(&args.file));
     }
@@ -55,7 +55,7 @@ type Step = (usize, usize, u64);
 
 /// Passes the pieces to the writer and reports progress. Stops reading when the writer has stopped.
 async fn send(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut stream: Download,
     pieces: mpsc::Sender<Bytes>,
     mut steps_done: mpsc::UnboundedReceiver<Step>,

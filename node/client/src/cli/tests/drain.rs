@@ -135,7 +135,7 @@ fn ctrl_c_stops_waiting_and_not_the_drain() {
     site.fleet.publish(&operation("op-1-2-0", OperationState::Running));
     let (mut terminal, _, stderr) = terminal("");
     let host = site.socket.to_str().unwrap().to_owned();
-    let ran = super::super::session::block_on(async {
+    let ran = super::super::cli_context::block_on(async {
         let client = longshore_api::client::Client::new(longshore_api::client::Target::parse(&host).unwrap());
         // Pressed as soon as the node was polled.
         let fleet = Arc::clone(&site.fleet);
@@ -146,8 +146,12 @@ fn ctrl_c_stops_waiting_and_not_the_drain() {
             cx.waker().wake_by_ref();
             std::task::Poll::Pending
         }));
-        let mut session =
-            super::super::session::Session { client, others: Vec::new(), terminal: &mut terminal, interrupt };
+        let mut session = super::super::cli_context::CliContext {
+            client,
+            others: Vec::new(),
+            terminal: &mut terminal,
+            interrupt,
+        };
         super::super::drain::follow(&mut session, "n2", "beta", None).await
     });
     assert_eq!(ran.unwrap().unwrap_err().exit, Exit::Interrupted);

@@ -9,8 +9,8 @@ use serde_json::json;
 use tar::EntryType;
 
 use super::*;
+use crate::cli::cli_context::{CliContext, block_on};
 use crate::cli::images::copies::wait_for_project;
-use crate::cli::session::{Session, block_on};
 
 /// Its kind, its path, and its content or target.
 type Entry = (EntryType, String, Vec<u8>);
@@ -228,7 +228,7 @@ fn deploy_warns_about_unknown_copies_unless_node_or_role_cannot_tell() {
         site.fleet.fail("list_stored_images", [ApiError::new(code, message)]);
         let ((mut terminal, _, stderr), interrupt) = (terminal(""), Box::pin(std::future::pending()));
         let mut session =
-            Session { client: client.clone(), others: Vec::new(), terminal: &mut terminal, interrupt };
+            CliContext { client: client.clone(), others: Vec::new(), terminal: &mut terminal, interrupt };
         block_on(wait_for_project(&mut session, "shop")).unwrap();
         assert_eq!(!stderr.text().is_empty(), warns, "{code:?}");
     }

@@ -6,9 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use longshore_core::Runtime;
 
 use super::*;
+use crate::cli::cli_context::block_on;
 use crate::cli::command::Command;
 use crate::cli::launch::{Plan, PlannedNode};
-use crate::cli::session::block_on;
 
 /// Reports how it was started, then behaves as a file in its data folder says: `dies`, `leaves` or
 /// `stubborn`. Otherwise it waits for SIGTERM.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::cli::args::Format;
+use crate::cli::cli_context::{CliContext, block_on};
 use crate::cli::follow::{OperationFollower, Pauses, follow_to_end};
-use crate::cli::session::{Session, block_on};
 use crate::cli::submit::{Submission, submit};
 use longshore_api::client::{Client, Target};
 use longshore_api::fake::operation;
@@ -213,7 +213,7 @@ fn ctrl_c_leaves_the_operation_running() {
         let client = Client::new(Target::Unix(site.socket.clone()));
         let views = OperationFollower::of(client.clone(), "op1".into(), None);
         let interrupt = Box::pin(async move { watched(&fleet, 1).await });
-        let mut session = Session { client, others: vec![], terminal: &mut terminal, interrupt };
+        let mut session = CliContext { client, others: vec![], terminal: &mut terminal, interrupt };
         follow_to_end(&mut session, running, views, Format::Table, false).await
     })
     .unwrap()
@@ -241,7 +241,7 @@ fn ctrl_c_during_submission_names_the_command_to_check() {
         std::task::Poll::Ready(())
     });
     let error = block_on(async {
-        let mut session = Session {
+        let mut session = CliContext {
             others: vec![],
             client: Client::new(Target::Unix(site.socket.clone())),
             terminal: &mut terminal,

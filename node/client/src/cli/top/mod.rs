@@ -23,8 +23,8 @@ use ratatui::backend::TestBackend;
 pub(super) use screen::Screen;
 use state::{Answer, Flow, Part, State};
 
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::session::Session;
 use super::signals;
 use longshore_api::client::Client;
 use longshore_api::overview::Query;
@@ -52,7 +52,7 @@ pub(super) struct TopArgs {
     once: bool,
 }
 
-pub(super) async fn top(session: &mut Session<'_>, args: TopArgs) -> Result<(), CliError> {
+pub(super) async fn top(session: &mut CliContext<'_>, args: TopArgs) -> Result<(), CliError> {
     let client = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
     let mut state = State::new(client.place(), session.terminal.stdout_colour);
     if args.once {
@@ -136,7 +136,7 @@ async fn ask(client: &Client, part: Part, after: Duration) -> (Part, Answer) {
 }
 
 /// Prints one frame as text.
-async fn once(session: &mut Session<'_>, client: &Client, mut state: State) -> Result<(), CliError> {
+async fn once(session: &mut CliContext<'_>, client: &Client, mut state: State) -> Result<(), CliError> {
     let answered = async {
         state.take(Answer::Status(Box::new(client.status().await?)), 0);
         let rest = Part::all().filter(|part| *part != Part::STATUS);

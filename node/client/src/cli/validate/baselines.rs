@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::render;
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Text};
-use crate::cli::session::Session;
 use longshore_api::config::text::decode;
 use longshore_api::types::KeyScanQuery;
 use longshore_api::validation::baseline::{self, Measurement, NAMESPACE, RESULTS};
@@ -100,7 +100,7 @@ fn read(path: &Path) -> Result<Vec<Measurement>, CliError> {
     })
 }
 
-pub(super) async fn compare(session: &mut Session<'_>, args: CompareArgs) -> Result<(), CliError> {
+pub(super) async fn compare(session: &mut CliContext<'_>, args: CompareArgs) -> Result<(), CliError> {
     let new = read(&args.report)?.pop().expect("a file has a result");
     let earlier = baseline::read(&session.client, &new.kind).await?;
     let measures = validation::compare(&new, &earlier);
@@ -120,7 +120,7 @@ pub(super) async fn compare(session: &mut Session<'_>, args: CompareArgs) -> Res
     }
 }
 
-async fn all(session: &Session<'_>) -> Result<Vec<Measurement>, CliError> {
+async fn all(session: &CliContext<'_>) -> Result<Vec<Measurement>, CliError> {
     let (mut results, mut query) = (Vec::new(), KeyScanQuery { values: true, ..KeyScanQuery::default() });
     loop {
         let page = session.client.scan_keys(NAMESPACE, &query).await?;
@@ -154,7 +154,7 @@ fn list(kinds: &BTreeMap<String, Vec<Measurement>>, colour: bool) -> String {
     )
 }
 
-pub(super) async fn baseline(session: &mut Session<'_>, args: BaselineArgs) -> Result<(), CliError> {
+pub(super) async fn baseline(session: &mut CliContext<'_>, args: BaselineArgs) -> Result<(), CliError> {
     if let Some(BaselineCommand::Set { files }) = &args.command {
         let results = files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
         for (kind, results) in by_kind(results.concat()) {

@@ -13,10 +13,10 @@ use futures_util::FutureExt;
 use self::baselines::{BaselineArgs, CompareArgs};
 use self::render::Progress;
 use super::args::{FormatArgs, GlobalArgs};
+use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::new_file::NewFile;
 use super::output;
-use super::session::Session;
 use super::terminal::Terminal;
 use longshore_api::config::units::parse_duration;
 use longshore_api::validation::{self, Phase, Plan, Profile, Report, Verdict};
@@ -130,10 +130,10 @@ pub(super) fn validate(
 ) -> Result<(), CliError> {
     match args.command {
         Some(ValidateCommand::Compare(args)) => {
-            Session::with(global, terminal, async |s| baselines::compare(s, args).await)
+            CliContext::with(global, terminal, async |s| baselines::compare(s, args).await)
         }
         Some(ValidateCommand::Baseline(args)) => {
-            Session::with(global, terminal, async |s| baselines::baseline(s, args).await)
+            CliContext::with(global, terminal, async |s| baselines::baseline(s, args).await)
         }
         None if args.dry_run => terminal.print(&render::plan(&args.plan()?, args.output.format)),
         None => {
@@ -142,7 +142,7 @@ pub(super) fn validate(
             args.reports.iter().try_for_each(|path| {
                 NewFile::create(path).map(drop).map_err(|error| unwritable(path, &error))
             })?;
-            Session::with(global, terminal, async |s| run(s, plan, &args).await)
+            CliContext::with(global, terminal, async |s| run(s, plan, &args).await)
         }
     }
 }
@@ -158,12 +158,12 @@ fn save(report: &Report, path: &Path) -> std::io::Result<()> {
     file.commit(true)
 }
 
-async fn run(session: &mut Session<'_>, plan: Plan, args: &ValidateArgs) -> Result<(), CliError> {
+async fn run(session: &mut CliContext<'_>, plan: Plan, args: &ValidateArgs) -> Result<(), CliError> {
     let caller = session.client.clone().with_reply_timeout(CALLER_TIMEOUT).caller().await;
     let plan = Plan { by: caller.map_or_else(|_| "a client".to_owned(), |caller| caller.name), ..plan };
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
     let (mut progress, mut is_interrupted) = (Progress::new(&plan, args.output.format), false);
-    let Session { client, terminal, interrupt, .. } = session;
+    let CliContext { client, terminal, interrupt, .. } = session;
     let report = {
         let on = |event| drop(sender.send(event));
         let mut validating =

@@ -9,7 +9,7 @@ use crate::container::{Attachment, NetworkSpec, REQUIRED_PATHS_LABEL};
 use crate::operations::RunPlan;
 use crate::sessions::recorded_tests::point;
 use crate::sessions::{
-    self, Consistency, Job, JobRequest, Point, PointReason, Report, Session, SessionError, SessionRead,
+    self, Consistency, DataJob, JobRequest, Point, PointReason, Report, Session, SessionError, SessionRead,
     SessionReply, Task, explicit_names, rename_volume,
 };
 
@@ -73,7 +73,7 @@ fn survey_of(fleet: &mut Fleet, key: &str, contents: &[(NodeId, PathContent)]) {
 }
 
 /// Fails if the command, its reply, or the session afterwards could not be sent.
-fn report(fleet: &mut Fleet, job: &Job, report: Report) -> Result<SessionReply, SessionError> {
+fn report(fleet: &mut Fleet, job: &DataJob, report: Report) -> Result<SessionReply, SessionError> {
     let change = SessionChange::Report { job: job.id, token: job.token, report };
     assert!(encoded_len(&change) < COMMAND_BYTES_MAX);
     let replied = fleet.change_session(change);

@@ -9,7 +9,7 @@ const USUAL_HOST: HostTiming = HostTiming { node_lease_ms: 8_000, is_explicit: f
 /// A fleet in which the session's lease has ended, and these nodes have failed.
 struct Fleet(&'static [NodeId]);
 
-impl Vantage for Fleet {
+impl FailoverView for Fleet {
     fn lease(&self, _: NodeId, _: u64) -> LeaseState {
         LeaseState::Closed
     }

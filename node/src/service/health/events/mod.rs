@@ -12,14 +12,14 @@ use longshore_core::{NodeId, Runtime};
 use longshore_macros::service;
 
 use crate::fleet::history::{EVENTS_REPLY_MAX, Event};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
 
 /// An event with the nodes that noted it.
 type Noted = (Event, BTreeSet<NodeId>);
 
 #[service]
-impl EventService for Service {
+impl EventService for NodeApi {
     async fn fleet_events(&self, query: FleetEventQuery) -> Result<FleetEventList, ApiError> {
         let limit = query.limit.unwrap_or(EVENTS_REPLY_MAX);
         if limit == 0 || limit > EVENTS_REPLY_MAX {

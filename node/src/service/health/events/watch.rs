@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::operations;
 use crate::fleet::history::Event;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::health::problems::Code;
 use crate::service::views::name_of;
 
@@ -159,7 +159,7 @@ fn is_told_elsewhere(code: Code) -> bool {
     matches!(code, Code::NodesAway | Code::UpgradeUnfinished | Code::WritesSetAside)
 }
 
-impl Service {
+impl NodeApi {
     /// Notes what happens, until stopped.
     pub(crate) async fn note_events(self: Arc<Self>, stop: CancellationToken) {
         let (mut seen, mut led, mut problems) = (None, Steady::default(), Problems::default());

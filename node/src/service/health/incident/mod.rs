@@ -17,7 +17,7 @@ use longshore_model::projects::Project;
 pub(super) use self::outage::Outage;
 use self::outage::{Absence, AbsentHost, Need, Stranded};
 use super::problems::Problem;
-use crate::service::Service;
+use crate::service::NodeApi;
 
 /// How long `status` waits for other nodes and their proxies.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ fn awaited_host<'a>(runs: impl Iterator<Item = &'a Kept>, absent: &BTreeSet<Node
     hosts.into_values().filter(is_absent).find_map(|nodes| nodes.first().copied())
 }
 
-impl Service {
+impl NodeApi {
     /// `None`: no host is away, and no volume has left with one.
     pub(super) async fn outage(&self) -> Option<Outage> {
         let (away, left) = self.core.group.with_state(|state| {

@@ -8,10 +8,10 @@ use longshore_model::sessions::Task;
 use super::{Draft, conflict};
 use crate::containers::projects::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL};
 use crate::docker::Container;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::views::list_names;
 
-impl Service {
+impl NodeApi {
     /// The job would switch the data, and then fail to start its containers on `target`. On another
     /// host than the project's last one it would succeed, and both would take writes.
     pub(super) async fn refuse_beside_compose(&self, draft: &Draft, target: NodeId) -> Result<(), ApiError> {

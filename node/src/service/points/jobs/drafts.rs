@@ -16,13 +16,13 @@ use crate::points::{Points, Preview, test_session};
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
 use crate::service::points::views::consistency_of;
-use crate::service::{Service, group_error};
+use crate::service::{NodeApi, group_error};
 
 fn without_record(name: SessionId, now: LogTime) -> SessionInfo {
     SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now }
 }
 
-impl Service {
+impl NodeApi {
     /// The session of a point or a move. A project without data has none, or an empty one.
     pub(super) async fn session_with_data(&self, name: &SessionId) -> Result<SessionInfo, ApiError> {
         let found = self.known_session(name, false).await;

@@ -16,7 +16,7 @@ use longshore_model::sessions::*;
 use super::sessions::session_error;
 use super::views::{job_name, kind_of};
 use crate::points::{Duty, Failure, Restoration};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 /// Most nodes that are asked whether they can take a session.
@@ -90,7 +90,7 @@ impl Draft {
     }
 }
 
-impl Service {
+impl NodeApi {
     pub(in crate::service) async fn submit_job(
         &self,
         name: SessionId,

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::{clipped, sentence};
 use crate::core::credentials::open_project_secret;
 use crate::ports::{CommitDeploy, GitAccess, GitError};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::projects::invalid;
 use crate::service::projects::secrets::secret_mount;
 
@@ -56,7 +56,7 @@ impl From<ApiError> for GitError {
     }
 }
 
-impl Service {
+impl NodeApi {
     /// The node connects to the URL, and reads the files, on any host that leads.
     pub(super) async fn permit_following(&self, name: &SessionId) -> Result<(), ApiError> {
         self.permit_in(Permission::Run, name).await?;

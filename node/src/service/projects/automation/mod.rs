@@ -17,7 +17,7 @@ use longshore_model::projects::{AutomationChange, DailyChange, Project, ProjectC
 
 pub(in crate::service) use self::git::FollowedCommit;
 use super::project_error;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::telemetry::faults::FaultKind;
 
@@ -65,7 +65,7 @@ fn clipped(mut why: String) -> String {
     why.replace(char::is_control, " ")
 }
 
-impl Service {
+impl NodeApi {
     /// Never returns.
     pub(crate) async fn automate(self: Arc<Self>) {
         let (mut at_work, mut busy) = (FuturesUnordered::new(), BTreeSet::new());

@@ -10,7 +10,7 @@ use longshore_model::projects::{
 };
 
 use super::updates::Asker;
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::projects::{check_settled, chosen, conflict, invalid};
 
@@ -65,7 +65,7 @@ fn check_follows(project: &Project) -> Result<(), ApiError> {
 }
 
 #[service]
-impl AutomationService for Service {
+impl AutomationService for NodeApi {
     async fn project_images(&self, name: String) -> Result<Vec<ImageStatusView>, ApiError> {
         let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
         Ok(this.compare_images(&info, chosen(&info.project, &[])?, Asker::User).await)
@@ -141,7 +141,7 @@ impl AutomationService for Service {
     }
 }
 
-impl Service {
+impl NodeApi {
     async fn change_automation(
         &self,
         name: &SessionId,

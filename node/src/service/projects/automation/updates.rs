@@ -11,7 +11,7 @@ use longshore_model::access::Permission;
 use longshore_model::projects::{self as model, *};
 
 use super::{clipped, sentence};
-use crate::service::Service;
+use crate::service::NodeApi;
 use crate::service::projects::images::LOOKUPS_AT_ONCE;
 use crate::service::projects::moved_tags::{WITHOUT_POINT, point_has_failed};
 use crate::service::projects::redeploying::including;
@@ -48,7 +48,7 @@ pub(super) enum Asker {
     Schedule,
 }
 
-impl Service {
+impl NodeApi {
     async fn compare_image(
         &self,
         info: &ProjectInfo,

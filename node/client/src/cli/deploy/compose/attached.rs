@@ -12,8 +12,8 @@ use super::lifecycle::{exit_with, stop_services};
 use super::logs::{LogReader, POLL};
 use super::members::{exit_of_service, has_started_all, is_rolling, members};
 use super::up::report_notes;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::signals;
 
 /// The options that conflict with `--detach`.
@@ -114,7 +114,7 @@ struct Observer {
 }
 
 pub(super) async fn up(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: Project,
     known: Option<ProjectView>,
     args: UpArgs,
@@ -164,7 +164,7 @@ pub(super) async fn up(
 
 impl Observer {
     /// Returns the exit code that aborts the command. `None`: all containers have ended.
-    async fn until_the_end(&mut self, session: &mut Session<'_>) -> Result<Option<i64>, CliError> {
+    async fn until_the_end(&mut self, session: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
         loop {
             let view = match find(session, &self.project).await {
                 Ok(Some(view)) => view,
@@ -198,7 +198,7 @@ impl Observer {
         }
     }
 
-    fn report_progress(&mut self, session: &mut Session<'_>, view: &ProjectView) {
+    fn report_progress(&mut self, session: &mut CliContext<'_>, view: &ProjectView) {
         for service in &view.services {
             let Some(waiting) = &service.waiting else { continue };
             // Numbers in brackets change all the time, and would bury the containers' output.
@@ -209,7 +209,7 @@ impl Observer {
         }
     }
 
-    fn report_deploy(&self, session: &mut Session<'_>, view: &ProjectView) -> Result<(), CliError> {
+    fn report_deploy(&self, session: &mut CliContext<'_>, view: &ProjectView) -> Result<(), CliError> {
         if has_started_all(view, &self.attachment.all) {
             return Ok(());
         }
@@ -219,7 +219,7 @@ impl Observer {
     }
 
     /// Returns the code of a new exit that aborts the command.
-    fn note_exits(&mut self, session: &mut Session<'_>, view: &ProjectView) -> Option<i64> {
+    fn note_exits(&mut self, session: &mut CliContext<'_>, view: &ProjectView) -> Option<i64> {
         let mut aborting = None;
         for name in &self.attachment.watched {
             let Some(code) = exit_of_service(view, name).filter(|_| !self.exits.contains_key(name)) else {
@@ -233,21 +233,21 @@ impl Observer {
     }
 
     /// A rollback can remove a container before its output was read.
-    fn report_lost_output(&self, session: &mut Session<'_>, view: &ProjectView) {
+    fn report_lost_output(&self, session: &mut CliContext<'_>, view: &ProjectView) {
         let unread = view.failure.iter().filter(|failure| !self.logs.has_read(&failure.service));
         for line in unread.flat_map(|failure| failure.output.lines()) {
             session.terminal.report(&format!("{}\n", printable(line)));
         }
     }
 
-    async fn stop(&mut self, session: &mut Session<'_>) -> Result<(), CliError> {
+    async fn stop(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
         let Attachment { all, options, .. } = &self.attachment;
         stop_services(session, &self.project, all, options.timeout).await?;
         self.logs.print_rest(session).await
     }
 
     /// The service of `--exit-code-from` may have been stopped because another one has exited.
-    async fn final_code(&self, session: &Session<'_>, first_code: i64) -> Result<i64, CliError> {
+    async fn final_code(&self, session: &CliContext<'_>, first_code: i64) -> Result<i64, CliError> {
         let Some(name) = &self.attachment.options.exit_code_from else { return Ok(first_code) };
         if let Some(code) = self.exits.get(name) {
             return Ok(*code);

@@ -9,9 +9,9 @@ use super::files::Files;
 use super::members::members;
 use crate::cli::args::args_of;
 use crate::cli::attach::AttachOptions;
+use crate::cli::cli_context::CliContext;
 use crate::cli::copy::{self, in_container};
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::streams::{self, ExecArgs};
 use crate::cli::terminal::Terminal;
 
@@ -79,7 +79,7 @@ pub(super) struct CopyOptions {
 }
 
 pub(super) async fn exec(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: ExecOptions,
 ) -> Result<(), CliError> {
@@ -115,7 +115,7 @@ pub(super) async fn exec(
 }
 
 pub(super) async fn copy(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: CopyOptions,
 ) -> Result<(), CliError> {

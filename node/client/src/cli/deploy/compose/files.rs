@@ -10,8 +10,8 @@ use longshore_compose::{Input, Project};
 use super::super::config::check_schedules;
 use super::super::last_known;
 use super::super::source::{check_origin, check_origin_of_data, has_service};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 /// What the options before the verb say.
 pub(super) struct Files {
@@ -98,7 +98,7 @@ impl Files {
     /// project, which is no error for most verbs.
     pub(super) async fn select(
         &self,
-        session: &Session<'_>,
+        session: &CliContext<'_>,
         named: &[String],
     ) -> Result<Option<Selection>, CliError> {
         let (name, folder) = self.locate()?;
@@ -142,7 +142,7 @@ impl Files {
     /// Like [`Self::select`], for a verb that needs a container.
     pub(super) async fn select_deployed(
         &self,
-        session: &Session<'_>,
+        session: &CliContext<'_>,
         named: &[String],
     ) -> Result<Selection, CliError> {
         let found = self.select(session, named).await?;

@@ -11,8 +11,8 @@ use super::super::find;
 use super::super::mounts::Packer;
 use super::super::prebuilt::{BuildHost, BuildOverrides};
 use super::files::{Files, load};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit, render_error};
-use crate::cli::session::Session;
 use crate::cli::streams::with_values;
 
 #[derive(Debug, Args)]
@@ -81,13 +81,13 @@ pub(super) struct PushOptions {
     quiet: bool,
 }
 
-async fn host_of(session: &Session<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
+async fn host_of(session: &CliContext<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
     let known = find(session, &project.name).await?;
     Ok(BuildHost::new(&project.name, known.as_ref(), is_quiet))
 }
 
 pub(super) async fn build(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: BuildOptions,
 ) -> Result<(), CliError> {
@@ -111,7 +111,7 @@ pub(super) async fn build(
 }
 
 pub(super) async fn pull(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: PullOptions,
 ) -> Result<(), CliError> {
@@ -137,7 +137,7 @@ pub(super) async fn pull(
 }
 
 pub(super) async fn push(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: PushOptions,
 ) -> Result<(), CliError> {
@@ -158,7 +158,7 @@ fn built_images(project: &Project) -> BTreeSet<String> {
 }
 
 async fn push_images(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &Project,
     host: &BuildHost,
     may_fail: bool,
@@ -178,7 +178,7 @@ struct Failures(usize);
 impl Failures {
     fn note(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         ended: Result<(), CliError>,
         may_fail: bool,
     ) -> Result<(), CliError> {

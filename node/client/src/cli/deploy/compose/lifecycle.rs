@@ -16,8 +16,8 @@ use super::files::{Files, PullPolicy, Selection, is_in_file, load};
 use super::members::{exit_of_service, is_rolling, members};
 use super::up::{deploy_quietly, remove_containers};
 use crate::cli::args::{Format, args_of};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 const KILL: &str = "SIGKILL";
 const POLL: Duration = Duration::from_millis(200);
@@ -109,7 +109,7 @@ pub(super) fn exit_with(code: i64) -> Result<(), CliError> {
 }
 
 /// The fleet refuses to stop, start or restart services during a deploy.
-async fn until_settled(session: &mut Session<'_>, project: &str) -> Result<ProjectView, CliError> {
+async fn until_settled(session: &mut CliContext<'_>, project: &str) -> Result<ProjectView, CliError> {
     let mut view = session.client.inspect_project(project).await?;
     if is_rolling(&view) {
         session.terminal.report(&format!("waiting for the end of deploy {}\n", view.revision));
@@ -122,7 +122,7 @@ async fn until_settled(session: &mut Session<'_>, project: &str) -> Result<Proje
 }
 
 pub(super) async fn stop_services(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &str,
     services: &[String],
     timeout_s: Option<u32>,
@@ -188,7 +188,7 @@ async fn send_signal(
 }
 
 pub(super) async fn stop(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: StopOptions,
 ) -> Result<(), CliError> {
@@ -197,7 +197,7 @@ pub(super) async fn stop(
 }
 
 pub(super) async fn start(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: StartOptions,
 ) -> Result<(), CliError> {
@@ -207,7 +207,7 @@ pub(super) async fn start(
 }
 
 pub(super) async fn restart(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: StopOptions,
 ) -> Result<(), CliError> {
@@ -225,7 +225,7 @@ pub(super) async fn restart(
 }
 
 pub(super) async fn kill(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: KillOptions,
 ) -> Result<(), CliError> {
@@ -257,7 +257,7 @@ async fn freeze_and_stop(client: &Client, selection: &Selection) -> Result<(), C
 }
 
 pub(super) async fn down(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: DownOptions,
 ) -> Result<(), CliError> {
@@ -312,7 +312,7 @@ fn add_dependants(selection: &mut Selection) {
 
 /// The services stay in the project without containers, since others may depend on them.
 async fn remove_services(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     services: &[String],
     prune: bool,
@@ -329,7 +329,7 @@ async fn remove_services(
 }
 
 pub(super) async fn remove(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
@@ -347,7 +347,7 @@ pub(super) async fn remove(
 }
 
 pub(super) async fn wait(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: WaitOptions,
 ) -> Result<(), CliError> {

@@ -10,9 +10,9 @@ use super::members::{Member, members};
 use super::rows;
 use crate::cli::args::args_of;
 use crate::cli::build::is_same_image;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(super) struct PsOptions {
@@ -184,7 +184,11 @@ fn only(field: &str, rows: &[Value]) -> String {
     lines.concat()
 }
 
-pub(super) async fn ps(session: &mut Session<'_>, files: &Files, options: PsOptions) -> Result<(), CliError> {
+pub(super) async fn ps(
+    session: &mut CliContext<'_>,
+    files: &Files,
+    options: PsOptions,
+) -> Result<(), CliError> {
     let states = Vec::from_iter(options.status.iter().chain(&options.filter).map(String::as_str));
     let mut rows = Vec::new();
     if let Some(mut selection) = files.select(session, &options.named).await? {
@@ -210,7 +214,7 @@ pub(super) async fn ps(session: &mut Session<'_>, files: &Files, options: PsOpti
 }
 
 fn print_list(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     format: &str,
     columns: &[&str],
     rows: &[Value],
@@ -222,7 +226,7 @@ fn print_list(
 }
 
 pub(super) async fn images(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: ImagesOptions,
 ) -> Result<(), CliError> {
@@ -252,7 +256,7 @@ pub(super) async fn images(
 }
 
 pub(super) async fn port(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: PortOptions,
 ) -> Result<(), CliError> {
@@ -273,7 +277,7 @@ pub(super) async fn port(
 }
 
 pub(super) async fn stats(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: StatsOptions,
 ) -> Result<(), CliError> {
@@ -288,7 +292,7 @@ pub(super) async fn stats(
     crate::cli::stats::stats(session, args_of(&words)?).await
 }
 
-pub(super) async fn projects(session: &mut Session<'_>, options: ProjectsOptions) -> Result<(), CliError> {
+pub(super) async fn projects(session: &mut CliContext<'_>, options: ProjectsOptions) -> Result<(), CliError> {
     let mut rows = Vec::new();
     for view in session.client.list_projects().await? {
         let all = Vec::from_iter(view.services.iter().flat_map(|service| &service.containers));

@@ -12,8 +12,8 @@ use longshore_core::{Instant, Runtime};
 use super::super::{follow, last_known};
 use super::files::Files;
 use super::members::{Member, is_rolling, members};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::since::{parse_since, whole_seconds};
 use crate::cli::streams::Printer;
 
@@ -60,7 +60,7 @@ fn parse_tail(text: &str) -> Result<Tail, &'static str> {
 }
 
 pub(super) async fn logs(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: LogsOptions,
 ) -> Result<(), CliError> {
@@ -81,7 +81,7 @@ pub(super) async fn logs(
 
 /// For `longshore logs SERVICE SERVICE`.
 pub(in crate::cli::deploy) async fn show_logs(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     view: ProjectView,
     services: &[String],
     query: LogsQuery,
@@ -145,7 +145,7 @@ impl LogReader {
 
     async fn print_all(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         mut view: ProjectView,
         services: &[String],
     ) -> Result<(), CliError> {
@@ -224,7 +224,7 @@ impl LogReader {
 
     pub(super) async fn print_for(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         time: Duration,
     ) -> Result<(), CliError> {
         let mut pause = std::pin::pin!(Runtime::sleep(time));
@@ -240,7 +240,7 @@ impl LogReader {
     }
 
     /// Prints until all logs have ended.
-    pub(super) async fn print_rest(&mut self, session: &mut Session<'_>) -> Result<(), CliError> {
+    pub(super) async fn print_rest(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
         loop {
             let event = tokio::select! {
                 biased;
@@ -252,7 +252,7 @@ impl LogReader {
         }
     }
 
-    fn take(&mut self, session: &mut Session<'_>, event: Event) -> Result<(), CliError> {
+    fn take(&mut self, session: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
         match event {
             Event::Output(OutputView::Piece { node, container, stream, data }) => {
                 let stream = if self.merges_streams { OutputStream::Stdout } else { stream };

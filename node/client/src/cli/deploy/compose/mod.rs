@@ -24,8 +24,8 @@ pub(super) use self::logs::show_logs;
 pub(in crate::cli) use self::refusals::{refusal, typed_line};
 use super::source::SourceArgs;
 use crate::cli::args::{ColourChoice, GlobalArgs, args_of};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::terminal::Terminal;
 use crate::cli::version::VERSION;
 
@@ -155,7 +155,7 @@ pub(in crate::cli) fn compose(
         Verb::Config(options) => config::config(&files, &options, terminal),
         Verb::Version { short: true } => terminal.print(&format!("{VERSION}\n")),
         Verb::Version { short: false } => terminal.print(&format!("longshore {VERSION}\n")),
-        verb => Session::with(global, terminal, async |session| in_fleet(session, &files, verb).await),
+        verb => CliContext::with(global, terminal, async |session| in_fleet(session, &files, verb).await),
     });
     ended.map_err(|error| match error.exit {
         Exit::Command(_) | Exit::Interrupted => error,
@@ -166,13 +166,13 @@ pub(in crate::cli) fn compose(
 }
 
 /// Runs `longshore compose WORDS` for a short form that has named services.
-pub(super) async fn short_form(session: &mut Session<'_>, words: &[&str]) -> Result<(), CliError> {
+pub(super) async fn short_form(session: &mut CliContext<'_>, words: &[&str]) -> Result<(), CliError> {
     let mut args = ComposeArgs { is_short: true, ..args_of(words)? };
     let files = args.files(session.terminal)?;
     in_fleet(session, &files, args.verb).await
 }
 
-async fn in_fleet(session: &mut Session<'_>, files: &Files, verb: Verb) -> Result<(), CliError> {
+async fn in_fleet(session: &mut CliContext<'_>, files: &Files, verb: Verb) -> Result<(), CliError> {
     match verb {
         Verb::Up(options) => Box::pin(up::up(session, files, *options)).await,
         Verb::Scale(options) => Box::pin(up::scale(session, files, options)).await,

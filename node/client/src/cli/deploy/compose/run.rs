@@ -17,8 +17,8 @@ use super::exec::ProcessOptions;
 use super::files::{Files, PullPolicy, load};
 use super::up::{deploy_quietly, leave_alone, remove_containers};
 use crate::cli::args::args_of;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 use crate::cli::streams;
 
 /// How often the end of a run is looked for, before its stand-in is left to another run.
@@ -97,7 +97,7 @@ impl RunOptions {
         Ok(Project { files: plain.files, ..load(&input)? })
     }
 
-    fn request(&self, session: &Session<'_>, service: String) -> Result<OneOffRequest, CliError> {
+    fn request(&self, session: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
         let unclosed = || CliError::new(Exit::Usage, "--entrypoint has a quote that is not closed");
         let entrypoint = self.entrypoint.as_deref().map(longshore_compose::split_command);
         let attached = self.process.attachment(session.terminal);
@@ -123,7 +123,7 @@ impl RunOptions {
 }
 
 pub(super) async fn run(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: RunOptions,
 ) -> Result<(), CliError> {
@@ -147,7 +147,7 @@ pub(super) async fn run(
 
 /// Deploys what the run lacks. Returns the service from which its container is made.
 async fn prepare(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut project: Project,
     options: &RunOptions,
 ) -> Result<String, CliError> {
@@ -187,7 +187,7 @@ async fn prepare(
 
 /// Leaves it if another run uses it.
 async fn remove_stand_in(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     mut project: Project,
     stand_in: &str,
 ) -> Result<(), CliError> {

@@ -15,8 +15,8 @@ use super::attached::{self, AttachOptions};
 use super::files::{Files, PullPolicy, load};
 use super::members::{exit_code, has_started_all};
 use crate::cli::args::{Format, args_of};
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::session::Session;
 
 #[derive(Debug, Args)]
 pub(super) struct UpOptions {
@@ -92,7 +92,11 @@ pub(super) struct ScaleOptions {
     no_deps: bool,
 }
 
-pub(super) async fn up(session: &mut Session<'_>, files: &Files, options: UpOptions) -> Result<(), CliError> {
+pub(super) async fn up(
+    session: &mut CliContext<'_>,
+    files: &Files,
+    options: UpOptions,
+) -> Result<(), CliError> {
     let replicas = options.scale.iter().cloned().collect();
     let mut project = load(&Input { replicas, ..files.input_for(&options.services, options.no_deps) })?;
     files.set_pull_policy(&mut project, options.pull);
@@ -149,7 +153,7 @@ pub(super) async fn up(session: &mut Session<'_>, files: &Files, options: UpOpti
 }
 
 pub(super) async fn scale(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     files: &Files,
     options: ScaleOptions,
 ) -> Result<(), CliError> {
@@ -173,7 +177,7 @@ fn use_images_as_they_are(project: &mut Project) {
 
 /// `--no-recreate`: starts the services that have containers, and takes them out of the deploy.
 async fn keep_containers(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: &mut Project,
     known: Option<&ProjectView>,
     options: &UpOptions,
@@ -233,7 +237,7 @@ pub(super) fn remove_containers(service: &mut Service) {
 
 /// A deploy that is a step of another verb, and so leaves standard output alone.
 pub(super) async fn deploy_quietly(
-    session: &mut Session<'_>,
+    session: &mut CliContext<'_>,
     project: Project,
     args: UpArgs,
 ) -> Result<(), CliError> {
@@ -247,7 +251,7 @@ pub(super) async fn deploy_quietly(
     follow::verdict(&ended, &mut |text| session.terminal.report(text))
 }
 
-pub(super) fn report_notes(session: &mut Session<'_>, begun: &DeployView) {
+pub(super) fn report_notes(session: &mut CliContext<'_>, begun: &DeployView) {
     for note in &begun.notes {
         session.terminal.report(&format!("note: {}\n", printable(note)));
     }

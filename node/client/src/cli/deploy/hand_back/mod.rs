@@ -26,9 +26,9 @@ use super::show::printable;
 use super::source::{self, SourceArgs};
 use super::{find, remove};
 use crate::cli::args::FormatArgs;
+use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::points::until_done;
-use crate::cli::session::Session;
 
 const POLL: Duration = Duration::from_millis(200);
 /// Between two lines about one copy.
@@ -77,7 +77,7 @@ impl HandBack<'_> {
     /// Prints the progress of a copy, and waits a moment.
     async fn report(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         doing: &str,
         done: u64,
         total: u64,
@@ -103,7 +103,7 @@ impl HandBack<'_> {
     /// The folders that have to be copied. Fails if one cannot be.
     async fn check_folders(
         &self,
-        session: &Session<'_>,
+        session: &CliContext<'_>,
         view: &HandBackView,
     ) -> Result<Vec<Folder>, CliError> {
         let home = session.terminal.variables.get("HOME").map(Path::new);
@@ -130,7 +130,7 @@ impl HandBack<'_> {
     /// Returns where the former files are.
     async fn copy_folder(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         folder: Folder,
     ) -> Result<Option<String>, CliError> {
         let doing = format!("copying folder {}", folder.written);
@@ -156,7 +156,7 @@ impl HandBack<'_> {
     /// For a project that is down.
     async fn carry_out(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CliContext<'_>,
         before: &HandBackView,
     ) -> Result<HandBackView, CliError> {
         // Containers may have written their first data when they ended.
@@ -220,7 +220,10 @@ fn listed(view: &HandBackView, is_done: bool) -> String {
     view.items.iter().map(line).chain(left).map(|line| printable(&line) + "\n").collect()
 }
 
-pub(in crate::cli) async fn hand_back(session: &mut Session<'_>, args: HandBackArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn hand_back(
+    session: &mut CliContext<'_>,
+    args: HandBackArgs,
+) -> Result<(), CliError> {
     let input = args.source.input(session.terminal)?;
     let (name, folder) = source::locate(&input)?;
     let known = session.client.inspect_project(&name).await?;

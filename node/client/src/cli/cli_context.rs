@@ -14,7 +14,7 @@ use longshore_api::config::keys::TRACE_VARIABLE;
 use longshore_api::config::{SOCKET_NAME, Settings, SystemHost};
 
 /// The context of one client command.
-pub(super) struct Session<'a> {
+pub(super) struct CliContext<'a> {
     pub(super) client: Client,
     /// More nodes, for commands that take several.
     pub(super) others: Vec<Client>,
@@ -23,12 +23,12 @@ pub(super) struct Session<'a> {
     pub(super) interrupt: super::signals::Interrupt,
 }
 
-impl<'a> Session<'a> {
+impl<'a> CliContext<'a> {
     /// Runs `command` against the node that the arguments name.
     pub(super) fn with(
         global: &GlobalArgs,
         terminal: &'a mut Terminal,
-        command: impl AsyncFnOnce(&mut Session<'a>) -> Result<(), CliError>,
+        command: impl AsyncFnOnce(&mut CliContext<'a>) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         Self::with_hosts(global, terminal, false, command)
     }
@@ -39,13 +39,13 @@ impl<'a> Session<'a> {
         global: &GlobalArgs,
         terminal: &'a mut Terminal,
         many: bool,
-        command: impl AsyncFnOnce(&mut Session<'a>) -> Result<(), CliError>,
+        command: impl AsyncFnOnce(&mut CliContext<'a>) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let (client, others) = clients(global, terminal, many)?;
         let verbose = global.verbose;
         let result = block_on(async {
             let interrupt = super::signals::interrupt();
-            let mut session = Session { client, others, terminal, interrupt };
+            let mut session = CliContext { client, others, terminal, interrupt };
             if let Some((name, folder)) = &global.implied_project {
                 super::deploy::check_implied(&session, name, folder).await?;
             }
@@ -61,12 +61,12 @@ impl<'a> Session<'a> {
     pub(super) fn of_this_host(
         data_dir: &std::path::Path,
         terminal: &'a mut Terminal,
-        command: impl AsyncFnOnce(&mut Session<'a>) -> Result<(), CliError>,
+        command: impl AsyncFnOnce(&mut CliContext<'a>) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let client = Client::new(Target::Unix(data_dir.join(SOCKET_NAME)));
         block_on(async {
             let interrupt = super::signals::interrupt();
-            command(&mut Session { client, others: Vec::new(), terminal, interrupt }).await
+            command(&mut CliContext { client, others: Vec::new(), terminal, interrupt }).await
         })?
     }
 
