@@ -182,7 +182,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),
 ];
 
-/// Maximum number of lines of a file.
+/// Maximum number of lines of code in a file. Comments and blank lines do not count.
 pub const LINES_MAX: usize = 600;
 
 /// Checks the dependencies between packages, given as (package, its normal dependencies).
@@ -275,9 +275,10 @@ pub fn file_violations(source: &Source) -> Vec<String> {
     if !source.text.starts_with("//!") {
         report("does not start with module docs (`//!`)".to_owned());
     }
-    let lines = source.text.lines().count();
+    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
+    let lines = source.text.lines().map(str::trim).filter(is_code).count();
     if lines > LINES_MAX {
-        report(format!("has {lines} lines, more than {LINES_MAX}"));
+        report(format!("has {lines} lines of code, more than {LINES_MAX}"));
     }
     let compact: String = code.split_whitespace().collect();
     if unbiased_select(&compact) {

@@ -207,7 +207,7 @@ fn each_dependency_rule_can_fail() {
 
 #[test]
 fn each_file_rule_can_fail() {
-    let long = format!("//! Long.\n{}", "const X: u8 = 1;\n".repeat(LINES_MAX));
+    let long = format!("//! Long.\n{}", "const X: u8 = 1;\n".repeat(LINES_MAX + 1));
     let cases: &[(&str, &str, &str)] = &[
         ("node/src/node.rs", "use openraft::Raft;", "names openraft"),
         ("raft/src/transport/wire.rs", "type V = openraft::Vote<T>;", "names openraft"),
@@ -249,6 +249,8 @@ fn each_file_rule_can_fail() {
     }
     let violations = file_violations(&Source::new("node/src/node.rs", &long));
     assert!(violations.len() == 1 && violations[0].contains("601 lines"), "{violations:?}");
+    let commented = format!("//! Long.\n{}", "\n/// Why.\nconst X: u8 = 1;\n".repeat(LINES_MAX));
+    assert_eq!(file_violations(&Source::new("node/src/node.rs", &commented)), Vec::<String>::new());
     let violations = file_violations(&Source::new("node/src/node.rs", "// Docs?\nfn f() {}\n"));
     assert!(violations.len() == 1 && violations[0].contains("module docs"), "{violations:?}");
 }
