@@ -1,7 +1,7 @@
 # Installs what tests/redis needs. Source this file, after steps.sh.
 # shellcheck shell=bash
 
-# Installs Valkey, and the frameworks of docs/redis.md. Sets LONGSHORE_TEST_VALKEY to the server, and LONGSHORE_TEST_FRAMEWORKS to the
+# Installs Valkey, and the frameworks of docs/guides/redis.md. Sets LONGSHORE_TEST_VALKEY to the server, and LONGSHORE_TEST_FRAMEWORKS to the
 # folder of those from PyPI and npm.
 install_redis_frameworks() {
     local lists=tests/redis/frameworks folder

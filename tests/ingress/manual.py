@@ -1,4 +1,4 @@
-"""The first commands of docs/https.md as they stand, with pebble in place of Let's Encrypt."""
+"""The first commands of docs/guides/https.md as they stand, with pebble in place of Let's Encrypt."""
 
 import re
 
@@ -12,7 +12,7 @@ NAME = "shop.example.com"
 
 
 def shown(language):
-    return re.search(f"```{language}\n(.*?)```", (HERE.parents[1] / "docs/https.md").read_text(), re.DOTALL)[1]
+    return re.search(f"```{language}\n(.*?)```", (HERE.parents[1] / "docs/guides/https.md").read_text(), re.DOTALL)[1]
 
 
 def set_up(stage):

@@ -65,7 +65,7 @@ def check_edges_of_the_ring(fleet):
         client("MSET", *(word for it in range(start, start + 1000) for word in (f"many{it}", 1)))
     same(len(client("KEYS many*")), 101_000)
     says(client("CONFIG SET maxmemory 1"), "cache ns update")
-    says(client("LPUSH a b"), "unknown command", "lists", "Redis container", "docs/redis.md")
+    says(client("LPUSH a b"), "unknown command", "lists", "Redis container", "docs/guides/redis.md")
 
 
 def check_settings_reservations_and_http(fleet):

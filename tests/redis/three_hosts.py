@@ -41,7 +41,7 @@ def set_up(hosts):
 
 
 def listed(row):
-    return re.search(rf"^\| {row} \| (.*) \|$", (HERE.parents[1] / "docs/redis.md").read_text(), re.M)[1].split(", ")
+    return re.search(rf"^\| {row} \| (.*) \|$", (HERE.parents[1] / "docs/guides/redis.md").read_text(), re.M)[1].split(", ")
 
 
 def check_table_of_frameworks_is_true(hosts):

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from syntax import Item, Tokens, fields, items, split, text, variants
 from workspace import Definition, Module, Workspace
 
-# What 0.14.1 had changed already, so that its callers rely on the new form. docs/upgrades.md lists these.
+# What 0.14.1 had changed already, so that its callers rely on the new form. docs/guides/upgrades.md lists these.
 CHANGED_AFTER_0_1_0 = {"router", "serve", "BuildService", "ApiLimits.shutdown_grace", "Listener.accept"}
 
 UNEXPORTED = "<unexported>"

@@ -38,8 +38,10 @@ def without(listed: Listing, known: Listing) -> Listing:
 
 
 def reference(root: Path) -> dict[str, str]:
-    """The sections of the reference page. 0.1.0 has none."""
-    page = root / "docs/reference.md"
+    """The sections of the reference page. 0.1.0 has none, and 0.14.1 and 0.25.0 have it at the top of `docs`."""
+    page = root / "docs/reference/commands.md"
+    if not page.exists():
+        page = root / "docs/reference.md"
     sections = re.split(r"^#+ ", page.read_text(), flags=re.MULTILINE)[1:] if page.exists() else []
     return {section.splitlines()[0].strip("`"): section for section in sections}
 

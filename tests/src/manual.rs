@@ -3,7 +3,7 @@
 /// A command in a `console` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownCommand {
-    /// Such as `docs/keys.md:6`.
+    /// Such as `docs/guides/advanced/cache.md:6`.
     pub place: String,
     /// One line for a shell, without the prompt. It may end with a comment.
     pub line: String,

@@ -1,4 +1,4 @@
-//! The keys of `x-longshore`. The parser, `docs/x-longshore.md` and `docs/x-longshore.schema.json`
+//! The keys of `x-longshore`. The parser, and the page and the schema in `docs/reference/`,
 //! all follow from these tables.
 
 use crate::shape::Shape::*;

@@ -170,7 +170,7 @@ fn follow_as_a_newcomer(page: &str, image: &str, left_out: &[&str]) {
 
 #[test]
 fn getting_started_ends_with_an_application_that_has_survived_its_host() {
-    follow_as_a_newcomer("docs/getting-started.md", "nginx", &["longshore init"]);
+    follow_as_a_newcomer("docs/first-steps/getting-started.md", "nginx", &["longshore init"]);
 }
 
 #[test]
@@ -184,16 +184,16 @@ fn commands_of_the_manual_work_as_they_stand() {
         return;
     }
     let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(3));
-    reader.follow("docs/keys.md", &[]);
-    reader.follow("docs/redis.md", &["redis-cli"]);
-    reader.follow("docs/api.md", &[]);
-    reader.follow("docs/administration.md", &["longshore join", "longshore recover"]);
-    reader.follow("docs/operations.md", &[]);
+    reader.follow("docs/guides/advanced/cache.md", &[]);
+    reader.follow("docs/guides/redis.md", &["redis-cli"]);
+    reader.follow("docs/reference/api.md", &[]);
+    reader.follow("docs/guides/hosts.md", &["longshore join", "longshore recover"]);
+    reader.follow("docs/guides/advanced/containers.md", &[]);
     reader.enter("longshore scale web=3 && longshore rm --force web");
     reader.follow("README.md", &["scripts/", "apt ", "longshore init", "longshore join"]);
     reader.follow("docs/guides/troubleshooting.md", &[]);
     reader.follow(
-        "docs/monitoring.md",
+        "docs/guides/monitoring.md",
         &["longshore metrics config", "longshore metrics rules", "longshore notify"],
     );
 }
@@ -205,8 +205,8 @@ fn project_is_deployed_backed_up_and_failed_over_as_the_manual_says() {
     }
     let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(3));
     reader.enter("longshore up --on p1 && longshore exec shop-web sh -c 'echo kept >/data/note'");
-    reader.follow("docs/deploy.md", &[]);
-    reader.follow("docs/points.md", &[]);
+    reader.follow("docs/guides/deploy.md", &[]);
+    reader.follow("docs/guides/backups.md", &[]);
     assert_eq!(reader.enter("longshore exec shop-web cat /data/note"), "kept\n");
 }
 
@@ -243,7 +243,7 @@ fn a_team_is_set_up_in_ten_commands() {
     }
     let (_machine, mut reader) = (machine::lock_shared(), Reader::with_hosts(1));
     reader.enter("longshore run --name web nginx:1.27");
-    assert_eq!(reader.follow("docs/security.md", &[]).len(), 10);
+    assert_eq!(reader.follow("docs/guides/security.md", &[]).len(), 10);
 }
 
 /// The manual forms a fleet on fixed addresses and in `/tmp`. Here both are the test's own.
@@ -252,7 +252,7 @@ fn three_nodes_form_a_fleet_on_one_machine() {
     let sandbox = Sandbox::new("readme");
     let net = sandbox.net().host(1).to_string();
     let net = net.strip_suffix('1').expect("the first host of the network");
-    let commands = shown_commands("docs/install.md");
+    let commands = shown_commands("docs/first-steps/install.md");
     let mut token: Option<String> = None;
     let mut nodes = Vec::new();
     for shown in commands.iter().filter(|shown| shown.line.contains(" --data-dir /tmp/")) {

@@ -1,4 +1,4 @@
-//! The CI user of `docs/security.md` deploys its own projects over TLS, and gains nothing else.
+//! The CI user of `docs/guides/security.md` deploys its own projects over TLS, and gains nothing else.
 
 use std::time::Duration;
 

@@ -22,7 +22,14 @@ impl Checkout {
     fn copy() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut copy = Command::new("cp");
-        copy.args(["-r", "--parents", "node/api", "node/client", "node/src/metrics", "docs/reference.md"]);
+        copy.args([
+            "-r",
+            "--parents",
+            "node/api",
+            "node/client",
+            "node/src/metrics",
+            "docs/reference/commands.md",
+        ]);
         assert!(copy.arg(folder.path()).current_dir(workspace()).status().unwrap().success());
         Self(folder)
     }
@@ -47,7 +54,7 @@ fn lost_settings_metrics_routes_and_fields_are_found() {
         return;
     }
     let checkout = Checkout::copy();
-    checkout.edit("docs/reference.md", |text| text.replace("LONGSHORE_ZONE", "LONGSHORE_RACK"));
+    checkout.edit("docs/reference/commands.md", |text| text.replace("LONGSHORE_ZONE", "LONGSHORE_RACK"));
     checkout.edit("node/src/metrics/families.rs", |text| text.replace("longshore_spans", "longshore_traces"));
     checkout.edit("node/api/openapi.json", |text| text.replace("/v1/scaling", "/v1/scale"));
     checkout.edit("node/api/openapi.json", |text| text.replace("current_version", "version"));

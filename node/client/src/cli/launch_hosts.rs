@@ -127,7 +127,7 @@ async fn install(target: &str, program: &Path) -> Result<Host, CliError> {
     let has_node = lines.contains(&"node");
     if let Some(other) = version.filter(|_| has_node && !is_same) {
         return Err(unusable(format!("it has another version with a node: {other}"))
-            .hint("upgrade it as docs/upgrades.md says, one host at a time"));
+            .hint("upgrade it as docs/guides/upgrades.md says, one host at a time"));
     }
     let output =
         if is_same && lines.contains(&"units") { String::new() } else { copy(target, program).await? };

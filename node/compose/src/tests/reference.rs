@@ -14,7 +14,7 @@ const HEAD: &str = "\
 <!-- Generated from node/compose/src/extension.rs: see CONTRIBUTING.md. -->
 
 Docker Compose ignores these keys, so the file still works there. Longshore refuses a key that it does not know.
-[Backups and failover](points.md#in-the-compose-file) says how the file and `project set` work together.
+[Backups and failover](../guides/backups.md#in-the-compose-file) says how the file and `project set` work together.
 
 For completion in an editor with the YAML language server, copy [the JSON schema](x-longshore.schema.json) beside the
 file, and begin the file with this line:
@@ -121,14 +121,14 @@ fn schema() -> String {
 #[test]
 fn reference_of_the_extension_matches_the_parser() {
     for (name, text) in [("x-longshore.md", page()), ("x-longshore.schema.json", schema())] {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference").join(name);
         if std::env::var_os("LONGSHORE_RECORD").is_some() {
             std::fs::write(&path, &text).unwrap();
         }
         let written = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             written == text,
-            "docs/{name} is outdated; run this test with LONGSHORE_RECORD=1 to write it"
+            "docs/reference/{name} is outdated; run this test with LONGSHORE_RECORD=1 to write it"
         );
     }
 }

@@ -63,7 +63,7 @@ impl Missing {
     pub fn error(self) -> Reply {
         let (name, feature) = (self.name.to_uppercase(), self.feature);
         Reply::error(format!(
-            "unknown command '{name}': Longshore does not have {feature}; use a Redis container for that (see docs/redis.md)"
+            "unknown command '{name}': Longshore does not have {feature}; use a Redis container for that (see docs/guides/redis.md)"
         ))
     }
 }

@@ -185,7 +185,7 @@ impl Connection {
         }
         let needs_whole = || {
             Reply::error(format!(
-                "{} needs a whole namespace: `longshore cache ns create NAME --whole` (see docs/redis.md)",
+                "{} needs a whole namespace: `longshore cache ns create NAME --whole` (see docs/guides/redis.md)",
                 info.name.to_uppercase()
             ))
         };

@@ -7,15 +7,17 @@ use clap::error::ErrorKind;
 
 use super::super::command::Cli;
 
-/// All pages that people write. `docs/reference.md` is generated.
+/// All pages that people write. `docs/reference/commands.md` is generated.
 fn pages() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut pages = vec![root.join("README.md"), root.join("CONTRIBUTING.md")];
-    for dir in ["docs", "docs/design", "docs/guides"] {
+    for dir in
+        ["docs", "docs/first-steps", "docs/guides", "docs/guides/advanced", "docs/reference", "docs/design"]
+    {
         let files = std::fs::read_dir(root.join(dir)).unwrap().map(|entry| entry.unwrap().path());
         pages.extend(files.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     }
-    pages.retain(|path| !path.ends_with("docs/reference.md"));
+    pages.retain(|path| !path.ends_with("docs/reference/commands.md"));
     pages
 }
 

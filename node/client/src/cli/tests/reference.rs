@@ -1,4 +1,4 @@
-//! `docs/reference.md` lists every command, option and setting. It is generated from the code.
+//! `docs/reference/commands.md` lists every command, option and setting. It is generated from the code.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -185,7 +185,7 @@ fn page() -> String {
 
 #[test]
 fn reference_page_matches_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md");
     let page = page();
     if std::env::var_os("LONGSHORE_RECORD").is_some() {
         std::fs::write(&path, &page).unwrap();
@@ -193,6 +193,6 @@ fn reference_page_matches_the_code() {
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         written == page,
-        "docs/reference.md is outdated; run this test with LONGSHORE_RECORD=1 to write it"
+        "docs/reference/commands.md is outdated; run this test with LONGSHORE_RECORD=1 to write it"
     );
 }
