@@ -20,6 +20,7 @@ pub mod image;
 pub mod ingress;
 pub mod keys;
 pub mod layers;
+pub mod messages;
 pub mod offsite;
 pub mod operations;
 pub mod partition;

@@ -67,6 +67,7 @@ pub use dns::resolve;
 pub use error::Error;
 pub use host_routes::host_routes;
 pub use http::{LogLine, LogQuery, ask_up, read_access_log};
+pub use port_users::before_process_id;
 pub use routes::*;
 pub use sender::RouteSender;
 pub use server::{Options, serve};

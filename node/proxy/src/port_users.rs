@@ -57,7 +57,7 @@ fn users(protocol: Protocol, ports: &BTreeSet<u16>) -> BTreeMap<u16, String> {
             let Some(port) = link.to_str().and_then(|link| sockets.remove(link)) else { continue };
             users.entry(port).or_insert_with(|| {
                 let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-                format!("{} (process {pid})", name.trim().escape_debug())
+                describe_process(name.trim(), pid)
             });
         }
     }
@@ -84,4 +84,28 @@ fn sockets(protocol: Protocol, ports: &BTreeSet<u16>) -> BTreeMap<String, u16> {
     let tables =
         files.map(|file| fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(socket).collect()
+}
+
+const PROCESS_ID: &str = " (process ";
+
+fn describe_process(program: &str, pid: u32) -> String {
+    format!("{}{PROCESS_ID}{pid})", program.escape_debug())
+}
+
+/// A message about the user of a port, up to its process id. That part is the same on all hosts on
+/// which the same program has the port.
+pub fn before_process_id(message: &str) -> &str {
+    message.split_once(PROCESS_ID).map_or(message, |(start, _)| start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_that_other_processes_recognise_stay_as_released() {
+        assert_eq!(describe_process("nginx", 7), "nginx (process 7)");
+        assert_eq!(before_process_id("port 80: nginx (process 7) has it"), "port 80: nginx");
+        assert_eq!(crate::routes::FOREIGN_ADDRESS, "this host does not have its address");
+    }
 }

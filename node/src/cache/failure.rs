@@ -2,6 +2,7 @@
 
 use longshore_core::GroupId;
 use longshore_core::machine::GroupError;
+use longshore_model::messages::uncertain::is_outcome_unknown;
 use longshore_redis::reply::Reply;
 
 use super::plan::refusal;
@@ -47,7 +48,7 @@ pub(super) fn timed_out(group: GroupId) -> GroupError {
 /// How a reply counts in the metrics.
 pub(super) fn outcome(reply: &Reply) -> KeyOutcome {
     match reply {
-        Reply::Error(text) if text.contains("outcome unknown") => KeyOutcome::Unknown,
+        Reply::Error(text) if is_outcome_unknown(text) => KeyOutcome::Unknown,
         Reply::Error(text) if text.starts_with("CLUSTERDOWN") => KeyOutcome::Unavailable,
         Reply::Error(_) => KeyOutcome::Refused,
         Reply::Encoded(bytes) if bytes.starts_with(b"-") => KeyOutcome::Refused,

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use longshore_core::Runtime;
+use longshore_model::messages::uncertain::outcome_unknown;
 use longshore_storage::{Disk, DiskFile};
 
 /// In the data folder. The number is the version of the format.
@@ -24,7 +25,7 @@ pub(super) enum AppendError {
     Full,
     #[error("this node accepts no writes without a quorum since its disk failed; restart it")]
     Closed,
-    #[error("outcome unknown: this node cannot write to its disk: {0}")]
+    #[error("{}: {}", outcome_unknown("this node cannot write to its disk"), .0)]
     Failed(#[from] io::Error),
 }
 

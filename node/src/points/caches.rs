@@ -220,4 +220,9 @@ mod tests {
         let remarks = unrestored_caches(&["the image web:1".to_owned(), format!("{LACK_PREFIX}shop.redis")]);
         assert!(matches!(&remarks[..], [one] if one.contains("the cache shop.redis")), "{remarks:?}");
     }
+
+    #[test]
+    fn stored_lack_of_a_cache_stays_as_released() {
+        assert_eq!(LACK_PREFIX, "the cache ");
+    }
 }

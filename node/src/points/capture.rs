@@ -19,6 +19,7 @@ use super::failure::{Failure, blocking};
 use super::gaps::mib;
 use super::holders::{AHEAD, Uploader};
 use super::last_points::{omission, with_missing_caches};
+use super::pause_errors::PauseAdvice;
 use super::payload::Payload;
 use super::reading::{Pace, Reading};
 use super::runner::Attempt;
@@ -37,10 +38,6 @@ const RATE_BYTES_MIN: u64 = 64 << 20;
 const ESTIMATE_MAX: f64 = 1.2;
 const ESTIMATE_MAX_AFTER_A_FAILURE: f64 = 0.8;
 const ATTEMPTS_PER_CHANCE: u64 = 8;
-const OTHER_METHODS: &str = "use `x-longshore: {point: {tar: COMMAND, path: FOLDER}}`, which needs no pause; or \
-    `--consistency clone` on XFS or btrfs; or a longer pause, as in `--points every=15m,pause=30s`; or `--consistency stop`";
-const OTHER_METHODS_THAN_DEFAULT: &str = "to allow a longer pause, add `x-longshore: {backup: {pause: 10s}}` at the \
-    top of the file; a service's `x-longshore: {point: {tar: COMMAND, path: FOLDER}}` needs none";
 
 /// A point in the making.
 struct Capture<'a> {
@@ -330,8 +327,12 @@ impl<'a> Capture<'a> {
         })
     }
 
-    fn other_methods(&self) -> &'static str {
-        if self.attempt.is_default_backup() { OTHER_METHODS_THAN_DEFAULT } else { OTHER_METHODS }
+    fn pause_advice(&self) -> PauseAdvice {
+        if self.attempt.is_default_backup() {
+            PauseAdvice::DefaultBackup
+        } else {
+            PauseAdvice::RequestedPoint
+        }
     }
 
     async fn keep_within_budget(&mut self) -> Result<(), Failure> {
@@ -412,16 +413,14 @@ impl<'a> Capture<'a> {
         let Some(rate) = self.bytes_per_s else { return Ok(None) };
         let Pending { bytes, largest } = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
         let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|it| it.error.as_ref());
-        let methods = self.other_methods();
-        let has_failed = last_error.is_some_and(|why| why.contains(methods))
+        let advice = self.pause_advice();
+        let has_failed = last_error.is_some_and(|why| advice.is_given_in(why))
             && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
         let (needed, limit) = (bytes as f64 / rate, self.pause_max().as_secs_f64());
         let is_too_long =
             needed > limit * if has_failed { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
         let (changes, largest) = (mib(bytes), named(largest));
-        Ok(is_too_long.then(|| format!(
-            "nothing was paused: {changes} of busy files need about {needed:.1} s, and the pause may take {limit} s; {methods}{largest}"
-        )))
+        Ok(is_too_long.then(|| advice.not_paused(&changes, needed, limit, &largest)))
     }
 
     /// What it has read stays as the base of the next attempt.
@@ -452,7 +451,7 @@ impl<'a> Capture<'a> {
     async fn while_paused(&mut self, clones: bool) -> Result<Moment, Failure> {
         let (attempt, writers, limit) = (self.attempt, self.writers().await?, self.pause_max());
         let caches = self.caches.clone();
-        let methods = self.other_methods();
+        let advice = self.pause_advice();
         let pause = attempt.points.host()?.0.pause(&writers, limit).await?;
         let (began, round) = (Instant::now(), Round::AtRest { mapped: pause.mapped() });
         let read = async {
@@ -465,11 +464,7 @@ impl<'a> Capture<'a> {
                 false => self.reading.read(Pace { hurries: true, deadline: Some(began + limit) }).await?,
             };
             let (seconds, largest) = (limit.as_secs(), named(largest));
-            is_in_time.then_some(()).ok_or_else(|| {
-                Failure::lasting(format!(
-                    "the changes could not be read within a pause of {seconds} s; {methods}{largest}"
-                ))
-            })
+            is_in_time.then_some(()).ok_or_else(|| Failure::lasting(advice.paused_in_vain(seconds, &largest)))
         };
         // The state is read meanwhile, so that it is from the same moment as the volumes.
         let state = async {

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::LeaseState;
+use longshore_model::messages::host_loss::{self, DOES_NOT_RESPOND, FailoverCommand};
 use longshore_model::operations::{Kept, SessionId};
 use longshore_model::sessions::PointReason;
 use longshore_model::sessions::SessionInfo;
@@ -49,7 +50,7 @@ impl Points {
         let gap = |what: String, hint: String, is_failure: bool| {
             Some(Gap {
                 session: name.to_string(),
-                what: format!("{}: {what}", names.join(", ")),
+                what: host_loss::about_containers(&names, &what),
                 hint,
                 is_failure: is_failure && is_asked_for,
             })
@@ -72,10 +73,9 @@ impl Points {
             let silent_ms = self.presence.silent_for(home).map_or(wait_ms, |time| time.as_millis() as u64);
             if silent_ms + HASTENED_WITHIN_MS < wait_ms && *job.is_bounded && job.step == Step::Fence {
                 let wait = in_words(wait_ms);
-                let what = format!(
-                    "{from} does not respond, and {state}; it fails over to {to} after {wait} of silence"
-                );
-                return gap(what, format!("longshore project failover {name}"), false);
+                let state = format!("{state}; it fails over to {to} after {wait} of silence");
+                let what = host_loss::host_is_away(&from, DOES_NOT_RESPOND, &state);
+                return gap(what, FailoverCommand::new(name).to_string(), false);
             }
             let what = format!("it is failing over from {from} to {to}, and {state}");
             return gap(what, format!("longshore project inspect {name}"), false);
@@ -195,7 +195,7 @@ impl Points {
     ) -> (String, String) {
         let how = match (self.is_member(home), self.responds(home)) {
             (false, _) => "has left the fleet",
-            (true, false) => "does not respond",
+            (true, false) => DOES_NOT_RESPOND,
             (true, true) if self.presence.engineless_for(home).is_some() => "has no Docker engine",
             (true, true) => "has lost its lease",
         };
@@ -204,15 +204,15 @@ impl Points {
         let restorable = session.and_then(|session| session.restorable().next());
         let (state, hint) = match (session.and_then(|session| self.way_back(session)), restorable) {
             (Some(hint), Some(point)) if point.reason == PointReason::Import => {
-                ("a recovery point was imported".to_owned(), hint)
+                ("a recovery point was imported".to_owned(), hint.to_string())
             }
-            (Some(hint), _) => (state, hint),
+            (Some(hint), _) => (state, hint.to_string()),
             (None, Some(_)) => {
                 ("no holder of a recovery point responds".to_owned(), "longshore node ls".to_owned())
             }
             (None, None) => (state, Self::NO_WAY_BACK.to_owned()),
         };
-        (format!("{} {how}, and {state}{stays}", self.name(home)), hint)
+        (host_loss::host_is_away(&self.name(home), how, &format!("{state}{stays}")), hint)
     }
 
     /// Why a session with `--failover auto` cannot have one at present.

@@ -146,4 +146,9 @@ mod tests {
         assert!(gap.what.contains("lacks the cache shop.redis") && gap.what.contains("uploads"), "{gap:?}");
         assert_eq!(missing_cache_gap(&session_without(&[])), None);
     }
+
+    #[test]
+    fn stored_omission_of_a_cache_stays_as_released() {
+        assert_eq!(MISSING_CACHES, "the newest recovery point lacks ");
+    }
 }

@@ -38,6 +38,7 @@ mod last_points;
 mod loss;
 mod names;
 mod offsite;
+mod pause_errors;
 mod payload;
 mod peers;
 mod progress;
@@ -91,6 +92,7 @@ pub(crate) use scheduler::Scheduler;
 pub(crate) use stored::TargetSource;
 pub(crate) use transfer::Imported;
 pub(crate) use validate::Restoration;
+pub(crate) use way_back::WayBack;
 
 use crate::cache::Wholes;
 use crate::containers::engines::{ExpectedContainers, Lifecycle};

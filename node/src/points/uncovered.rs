@@ -9,6 +9,7 @@ use longshore_model::partition::PartitionState;
 use longshore_model::sessions::{Session, common_home};
 
 use super::Points;
+use super::way_back::WayBack;
 
 /// A session whose data could be lost.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -53,7 +54,8 @@ impl Points {
         let Some(session) = runs.first().and_then(|run| state.sessions().get(&run.session)) else {
             return gap;
         };
-        if self.way_back(session).as_ref() != Some(&gap.hint) || self.router.lacks_quorum_for(&session.name) {
+        let Some(WayBack::Failover(mut failover)) = self.way_back(session) else { return gap };
+        if gap.hint != failover.to_string() {
             return gap;
         }
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
@@ -62,7 +64,8 @@ impl Points {
         if let Some(obstacle) = comeback.obstacles(Waiver::None).first() {
             gap.what += &format!("; {obstacle}");
             if comeback.needs_waiver() {
-                gap.hint += " --without-paths";
+                failover.without_paths = true;
+                gap.hint = failover.to_string();
             } else {
                 gap.hint = obstacle.hint().unwrap_or(gap.hint);
             }

@@ -8,6 +8,7 @@ use longshore_core::{FormatLevel, GroupId, NodeId};
 use longshore_model::comeback::{Comeback, Destination, Subject, Waiver, comeback};
 use longshore_model::control::LeaseState;
 use longshore_model::elsewhere::{Leanings, rank_targets};
+use longshore_model::messages::host_loss::NOT_NEEDED;
 use longshore_model::operations::*;
 use longshore_model::partition::PartitionCommand;
 use longshore_model::projects::{

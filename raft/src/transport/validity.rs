@@ -13,6 +13,9 @@ const MONTH_S: u64 = 28 * 24 * 3600;
 pub struct ValidFrom(i64);
 
 impl ValidFrom {
+    /// What to do about a [`Self::clock_lag`].
+    pub const CLOCK_REMEDY: &str = "set the clock";
+
     pub(super) fn of(certificate: &[u8]) -> Result<Self, PkiError> {
         name::not_before(certificate).map(Self)
     }
@@ -26,14 +29,21 @@ impl ValidFrom {
         self.error_at((Runtime::unix_time_ms() / 1_000) as i64)
     }
 
+    /// The same error without its remedy.
+    pub fn clock_lag(self) -> Option<String> {
+        self.lag_at((Runtime::unix_time_ms() / 1_000) as i64)
+    }
+
     fn error_at(self, now: i64) -> Option<String> {
+        self.lag_at(now).map(|lag| format!("{lag}; {}", Self::CLOCK_REMEDY))
+    }
+
+    fn lag_at(self, now: i64) -> Option<String> {
         if now >= self.0 {
             return None;
         }
         let (now, from) = dates(now, self.0);
-        Some(format!(
-            "this host's clock says {now}, but the fleet's certificate is valid from {from}; set the clock"
-        ))
+        Some(format!("this host's clock says {now}, but the fleet's certificate is valid from {from}"))
     }
 }
 

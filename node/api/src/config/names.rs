@@ -43,18 +43,22 @@ pub fn node_name_from_host(host: &str) -> String {
 
 /// Checks a zone: 1 to 63 of `A-Z`, `a-z`, `0-9`, `.`, `_`, `-`.
 pub fn check_zone(zone: &str) -> Result<(), String> {
+    check_location("zone", zone)
+}
+
+fn check_location(kind: &str, name: &str) -> Result<(), String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    if (1..=KEY_MAX_CHARS).contains(&zone.len()) && zone.chars().all(plain) {
+    if (1..=KEY_MAX_CHARS).contains(&name.len()) && name.chars().all(plain) {
         return Ok(());
     }
     Err(format!(
-        "{zone:?} is not a zone; use 1 to {KEY_MAX_CHARS} letters, digits, dots, hyphens and underscores"
+        "{name:?} is not a {kind}; use 1 to {KEY_MAX_CHARS} letters, digits, dots, hyphens and underscores"
     ))
 }
 
 /// Checks a region: like a zone.
 pub fn check_region(region: &str) -> Result<(), String> {
-    check_zone(region).map_err(|error| error.replace("is not a zone", "is not a region"))
+    check_location("region", region)
 }
 
 /// Checks a label key: like a zone, but `/` is allowed too, and the first and last character must

@@ -1,5 +1,6 @@
 //! Attaches input and output to processes: commands in containers, and main processes.
 
+use longshore_model::messages::api::CLIENT_HAS_LEFT;
 use std::time::Duration;
 
 use bollard::errors::Error as BollardError;
@@ -116,7 +117,7 @@ impl BollardEngine {
         let upgraded = self.connect().await?.upgrade(&path, "tcp", &[], &start);
         let upgraded = self.request(Subject::of(key), self.limits.silence, upgraded).await?;
         match self.relay(key, upgraded, &AttachTarget::Command(id.clone()), terminal, input, &sink).await? {
-            OutputEnd::Unheard => Err(self.interrupted("the client closed the command's output".to_owned())),
+            OutputEnd::Unheard => Err(self.interrupted(CLIENT_HAS_LEFT.to_owned())),
             OutputEnd::Told => self.exit_code(&id).await,
             OutputEnd::DidNotBegin(message) => {
                 let detail = String::from_utf8_lossy(&message).into_owned();

@@ -156,7 +156,9 @@ impl Lack {
     /// The hint as a part of a sentence.
     pub fn advice(&self) -> String {
         let hint = self.hint().unwrap_or_default();
-        if hint.starts_with("longshore ") { format!("run `{hint}`") } else { hint }
+        let is_bare_command =
+            matches!(self.kind, LackKind::UnmetConstraints { .. } | LackKind::TooLarge(Excess::Retained));
+        if is_bare_command { format!("run `{hint}`") } else { hint }
     }
 
     /// What stays behind when the project goes to another host in spite of it.

@@ -131,3 +131,13 @@ impl Operations {
         self.kept.insert(id, Kept { run: id, stopped: true, ..run });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_reason_stays_as_released() {
+        assert_eq!(REPLACED, "its volumes were replaced");
+    }
+}

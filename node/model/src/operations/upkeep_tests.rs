@@ -407,3 +407,8 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn stored_reason_of_a_start_stays_as_released() {
+    assert_eq!(super::STARTED, "it is started again");
+}

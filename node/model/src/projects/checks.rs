@@ -8,6 +8,7 @@ use super::service::{Copies, Service};
 use super::survey::HostSurvey;
 use super::web::ROUTES_BYTES_MAX;
 use crate::codec;
+use crate::messages::api::about_service;
 use crate::operations::SessionId;
 
 /// Most bytes of an origin.
@@ -32,7 +33,7 @@ fn check_services(name: &SessionId, services: &[Service]) -> Result<(), ProjectE
     }
     let mut earlier = BTreeSet::new();
     for service in services {
-        let of = |why: &dyn std::fmt::Display| invalid(format!("service {}: {why}", service.name));
+        let of = |why: &dyn std::fmt::Display| invalid(about_service(&service.name, why));
         let setup = service.container.service.as_deref();
         if setup.is_none_or(|setup| setup.project != name.as_str() || setup.service != service.name) {
             return Err(of(&"its container belongs to another service"));

@@ -19,6 +19,7 @@ use super::table::Surroundings;
 use crate::codec;
 use crate::container::{ContainerSpec, EnvVar, Restart};
 use crate::image::ImageReference;
+use crate::messages::deploy_failure;
 use crate::operations::{CopyId, Kept, OperationId, RunPlan, RunSpec, Upkeep};
 
 /// The results that are kept of each job or service.
@@ -170,8 +171,8 @@ impl RunPlan {
 impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Exited(code) => write!(f, "exited with code {code}"),
-            Self::NotStarted(why) => write!(f, "cannot start: {why}"),
+            Self::Exited(code) => f.write_str(&deploy_failure::exited_with(*code)),
+            Self::NotStarted(why) => f.write_str(&deploy_failure::cannot_start(why)),
             Self::Unknown => f.write_str("was lost with its host or container, so its result is unknown"),
             Self::TimedOut => {
                 f.write_str("was stopped at its time limit; `x-longshore: {timeout: ...}` sets another")

@@ -5,12 +5,11 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::*;
 use crate::control::LeaseState;
+use crate::messages::host_loss::NOT_NEEDED;
 use crate::operations::{Kept, RunPlan};
 
 /// Pause after a failover has failed, or was cancelled.
 const RETRY_MS: u64 = 15_000;
-/// Why a failover is called off. It is no failure.
-pub const NOT_NEEDED: &str = "not needed: the host has responded in time";
 /// Pause after a move for a drain has failed.
 const MOVE_RETRY_MS: u64 = 60_000;
 

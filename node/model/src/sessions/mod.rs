@@ -51,7 +51,7 @@ pub use folder::{DetachedFolder, FolderChange, FolderUpdate, returned_copy};
 pub use generations::{VolumePlaces, is_external};
 pub use job::{DataJob, EndedJob, FetchedPoint, JobId, JobProgress, Step, Task};
 pub use last_point::{LastPoint, VolumeFate, volume_in_words};
-pub use leaving::{FailoverView, NOT_NEEDED, common_home};
+pub use leaving::{FailoverView, common_home};
 pub use limits::{Excess, RENAMING_BYTES, RUNS_BYTES_MAX, RUNS_MAX};
 pub use mounts::{rename_volume, volume_with, without_copying};
 pub use names::explicit_names;

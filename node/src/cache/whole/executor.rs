@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use longshore_core::{Blob, Instant, Runtime};
 use longshore_model::control::{WholeRecord, WholeSettings};
+use longshore_model::messages::uncertain::outcome_unknown;
 use longshore_model::whole::{Keyspace, Part, WholeChange, parts_of};
 use longshore_redis::lua::Interpreter;
 use longshore_redis::{Activity, Call, Clock, Draft, Work};
@@ -70,9 +71,7 @@ impl Workbench {
             let mut answer = Ok(Vec::new());
             match *order.request {
                 Request::Run(ref units) => {
-                    let lost = || {
-                        "outcome unknown: the reply was lost; read the key before you try again".to_owned()
-                    };
+                    let lost = || outcome_unknown("the reply was lost; read the key before you try again");
                     answer = draft.answer(Call { ticket: order.ticket, units }, &is_late).ok_or_else(lost);
                 }
                 Request::Freeze(id) => self.frozen = Some((id, keys.clone())),

@@ -250,4 +250,9 @@ mod tests {
         assert_eq!((long.items.len(), long.cut), (LISTED_BYTES_MAX, true));
         assert!(!Listing::of(&vec![0_u8; LISTED_BYTES_MAX]).cut);
     }
+
+    #[test]
+    fn released_reason_of_a_slow_engine_is_recognised() {
+        assert!(Staleness { age_ms: 0, why: "the Docker engine does not answer".to_owned() }.is_slow());
+    }
 }

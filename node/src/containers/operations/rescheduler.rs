@@ -20,6 +20,7 @@ use longshore_core::membership::NodeRecord;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
 use longshore_model::authorization::authorize;
 use longshore_model::control::ControlState;
+use longshore_model::messages::part_reason;
 use longshore_model::operations::placement::{Candidate, Ineligible, PlacementConstraints, eligible, lot};
 use longshore_model::operations::{
     CopyId, CopyState, Kept, Move, OperationId, OperationKind, Operations, Origin, Part, Replaced, Requester,
@@ -220,7 +221,7 @@ impl Rescheduler {
             let of = lot(&[key.operation.to_string().as_bytes(), &key.index.to_le_bytes()]);
             let Ok(chosen) = able.drawn_by(of).choose(1) else { continue };
             let (to, why) = chosen.into_iter().next().expect("one was asked for");
-            let why = format!("moved from {}: {why}", name(state, sub.node));
+            let why = part_reason::moved(name(state, sub.node), &why);
             *open.entry(to).or_default() += 1;
             moves += 1;
             let of = todo.moves.entry(key.operation.partition).or_default();
@@ -327,8 +328,8 @@ impl Rescheduler {
             _ => format!("{} is unavailable", name(state, old.node)),
         };
         let why = match old.is_placed() {
-            true => format!("replaces copy {} ({cause}): {}", copy + 1, target.why),
-            false => format!("adds copy {}: {}", copy + 1, target.why),
+            true => part_reason::replaces_copy(copy + 1, &cause, &target.why),
+            false => part_reason::adds_copy(copy + 1, &target.why),
         };
         let of = CopyId { run: kept.run, copy };
         let spec = RunSpec {

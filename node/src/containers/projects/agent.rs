@@ -293,3 +293,13 @@ impl Hosting {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problem_that_other_nodes_recognise_stays_as_released() {
+        assert_eq!(PROXY_IS_DOWN, "the node cannot use its proxy");
+    }
+}

@@ -13,6 +13,7 @@ use longshore_core::membership::{EngineReport, NodeRecord};
 use longshore_core::{FormatLevel, Instant, NodeId};
 use longshore_macros::service;
 use longshore_model::control::ControlState;
+use longshore_raft::transport::validity::ValidFrom;
 
 use super::problems::{Code, Problem};
 use super::{Member, rate, scores};
@@ -250,9 +251,8 @@ impl NodeApi {
     }
 
     fn clock_problem(&self) -> Option<Problem> {
-        let error = self.core.valid_from.clock_error()?;
-        let (what, remedy) = error.rsplit_once("; ").unwrap_or((&error, ""));
-        Some(Problem::new(Code::ClockWrong, what, remedy).of([self.core.me]))
+        let lag = self.core.valid_from.clock_lag()?;
+        Some(Problem::new(Code::ClockWrong, lag, ValidFrom::CLOCK_REMEDY).of([self.core.me]))
     }
 
     pub(super) fn is_away(&self, node: NodeId) -> bool {

@@ -5,6 +5,7 @@ use longshore_core::FormatLevel;
 use longshore_model::access::Permission;
 use longshore_model::control::{Command, Reservation, WholeRecord, WholeSettings};
 use longshore_model::keys::KeyError;
+use longshore_model::messages::uncertain::is_outcome_unknown;
 use longshore_model::projects::cache_name;
 use longshore_model::whole::WholeChange;
 use longshore_redis::{KeyAnswer, KeyWork, Sizes, Work};
@@ -22,9 +23,7 @@ fn conflict(message: impl Into<String>) -> ApiError {
 fn whole_error(error: WholeError) -> ApiError {
     match error {
         WholeError::Group(error) => router_error(error),
-        WholeError::Refused(why) if why.starts_with("outcome unknown") => {
-            ApiError::new(ErrorCode::OutcomeUnknown, why)
-        }
+        WholeError::Refused(why) if is_outcome_unknown(&why) => ApiError::new(ErrorCode::OutcomeUnknown, why),
         WholeError::Refused(why) => conflict(why),
     }
 }

@@ -3,6 +3,7 @@
 use longshore_api::service::EngineService;
 use longshore_api::types::*;
 use longshore_model::control::{Reservation, WholeSettings};
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Deployment, Project, cache_name};
 
@@ -40,7 +41,8 @@ fn check_clients(cache: &model::Service, all: &[model::Service]) -> Result<(), A
             (_, Some(why)) if is_near => format!("it {why}"),
             _ => continue,
         };
-        let message = format!("service {}: {why}, so it cannot reach the cache {}", client.name, cache.name);
+        let message =
+            about_service(&client.name, format!("{why}, so it cannot reach the cache {}", cache.name));
         return Err(invalid(message).hint(format!("change that, or {WAY_OUT}")));
     }
     Ok(())
@@ -68,8 +70,9 @@ impl NodeApi {
             let (service, before) = (&cache.name, known.and_then(|it| it.service(&cache.name)));
             check_clients(cache, &new.services)?;
             if self.work.projects.hosting().is_rootless().await {
-                return Err(invalid(format!(
-                    "service {service}: containers of rootless Docker cannot reach a cache"
+                return Err(invalid(about_service(
+                    service,
+                    "containers of rootless Docker cannot reach a cache",
                 ))
                 .hint(WAY_OUT));
             }
@@ -83,8 +86,9 @@ impl NodeApi {
                 && !returns
                 && let Some(data) = self.former_data(asked, known.zip(before), new).await?
             {
-                let message = format!(
-                    "service {service}: x-longshore: the cache would start without the data in {data}"
+                let message = about_service(
+                    service,
+                    format!("x-longshore: the cache would start without the data in {data}"),
                 );
                 return Err(conflict(
                     message,

@@ -3,6 +3,7 @@
 use longshore_api::types::{ApiError, DeployRequest};
 use longshore_core::machine::LogTime;
 use longshore_model::comeback::{Lack, Subject};
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::RunPlan;
 use longshore_model::operations::placement::Candidate;
 use longshore_model::projects::{Deployment, Project, ProjectChange, ProjectInfo};
@@ -45,7 +46,7 @@ fn check_paths(info: &ProjectInfo, fleet: &[Candidate], is_chosen: bool) -> Resu
             } else {
                 "copy the path there; or give the mount `x-longshore: {backup: false}` if any content will do"
             };
-            return Err(conflict(format!("service {}: {host} lacks {path}", service.name), hint));
+            return Err(conflict(about_service(&service.name, format!("{host} lacks {path}")), hint));
         }
     }
     Ok(())

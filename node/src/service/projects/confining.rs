@@ -11,6 +11,7 @@ use longshore_model::access::{Permission, Target};
 use longshore_model::build::BuildArg;
 use longshore_model::container::{ACTOR_LABEL, OwnerLimits, Resource, are_nested, written_path};
 use longshore_model::image::ImageReference;
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::SessionId;
 use longshore_model::operations::placement::LabelRequirement;
 use longshore_model::policy::Mode;
@@ -327,7 +328,7 @@ impl NodeApi {
         (key, refusal): KeyRefusal,
     ) -> ApiError {
         let mut error = self.refuse_in(name, &refusal).await;
-        error.message = format!("service {}: {key}: {}", service.name, error.message);
+        error.message = about_service(&service.name, format!("{key}: {}", error.message));
         // Those of the gateway name options of `docker run`.
         let names_an_option = error.hint.iter().flat_map(|it| it.split(' ')).any(|it| it.starts_with('-'));
         if names_an_option && matches!(refusal, Refusal::Confined { .. }) {

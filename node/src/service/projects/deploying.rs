@@ -6,6 +6,7 @@ use longshore_api::service::EngineService;
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::{OperationKind, PolicyResult, RunSpec, SessionId, SubmitError, Upkeep};
 use longshore_model::projects::Patience;
 use longshore_model::projects::{self as model, *};
@@ -48,7 +49,8 @@ pub(super) fn check_unique(
             if let Some(it) =
                 service.published.iter().find(|it| other.published.iter().any(|port| port.collides_with(it)))
             {
-                let message = format!("service {}: port {} is published by {owner}", service.name, it.port);
+                let message =
+                    about_service(&service.name, format!("port {} is published by {owner}", it.port));
                 let hint = format!(
                     "every host serves a published port, so choose another one; or, for HTTP, replace `ports` of {} \
                      by `x-longshore: {{domain: {name}.example.com, port: {}}}`, since domains share the ports 80 and 443",
@@ -57,9 +59,9 @@ pub(super) fn check_unique(
                 return Err(conflict(message, hint));
             }
             if service.container_name == other.container_name {
-                let message = format!(
-                    "service {}: {owner} has the container name {}",
-                    service.name, other.container_name
+                let message = about_service(
+                    &service.name,
+                    format!("{owner} has the container name {}", other.container_name),
                 );
                 return Err(conflict(message, "give it another `container_name`"));
             }

@@ -8,6 +8,7 @@ use longshore_api::types::{ApiError, DeployRequest};
 use longshore_core::{NodeId, Runtime};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
+use longshore_model::messages::api::about_service;
 use longshore_model::projects::{self as model, Project};
 
 use super::conflict;
@@ -213,7 +214,7 @@ fn always_pulls(service: &model::Service, request: &DeployRequest) -> bool {
 fn check_pulled(service: &model::Service, request: &DeployRequest, found: &Resolved) -> Result<(), ApiError> {
     match &found.digest {
         Err(why) if always_pulls(service, request) => Err(conflict(
-            format!("service {}: pull_policy: {why}", service.name),
+            about_service(&service.name, format!("pull_policy: {why}")),
             "nothing was deployed; without `pull_policy`, the service keeps the image that it has",
         )),
         _ => Ok(()),

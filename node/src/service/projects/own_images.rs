@@ -7,6 +7,7 @@ use longshore_api::types::{ApiError, DeployRequest, LOCAL_BUILD_TAG, local_build
 use longshore_model::container::Owner;
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageKey;
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project};
 
@@ -106,7 +107,8 @@ impl NodeApi {
             let owner = self.core.group.with_state(|state| state.owner_of_name(image));
             if let Some(Owner { session, .. }) = owner.filter(|owner| owner.session != name.as_str()) {
                 let image = image.familiar();
-                let message = format!("service {}: image: {image} was pushed for {session}", service.name);
+                let message =
+                    about_service(&service.name, format!("image: {image} was pushed for {session}"));
                 return Err(conflict(message, format!("push this project's own with `--session {name}`")));
             }
         }

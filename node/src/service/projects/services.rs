@@ -7,6 +7,7 @@ use longshore_model::access::Permission;
 use longshore_model::container::*;
 use longshore_model::control::ControlState;
 use longshore_model::image::ImageReference;
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::placement::{
     LabelRequirement, PlacementConstraints, Requirements, arch_of_go,
 };
@@ -214,10 +215,10 @@ impl NodeApi {
                 compose::describe(&mut service, &request, &deploy.compose, known);
                 self.add_archives(&mut service, request, is_dry).await.map(|()| service)
             };
-            services.push(read.await.map_err(|error| ApiError {
-                message: format!("service {name}: {}", error.message),
-                ..error
-            })?);
+            services.push(
+                read.await
+                    .map_err(|error| ApiError { message: about_service(&name, &error.message), ..error })?,
+            );
         }
         Ok(services)
     }

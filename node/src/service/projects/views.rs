@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 use longshore_api::types::*;
 use longshore_core::NodeId;
 use longshore_model::access::{Permission, Target};
+use longshore_model::messages::container_state;
 use longshore_model::operations::{CopyState, Kept, KeptCopy};
 use longshore_model::projects::{self as model, *};
 
@@ -36,10 +37,10 @@ fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<
         run.service().and_then(|it| project.service(&it.service)).is_some_and(|it| it.has_ports());
     let word = match (&copy.state, container) {
         _ if project.is_completed(run, copy) => "completed",
-        (CopyState::Exited { code }, _) => return format!("exited ({code})"),
+        (CopyState::Exited { code }, _) => return container_state::exited(*code),
         (_, Some(Some(SeenContainer { running_ms: Some(_), .. }))) if run.stopped => "stopping",
         _ if run.stopped => "stopped",
-        (CopyState::Down { why, .. }, _) => return format!("down: {why}"),
+        (CopyState::Down { why, .. }, _) => return container_state::down(why),
         (CopyState::Starting, _) => "starting",
         (_, None) => {
             longshore_core::mutant!("call-a-silent-host-running" => return "running".to_owned());

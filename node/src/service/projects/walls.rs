@@ -6,6 +6,7 @@ use longshore_core::Runtime;
 use longshore_model::access::check_patterns;
 use longshore_model::container::{Owner, Resource};
 use longshore_model::ingress::check_subnets;
+use longshore_model::messages::api::about_service;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project, ProjectInfo, Walls};
 
@@ -32,9 +33,9 @@ pub(super) fn set(
     let is_of_new_project = known.iter().flat_map(|it| &it.services).all(|it| it.walls.is_of_new_project);
     for (service, asked) in services.iter_mut().zip(&request.services) {
         let allow = asked.allow.clone().unwrap_or_default();
-        refuse_addresses(&allow)
-            .and_then(|()| check_patterns(&allow))
-            .map_err(|why| invalid(format!("service {}: x-longshore: in `allow`, {why}", service.name)))?;
+        refuse_addresses(&allow).and_then(|()| check_patterns(&allow)).map_err(|why| {
+            invalid(about_service(&service.name, format!("x-longshore: in `allow`, {why}")))
+        })?;
         let was_open = known.and_then(|it| it.service(&service.name)).is_some_and(|it| !it.walls.is_closed);
         *service.walls = Walls { allow, is_closed: asked.allow.is_some() || !was_open, is_of_new_project };
     }
@@ -42,7 +43,8 @@ pub(super) fn set(
 }
 
 fn taken(service: &model::Service, resource: Resource, name: &str, owner: &str) -> ApiError {
-    let message = format!("service {}: {resource}s: the {resource} {name} belongs to {owner}", service.name);
+    let message =
+        about_service(&service.name, format!("{resource}s: the {resource} {name} belongs to {owner}"));
     conflict(message, "give it another `name`, or share it with `external: true`")
 }
 

@@ -7,6 +7,7 @@ use hyper::header::HeaderName;
 use longshore_api::types::*;
 use longshore_model::control::ControlState;
 use longshore_model::ingress::{ForwardAuth, Protocol, Route, Tls, check_subnets, domain_name, read_logins};
+use longshore_model::messages::api::about_service;
 use longshore_model::projects::{CanaryRules, Elasticity, ProjectInfo, Service, Web};
 use longshore_model::scaling::{Goal, ScalePolicy};
 
@@ -166,7 +167,7 @@ pub(super) fn add_options(
             service.ok_or_else(|| invalid(format!("`routes` needs one item for each route of {name:?}")))?;
         for (route, options) in service.web.routes.iter_mut().zip(options) {
             route_options::add(route, options)
-                .map_err(|why| invalid(format!("service {name}: x-longshore: {why}")))?;
+                .map_err(|why| invalid(about_service(name, format!("x-longshore: {why}"))))?;
         }
     }
     Ok(())
@@ -280,6 +281,6 @@ pub(super) fn check(
             .try_for_each(|gate| check_gate(gate, (project, services), all))
     };
     services.iter().enumerate().try_for_each(|(at, it)| {
-        check(at, it).map_err(|why| invalid(format!("service {}: x-longshore: {why}", it.name)))
+        check(at, it).map_err(|why| invalid(about_service(&it.name, format!("x-longshore: {why}"))))
     })
 }

@@ -70,7 +70,7 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
             .any(|code| code.name() == finding.code);
         // The same program has another process id on each host.
         let cause = (is_of_proxy || finding.code == SERVICE_OPEN)
-            .then(|| finding.what.split(" (process ").next().map(str::to_owned));
+            .then(|| longshore_proxy::before_process_id(&finding.what).to_owned());
         let key = (finding.muted, std::cmp::Reverse(finding.severity), finding.code.clone(), cause);
         by_code.entry(key).or_insert(finding).nodes.extend(nodes);
     }

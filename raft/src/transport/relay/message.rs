@@ -125,4 +125,9 @@ mod tests {
             prop_assert!(Head::split(&message).is_none_or(|(_, body)| message.ends_with(&body)));
         }
     }
+
+    #[test]
+    fn prefixes_that_other_nodes_recognise_stay_as_released() {
+        assert_eq!([REFUSED, NOT_DELIVERED], ["refused: ", "not delivered: "]);
+    }
 }

@@ -4,6 +4,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::routing::{MethodFilter, on};
+use longshore_model::messages;
 
 use super::Handler;
 use super::fleet_access::ApiState;
@@ -24,7 +25,7 @@ pub(crate) fn routes(state: ApiState) -> Router {
 }
 
 async fn no_such_path(request: Request) -> ApiError {
-    ApiError::new(ErrorCode::NotFound, format!("there is no {}", request.uri().path())).hint(HINT)
+    ApiError::new(ErrorCode::NotFound, messages::api::no_such_path(request.uri().path())).hint(HINT)
 }
 
 async fn no_such_method(request: Request) -> Rejection {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use longshore_core::Runtime;
 use longshore_model::keys::limits::VALUE_BYTES_MAX;
+use longshore_model::messages::uncertain::is_outcome_unknown;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -152,7 +153,7 @@ fn code_of(error: &str) -> ErrorCode {
         Some("CLUSTERDOWN") => ErrorCode::NoQuorum,
         Some("OOM") => ErrorCode::Busy,
         Some("NOAUTH" | "WRONGPASS" | "NOPERM") => ErrorCode::Denied,
-        Some("ERR") if error.contains("outcome unknown") => ErrorCode::OutcomeUnknown,
+        Some("ERR") if is_outcome_unknown(error) => ErrorCode::OutcomeUnknown,
         Some("ERR") => ErrorCode::Internal,
         _ => ErrorCode::Invalid,
     }

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
+use longshore_model::messages::container_state;
+use longshore_model::messages::deploy_failure::FailureCause;
+use longshore_model::messages::host_wait::HostWait;
 
 use super::find;
 use super::progress::Progress;
@@ -127,13 +130,12 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         report(&format!("last output of {}:\n{lines}", failure.service));
     }
     let why = view.failure.as_ref().map(|failure| printable(&failure.why)).unwrap_or_default();
-    let mut waits =
-        view.services.iter().filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
     let some_run = view
         .services
         .iter()
         .any(|it| it.ready > 0 && view.failure.as_ref().is_none_or(|failed| failed.service != it.name));
-    let is_unhealthy = why.ends_with(" fails its health check") || why.contains(" is not healthy after ");
+    let cause = FailureCause::of(&why);
+    let is_unhealthy = cause == FailureCause::Unhealthy;
     if view.state == ProjectState::Deployed && view.failure.is_some() {
         report(&format!("warning: {why}; the others run without it, as `required: false` allows\n"));
     }
@@ -146,31 +148,31 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         (ProjectState::Incomplete, _) => {
             let exit = if some_run { Exit::Partial } else { Exit::Failed };
             let error = CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}"));
-            let logs = match why.contains(" cannot start: ") {
+            let logs = match cause {
                 // It has left no container, and so no log.
-                true => "remove the cause, and deploy again".to_owned(),
-                false if why.contains(" of pre_start ") => {
+                FailureCause::CannotStart => "remove the cause, and deploy again".to_owned(),
+                FailureCause::Hook => {
                     format!("see `longshore logs {name} --previous`, and deploy again")
                 }
-                false => format!("see `longshore deploy logs {name}`, and deploy again"),
+                FailureCause::Unhealthy | FailureCause::Other => {
+                    format!("see `longshore deploy logs {name}`, and deploy again")
+                }
             };
             Err(error.hint(if is_unhealthy { format!("{logs}; {HEALTH_HINT}") } else { logs }))
         }
         (ProjectState::Deploying | ProjectState::RollingBack, _) => {
-            let waits = waits
-                .clone()
-                .find(|it| it.ends_with("is there"))
-                .or_else(|| waits.next())
-                .unwrap_or_default();
-            let hint = match waits.ends_with("is there") {
-                true => format!(
+            let waiting = most_blocked_service(view);
+            let waits = waiting.map(|service| {
+                format!("{} {}", service.name, service.waiting.as_deref().unwrap_or_default())
+            });
+            let waits = waits.unwrap_or_default();
+            let hint = match waiting.and_then(host_wait) {
+                Some(HostWait::ForData) => format!(
                     "it goes on when that host is back; if the host is gone for good, `longshore status` has the \
                      command that starts {name} elsewhere"
                 ),
-                false if waits.contains("gone for good") => {
-                    "it goes on when that host is back, or removed".to_owned()
-                }
-                false => "it goes on when a host fits; see `longshore node ls`".to_owned(),
+                Some(HostWait::ForRemoval) => "it goes on when that host is back, or removed".to_owned(),
+                None => "it goes on when a host fits; see `longshore node ls`".to_owned(),
             };
             Err(CliError::new(Exit::Partial, format!("deploy {revision} of {name} cannot end: {waits}"))
                 .hint(hint))
@@ -184,11 +186,19 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
     }
 }
 
+fn host_wait(service: &ServiceView) -> Option<HostWait> {
+    HostWait::of(service.waiting.as_deref()?)
+}
+
+/// The first service whose data is on a host that is away, or else the first one that waits.
+fn most_blocked_service(view: &ProjectView) -> Option<&ServiceView> {
+    let with_data = view.services.iter().find(|service| host_wait(service) == Some(HostWait::ForData));
+    with_data.or_else(|| view.services.iter().find(|service| service.waiting.is_some()))
+}
+
 /// Whether no container of a service runs.
 pub(super) fn has_stopped(service: &ServiceView) -> bool {
-    let has_ended =
-        |state: &str| ["stopped", "completed", "exited"].iter().any(|word| state.starts_with(word));
-    service.containers.iter().all(|container| has_ended(&container.state))
+    service.containers.iter().all(|container| container_state::has_ended(&container.state))
 }
 
 /// Returns when no service lags, or the project has been stuck for too long.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use longshore_compose::{self as compose, Networking, Project};
 use longshore_model::container::{PortMapping, Protocol};
+use longshore_model::messages::api::ServiceError;
 
 use super::builds::{Builds, pairs};
 use super::mounts::Packer;
@@ -49,11 +50,8 @@ pub(super) async fn services(
 /// Adds file and line to an error of the node that begins with `service NAME: KEY: `.
 pub(super) fn located(error: impl Into<CliError>, project: &Project) -> CliError {
     let mut error = error.into();
-    let place = error.message.strip_prefix("service ").and_then(|rest| {
-        let (name, rest) = rest.split_once(": ")?;
-        let (key, why) = rest.split_once(": ").unwrap_or_default();
-        Some(project.services.get(name)?.place_of(key, why))
-    });
+    let place = ServiceError::parse(&error.message)
+        .and_then(|parts| Some(project.services.get(parts.service)?.place_of(parts.key, parts.detail)));
     if let Some(place) = place {
         error.message = format!("{place}: {}", error.message);
     }

@@ -18,6 +18,7 @@ pub(super) mod sources;
 
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
+use longshore_model::messages::api::is_missing_endpoint;
 
 use super::args::{FormatArgs, ListArgs};
 use super::cli_context::CliContext;
@@ -83,7 +84,7 @@ Examples:
 
 /// Whether the node lacks the endpoint.
 fn is_from_older_node(error: &ClientError) -> bool {
-    matches!(error, ClientError::Api { error, .. } if error.message.starts_with("there is no /v1/"))
+    matches!(error, ClientError::Api { error, .. } if is_missing_endpoint(&error.message))
 }
 
 fn request_error(error: ClientError) -> CliError {

@@ -6,6 +6,7 @@ use super::super::output::{self, Text};
 use longshore_api::types::{
     BuildView, MissingNode, OperationView, ProjectState, ProjectView, SubOperationView,
 };
+use longshore_model::messages::part_reason::{self, PartReason};
 
 /// Maximum number of images or containers named in a row. The others are counted.
 const ABOUT_MAX: usize = 4;
@@ -15,7 +16,7 @@ fn reason(operation: &OperationView) -> &str {
 }
 
 pub(super) fn is_of_a_deploy(operation: &OperationView) -> bool {
-    reason(operation).starts_with("deploy ")
+    matches!(PartReason::of(reason(operation)), PartReason::Deploy | PartReason::Rollback)
 }
 
 /// The start of a container has succeeded, even if its deploy has then been rolled back. A project
@@ -23,7 +24,7 @@ pub(super) fn is_of_a_deploy(operation: &OperationView) -> bool {
 fn state_in_list(operation: &OperationView, projects: &[ProjectView]) -> Text {
     let mut failed =
         projects.iter().filter(|it| matches!(it.state, ProjectState::RollingBack | ProjectState::RolledBack));
-    match failed.any(|it| reason(operation) == format!("deploy {} of {}", it.revision, it.name)) {
+    match failed.any(|it| reason(operation) == part_reason::deploy(it.revision, &it.name)) {
         true => Text("rolled back".to_owned(), Some(Color::Yellow)),
         false => output::operation_state(operation.state),
     }

@@ -5,6 +5,7 @@ use comfy_table::Color;
 use crate::cli::offsite;
 use crate::cli::output::{self, Text, bytes, one_line, span};
 use longshore_api::types::*;
+use longshore_model::messages::host_loss::was_not_needed;
 
 /// Most sessions that `status` names. `session ls` has all.
 const UNPROTECTED_SHOWN: usize = 10;
@@ -242,7 +243,7 @@ pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
 fn job(job: &JobView) -> String {
     let state = match &job.error {
         _ if job.running => step(job),
-        Some(error) if error.starts_with("not needed") => one_line(error),
+        Some(error) if was_not_needed(error) => one_line(error),
         Some(error) => format!("failed: {}", one_line(error)),
         None => format!("done in {:.1} s", job.took_ms as f64 / 1e3),
     };

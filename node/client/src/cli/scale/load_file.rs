@@ -168,17 +168,28 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<LoadFile, String
         )),
         (Ok(file), _) | (_, Ok(file)) => Ok(file),
         // The right order gets further.
-        (Err(one), Err(other)) => Err(if line_of(&other) > line_of(&one) { other } else { one }),
+        (Err(one), Err(other)) => Err(if other.line > one.line { other.message } else { one.message }),
     }
 }
 
-/// An error about the whole file comes after all lines.
-fn line_of(error: &str) -> u64 {
-    let number = error.strip_prefix("line ").and_then(|rest| rest.split(':').next()?.parse().ok());
-    number.unwrap_or(u64::MAX)
+/// Why a file cannot be read with one order of day and month.
+struct ParseError {
+    /// How far the parser got. An error about the whole file comes after all lines.
+    line: u64,
+    message: String,
 }
 
-fn parse_with(text: &str, column: Option<&str>, order: DateOrder) -> Result<LoadFile, String> {
+impl ParseError {
+    fn at_line(line: u64, why: &str) -> Self {
+        Self { line, message: format!("line {line}: {why}") }
+    }
+
+    fn of_file(message: impl Into<String>) -> Self {
+        Self { line: u64::MAX, message: message.into() }
+    }
+}
+
+fn parse_with(text: &str, column: Option<&str>, order: DateOrder) -> Result<LoadFile, ParseError> {
     let is_row =
         |line: &&str| line.contains(|it: char| it.is_ascii_digit()) && line.contains(['\t', ';', ',', '|']);
     let sample = text.lines().rfind(is_row).unwrap_or_default();
@@ -189,8 +200,8 @@ fn parse_with(text: &str, column: Option<&str>, order: DateOrder) -> Result<Load
     let mut numbers = Numbers { is_english: delimiter == b',', ..Numbers::default() };
     let (mut head, mut chosen, mut steps) = (StringRecord::new(), None, BTreeMap::<u32, Step>::new());
     for (index, row) in builder.from_reader(text.as_bytes()).records().enumerate() {
-        let row = row.map_err(|error| error.to_string())?;
-        let at_line = |why: String| format!("line {}: {why}", row.position().map_or(0, csv::Position::line));
+        let row = row.map_err(|error| ParseError::of_file(error.to_string()))?;
+        let at_line = |why: String| ParseError::at_line(row.position().map_or(0, csv::Position::line), &why);
         if row.iter().all(str::is_empty) || row == head {
             continue;
         }
@@ -222,15 +233,15 @@ fn parse_with(text: &str, column: Option<&str>, order: DateOrder) -> Result<Load
             steps.entry(at_s / STEP_S).or_default().add(at_s, written, numbers.read(load).map_err(at_line)?);
         }
         if steps.len() > STEPS_MAX {
-            return Err("it covers more than ten years".to_owned());
+            return Err(ParseError::of_file("it covers more than ten years"));
         }
     }
     match numbers.doubtful.filter(|_| !numbers.is_mark_certain) {
-        Some(number) => Err(format!(
+        Some(number) => Err(ParseError::of_file(format!(
             "the mark in {number} may separate thousands; write numbers without such marks, or with 4 decimals"
-        )),
+        ))),
         None if steps.is_empty() => {
-            Err("it has no row with a time and a load, such as 2026-03-01 14:00:00,1840".into())
+            Err(ParseError::of_file("it has no row with a time and a load, such as 2026-03-01 14:00:00,1840"))
         }
         None => Ok(LoadFile::of(steps)),
     }

@@ -4,6 +4,7 @@ use longshore_core::machine::LogTime;
 
 use super::world::{Health, SeenContainer};
 use crate::container::Restart;
+use crate::messages::deploy_failure::{FAILS_HEALTH_CHECK, cannot_start, exited_with, not_healthy_after};
 use crate::operations::{CopyState, KeptCopy};
 use crate::projects::record::{Project, TrialKind};
 use crate::projects::service::{Service, Update};
@@ -51,7 +52,7 @@ pub(super) fn slow_start_ms(service: &Service) -> u64 {
 }
 
 fn exit_of(seen: &SeenContainer) -> String {
-    seen.exit_code.map_or_else(|| "exited".to_owned(), |code| format!("exited with code {code}"))
+    seen.exit_code.map_or_else(|| "exited".to_owned(), exited_with)
 }
 
 /// Whether a container without a health check may get connections before its trial ends: it listens
@@ -74,10 +75,10 @@ impl Entrant<'_> {
         let is_server = self.kind == TrialKind::Replacing || self.service.is_served();
         match (&self.copy.state, self.seen) {
             (CopyState::Completed, _) if is_job || !is_server => Gate::Passed,
-            (CopyState::Completed, _) => Gate::Failed("exited with code 0".to_owned()),
-            (CopyState::Exited { code }, _) => Gate::Failed(format!("exited with code {code}")),
+            (CopyState::Completed, _) => Gate::Failed(exited_with(0)),
+            (CopyState::Exited { code }, _) => Gate::Failed(exited_with(*code)),
             (CopyState::Down { why, .. }, _) if self.copy.failures >= self.starts_max() => {
-                Gate::Failed(format!("cannot start: {why}"))
+                Gate::Failed(cannot_start(why))
             }
             (_, Some(seen)) if self.lacks_its_port(seen) => Gate::Failed(format!(
                 "has {} ports in the EXPOSE of its image; set `x-longshore: {{port: NUMBER}}`",
@@ -160,13 +161,13 @@ impl Entrant<'_> {
             (Health::Unhealthy, Some(ms)) if ms.max(tried_ms) < start_ms => {
                 Gate::Pending(format!("is unhealthy, and has {} s to start", start_ms.div_ceil(1_000)))
             }
-            (Health::Unhealthy, _) => Gate::Failed("fails its health check".to_owned()),
+            (Health::Unhealthy, _) => Gate::Failed(FAILS_HEALTH_CHECK.to_owned()),
             (Health::Healthy, Some(_)) => Gate::Passed,
             (Health::Unchecked, Some(ms)) if ms >= monitor_ms => Gate::Passed,
             (_, None) if tried_ms > patience_ms => Gate::Failed(exit),
             (_, None) => Gate::Pending(format!("{exit}, and is started again")),
             _ if tried_ms > limit_ms && seen.has_exited => Gate::Failed("keeps exiting".to_owned()),
-            _ if tried_ms > limit_ms => Gate::Failed(format!("is not healthy after {} s", tried_ms / 1_000)),
+            _ if tried_ms > limit_ms => Gate::Failed(not_healthy_after(tried_ms / 1_000)),
             (Health::Starting, _) => Gate::Pending("waits for its health check".to_owned()),
             _ => Gate::Pending(format!("must run for {} s", monitor_ms.div_ceil(1_000))),
         }

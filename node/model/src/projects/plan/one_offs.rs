@@ -3,6 +3,7 @@
 use longshore_core::NodeId;
 
 use super::{HostState, Lineup, Planner};
+use crate::messages::deploy_failure;
 use crate::operations::{CopyState, Kept};
 use crate::projects::{
     Launch, OneOff, OneOffStep, Outcome, Phase, Service, Step, Trigger, due_times, next_time,
@@ -129,11 +130,7 @@ impl<'a> Planner<'a> {
         if let (Some(service), Trigger::Hook { index, .. }) = (failed, one_off.trigger) {
             self.plan.failed = seen.map(|seen| (launch.node, seen.id.clone()));
             let (name, host) = (&service.name, self.hosts.name(launch.node));
-            self.fail(
-                service,
-                format!("hook {} of pre_start of {name} on {host} {outcome}", index + 1),
-                true,
-            );
+            self.fail(service, deploy_failure::of_hook(index + 1, name, &host, &outcome), true);
         }
     }
 

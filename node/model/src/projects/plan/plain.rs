@@ -6,6 +6,7 @@ use super::gate::{Entrant, Gate};
 use super::listeners::{SLOW_STARTS_MAX, usual_start_ms};
 use super::world::SeenContainer;
 use crate::container::{Restart, ServiceSetup};
+use crate::messages::deploy_failure::exited_with;
 use crate::operations::{CopyState, Kept};
 use crate::projects::record::{Project, TrialKind};
 use crate::projects::service::{Copies, Service};
@@ -15,7 +16,7 @@ pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate
     let copy = &run.copies[0];
     // It ran at the time of its point, so it is no job.
     if copy.state == CopyState::Completed {
-        return Gate::Failed("exited with code 0".to_owned());
+        return Gate::Failed(exited_with(0));
     }
 
     let service = as_service(run);

@@ -6,6 +6,7 @@ use longshore_core::NodeId;
 
 use super::gate::{Entrant, Gate, can_serve};
 use super::{HostState, Lineup, Placed, Planner, SeenContainer};
+use crate::messages::{deploy_failure, part_reason};
 use crate::operations::CopyState;
 use crate::projects::command::{STEPS_MAX, Step};
 use crate::projects::record::{EXPOSED_MAX, Phase, Trial, TrialKind};
@@ -93,7 +94,7 @@ impl<'a> Planner<'a> {
         let Some(Trial { kind, .. }) = placed.trial else {
             let CopyState::Exited { code } = copy.state else { return None };
             return (project.phase == Phase::Deploying && !service.setup().compose.is_left_alone)
-                .then(|| Gate::Failed(format!("exited with code {code}")));
+                .then(|| Gate::Failed(deploy_failure::exited_with(code)));
         };
         let is_away = service.copies == Copies::Global && self.hosts.state(copy.node) == HostState::Lost;
         Some(match kind {
@@ -161,7 +162,8 @@ impl<'a> Planner<'a> {
                 Gate::Failed(why) => {
                     self.plan.failed = seen.map(|seen| (copy.node, seen.id.clone()));
                     let rolls_back = self.rolls_back(service, &placed);
-                    return self.fail(service, format!("{} on {on} {why}", placed.name()), rolls_back);
+                    let why = deploy_failure::of_container(&placed.name(), &on, &why);
+                    return self.fail(service, why, rolls_back);
                 }
             }
         }
@@ -260,9 +262,9 @@ impl<'a> Planner<'a> {
         let is_hidden = lineup.new.iter().chain(&lineup.old).any(serves);
         let kind = if replaces { TrialKind::Replacing } else { TrialKind::Added };
         let why = match project.phase {
-            Phase::Deploying => format!("deploy {} of {}", project.revision, project.name),
-            Phase::RollingBack => format!("deploy {} of {} is rolled back", project.revision, project.name),
-            _ => format!("{service} of {} lacks a container", project.name),
+            Phase::Deploying => part_reason::deploy(project.revision, &project.name),
+            Phase::RollingBack => part_reason::rollback(project.revision, &project.name),
+            _ => part_reason::missing_container(&service, &project.name),
         };
         let trial = project.is_rolling_out().then_some(Trial { kind, is_hidden });
         self.plan.steps.push(Step::Add { service, node, trial, why });

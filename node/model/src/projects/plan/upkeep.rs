@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use longshore_core::NodeId;
 
 use super::{Health, HostState, Lineup, Placed, Planner};
+use crate::messages::host_wait;
 use crate::operations::CopyState;
 use crate::projects::command::Step;
 use crate::projects::record::Phase;
@@ -183,14 +184,14 @@ impl<'a> Planner<'a> {
     fn absence(&self, node: NodeId, pin: Option<Pin>) -> String {
         let name = self.hosts.name(node);
         match pin {
-            Some(pin) => format!("waits for {name}: {pin} is there"),
+            Some(pin) => host_wait::for_data(&name, pin),
             None if self.project.is_exclusive() && self.hosts.lack_a_quorum => {
-                format!("waits for {name}; if that is gone for good, see `longshore recover plan`")
+                host_wait::for_removal(&name, "see `longshore recover plan`")
             }
             None if self.project.is_exclusive() => {
-                format!("waits for {name}; if that is gone for good, run `longshore node rm {name}`")
+                host_wait::for_removal(&name, &format!("run `longshore node rm {name}`"))
             }
-            None => format!("waits for {name}"),
+            None => host_wait::plain(&name),
         }
     }
 

@@ -2,6 +2,7 @@
 //! their work or started them itself.
 
 use longshore_core::NodeId;
+use longshore_model::messages::part_reason::{self, PartReason};
 use longshore_model::operations::{Operation, OperationKind, OperationState, SubOperation, SubState, Upkeep};
 
 use crate::fleet::history::Event;
@@ -33,16 +34,6 @@ fn failure(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Option<Str
     Some(format!("{} failed on {}: {error}{of}", subject(operation, first), name(first.node)))
 }
 
-/// Continues a sentence with the reason on record, which is a clause or begins with a verb.
-fn reason(why: &str) -> String {
-    match why.split(' ').collect::<Vec<_>>()[..] {
-        ["replaces" | "adds", "copy", ..] => format!("; it {why}"),
-        ["deploy", _, "of", _] => format!("; it is part of {why}"),
-        ["it", ..] => format!("; {why}"),
-        _ => format!(" because {why}"),
-    }
-}
-
 /// What the fleet moved to another host, and why.
 fn move_of_work(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Option<String> {
     if let OperationKind::Run(run) = &operation.kind
@@ -51,9 +42,9 @@ fn move_of_work(operation: &Operation, name: &dyn Fn(NodeId) -> String) -> Optio
         let (sub, subject) = (operation.subs.first()?, operation.kind.subject(operation.id, 0));
         // `longshore jobs` lists these, and a frequent job would displace all other events.
         let why = sub.why.as_deref().filter(|_| !run.container.is_one_off())?;
-        return Some(format!("{subject} runs on {}{}", name(sub.node), reason(why)));
+        return Some(format!("{subject} runs on {}{}", name(sub.node), part_reason::as_clause(why)));
     }
-    let moved = |sub: &&SubOperation| sub.why.as_ref().is_some_and(|why| why.starts_with("moved from "));
+    let moved = |sub: &&SubOperation| sub.why.as_deref().map(PartReason::of) == Some(PartReason::Moved);
     let sub = operation.subs.iter().find(moved)?;
     let (subject, node) = (subject(operation, sub), name(sub.node));
     Some(format!("{subject} ended on {node}; it was {}", sub.why.as_deref()?))
@@ -118,19 +109,6 @@ mod tests {
             ),
         ] {
             assert_eq!(told(results, why).as_deref(), expected);
-        }
-    }
-
-    #[test]
-    fn reasons_continue_the_sentence() {
-        for (why, read) in [
-            ("it is started again", "; it is started again"),
-            ("ash is unavailable", " because ash is unavailable"),
-            ("deploy 1 of shop", "; it is part of deploy 1 of shop"),
-            ("deploy 2 of shop is rolled back", " because deploy 2 of shop is rolled back"),
-            ("adds copy 2: idle", "; it adds copy 2: idle"),
-        ] {
-            assert_eq!(reason(why), read);
         }
     }
 }

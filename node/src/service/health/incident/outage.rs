@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use longshore_api::types::{Incident, IncidentProject, JobKind, JobSubmission};
 use longshore_core::NodeId;
+use longshore_model::messages::host_loss::{self, FailoverCommand};
 
 use crate::points::{Gap, Points};
 use crate::service::health::problems::{Code, Problem};
@@ -12,7 +13,6 @@ use crate::service::views::list_names;
 /// Most projects that an incident lists.
 const PROJECTS_MAX: usize = 100;
 const RECOVER: &str = "longshore recover plan";
-const FAILOVER: &str = "longshore project failover ";
 
 /// What is away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,23 +216,17 @@ impl Outage {
 
 /// The request that a command sends, if it is a failover. The dashboard's button sends the same.
 fn failover_of(command: &str) -> Option<JobSubmission> {
-    let words = Vec::from_iter(command.strip_prefix(FAILOVER)?.split(' '));
-    Some(JobSubmission {
-        kind: JobKind::Failover,
-        point: words.windows(2).find(|pair| pair[0] == "--point").map(|pair| pair[1].to_owned()),
-        confirmed_off: words.contains(&"--confirmed-off"),
-        ..JobSubmission::default()
-    })
+    let FailoverCommand { point, confirmed_off, .. } = FailoverCommand::parse(command)?;
+    Some(JobSubmission { kind: JobKind::Failover, point, confirmed_off, ..JobSubmission::default() })
 }
 
 /// The gap's sentence, without the containers and the host, and its command.
 fn way_back(gap: &Gap, host: &AbsentHost) -> (String, String) {
-    let what = gap.what.split_once(": ").map_or(gap.what.as_str(), |(_, what)| what);
-    let what = what.strip_prefix(&format!("{} does not respond, and ", host.name)).unwrap_or(what);
+    let what = host_loss::without_containers_and_host(&gap.what, &host.name);
     // The remedy asks for this check. A host whose proxy answers is not off.
     let is_off = host.absence != Absence::OfNode;
-    if is_off && gap.hint.starts_with(FAILOVER) {
-        return (what.to_owned(), format!("{} --confirmed-off", gap.hint));
+    if is_off && let Some(failover) = FailoverCommand::parse(&gap.hint) {
+        return (what.to_owned(), FailoverCommand { confirmed_off: true, ..failover }.to_string());
     }
     (what.to_owned(), gap.hint.clone())
 }

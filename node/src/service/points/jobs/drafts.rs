@@ -6,12 +6,14 @@ use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::control::LeaseState;
+use longshore_model::messages::host_loss::FailoverCommand;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{Phase, ProjectInfo, SavedProject};
 use longshore_model::sessions::*;
 
 use super::{Draft, conflict, failed};
 use crate::fleet::membership::formats::until_agreed;
+use crate::points::WayBack;
 use crate::points::{Points, Preview, test_session};
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
@@ -78,10 +80,10 @@ impl NodeApi {
             let named =
                 draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
             let named =
-                named.map(|(point, _)| format!("longshore project failover {name} --point {}", point.id));
+                named.map(|(point, _)| WayBack::Failover(FailoverCommand::new(name).at_point(point.id)));
             let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
             conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
-                Some(command) if command.starts_with("longshore project failover") => {
+                Some(WayBack::Failover(command)) => {
                     format!("if {host} is off, bring it up elsewhere with `{command} --confirmed-off`")
                 }
                 Some(command) => format!("bring it up elsewhere with `{command}`"),

@@ -3,6 +3,7 @@
 use clap::{ArgAction, Args};
 use futures_util::stream;
 use longshore_api::types::*;
+use longshore_model::messages::api::has_client_left;
 
 use super::super::short_forms::running_container;
 use super::files::Files;
@@ -14,9 +15,6 @@ use crate::cli::copy::{self, in_container};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::streams::{self, ExecArgs};
 use crate::cli::terminal::Terminal;
-
-/// How a host says that a command has started, and that the client has left it running.
-const HAS_LEFT: &str = "the client closed the command's output";
 
 /// The options that `exec` and `run` share.
 #[derive(Debug, Args)]
@@ -106,7 +104,7 @@ pub(super) async fn exec(
     // The stream ends once the command has started.
     while let Some(view) = watch.next().await? {
         if let OutputView::Lost { why, .. } = view
-            && !why.ends_with(HAS_LEFT)
+            && !has_client_left(&why)
         {
             return Err(CliError::new(Exit::Failed, why));
         }

@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use longshore_api::types::*;
 use longshore_core::Runtime;
+use longshore_model::messages::container_state::has_ended;
 use serde_json::{Value, json};
 
 use super::files::Files;
@@ -296,8 +297,6 @@ pub(super) async fn projects(session: &mut CliContext<'_>, options: ProjectsOpti
     let mut rows = Vec::new();
     for view in session.client.list_projects().await? {
         let all = Vec::from_iter(view.services.iter().flat_map(|service| &service.containers));
-        let has_ended =
-            |state: &str| ["stopped", "completed", "exited"].iter().any(|it| state.starts_with(it));
         let running = all.iter().filter(|container| !has_ended(&container.state)).count();
         let status =
             if running > 0 { format!("running({running})") } else { format!("exited({})", all.len()) };

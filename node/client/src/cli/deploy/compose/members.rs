@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use longshore_api::client::{Client, ClientError};
 use longshore_api::types::*;
+use longshore_model::messages::{container_state, deploy_failure};
 
 /// A container of a service, as its engine shows it.
 pub(super) struct Member {
@@ -61,7 +62,7 @@ pub(super) fn exit_code(container: &ServiceContainerView) -> Option<i64> {
     match container.state.as_str() {
         "completed" => Some(0),
         "restarting" => container.exit_code,
-        state => state.strip_prefix("exited (")?.strip_suffix(')')?.parse().ok(),
+        state => container_state::exit_code(state),
     }
 }
 
@@ -69,7 +70,7 @@ pub(super) fn exit_code(container: &ServiceContainerView) -> Option<i64> {
 /// only the deploy's reason still has the code.
 pub(super) fn exit_of_service(view: &ProjectView, name: &str) -> Option<i64> {
     let failure = view.failure.as_ref().filter(|failure| failure.service == name);
-    let of_failure = failure.and_then(|it| it.why.rsplit_once(" exited with code ")?.1.parse().ok());
+    let of_failure = failure.and_then(|failure| deploy_failure::exit_code(&failure.why));
     let service = view.services.iter().find(|service| service.name == name);
     let containers = service.into_iter().flat_map(|service| &service.containers);
     of_failure.or(containers.filter(|container| container.current).find_map(exit_code))
@@ -79,7 +80,8 @@ pub(super) fn exit_of_service(view: &ProjectView, name: &str) -> Option<i64> {
 /// look at what becomes of them.
 pub(super) fn has_started_all(view: &ProjectView, services: &[String]) -> bool {
     let has_started = |service: &ServiceView| {
-        let started = service.containers.iter().filter(|it| it.current && !it.state.starts_with("down"));
+        let started =
+            service.containers.iter().filter(|it| it.current && !container_state::is_down(&it.state));
         service.ready >= service.wanted || started.count() >= service.wanted as usize
     };
     let mut meant = view.services.iter().filter(|service| services.contains(&service.name));
