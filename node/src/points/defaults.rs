@@ -64,7 +64,7 @@ impl Points {
             let load = self.core.loads.of(node)?.load;
             (load.disk_bytes > 0).then_some(load.disk_free_bytes)
         };
-        let is_idle = session.job.is_none() && session.backup.chore.is_none();
+        let is_idle = session.job.is_none() && session.backup.task.is_none();
         let oldest = session.point_over_budget(free_bytes).filter(|_| is_idle)?;
         Some(SessionChange::Points { points: vec![oldest.id], change: PointChange::Remove })
     }

@@ -84,9 +84,9 @@ fn check_backups(records: &mut Records) {
         ("warm", BackupSetting::Warm(true)),
     ]);
     records.check_standard(each![
-        ("assign", BackupChange::Assign { former: Some(id.0), new: Some((node, ChoreKind::Copy(id))) }),
-        ("progress", BackupChange::Progress { chore: id.0, progress: progress() }),
-        ("end", BackupChange::End { chore: id.0, outcome: Ok(copy.clone()) }),
+        ("assign", BackupChange::Assign { former: Some(id.0), new: Some((node, OffsiteTaskKind::Copy(id))) }),
+        ("progress", BackupChange::Progress { task: id.0, progress: progress() }),
+        ("end", BackupChange::End { task: id.0, outcome: Ok(copy.clone()) }),
         ("hasten", BackupChange::Hasten { is_drill: true }),
         ("drop-draft", BackupChange::DropDraft),
         ("apply", BackupChange::Apply { node, point: id, volumes: vec!["data".into()], afresh: true }),
@@ -102,11 +102,11 @@ fn check_backups(records: &mut Records) {
     let damaged = copy.clone().map(|copy| OffsiteCopy { lost_packs: 1035.into(), ..copy });
     records.check_stored(vec![("damaged-copy", damaged)]);
     let attempt = |ms| {
-        Some(ChoreAttempt { began: LogTime(ms), error: Some("why".into()), failures: 3, is_hastened: true })
+        Some(OffsiteAttempt { began: LogTime(ms), error: Some("why".into()), failures: 3, is_hastened: true })
     };
     let unpruned = copy.clone().map(|copy| OffsiteCopy { failed_prune: attempt(1036).into(), ..copy });
     records.check_stored(vec![("unpruned-copy", unpruned)]);
-    records.check_stored(vec![("prune-chore", ChoreKind::Prune)]);
+    records.check_stored(vec![("prune-chore", OffsiteTaskKind::Prune)]);
     let volumes = [("data".to_owned(), "data.g2".to_owned())].into();
     let backup = Backup {
         last_points: Default::default(),
@@ -122,9 +122,9 @@ fn check_backups(records: &mut Records) {
         },
         draft: Some(Point { has_images: true.into(), reason: PointReason::Deploy(1029), ..point() }),
         copy,
-        chore: Some(Chore {
+        task: Some(OffsiteTask {
             id: id.0,
-            kind: ChoreKind::Drill,
+            kind: OffsiteTaskKind::Drill,
             node,
             began: LogTime(1030),
             progress: progress(),

@@ -22,7 +22,7 @@ pub const PAUSE_USUAL_MS: u64 = 5_000;
 pub const PAUSE_MAX_MS: u64 = 60_000;
 const DRILL_USUAL_MS: u64 = 7 * 24 * HOUR_MS;
 /// Shortest time between two copies, and between two drills.
-const CHORE_EVERY_MIN_MS: u64 = 10_000;
+const TASK_EVERY_MIN_MS: u64 = 10_000;
 /// Longest time before a copy that has failed is tried again.
 const COPY_RETRY_MS: u64 = 60_000;
 /// The same for a drill. It doubles with each failure, since a drill downloads everything.
@@ -100,14 +100,14 @@ pub struct OffsiteCopy {
     /// Those that the bucket has lost or truncated. Since release 0.28.0, like the next.
     pub lost_packs: Added<u32, 3>,
     /// The last attempt to delete old points, if it has failed. The figures are then older.
-    pub failed_prune: Added<Option<ChoreAttempt>, 4>,
+    pub failed_prune: Added<Option<OffsiteAttempt>, 4>,
     /// Images and files that the point names and does not contain, in words.
     pub lacks: Option<String>,
 }
 
 /// What a holder does for a session with a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub enum ChoreKind {
+pub enum OffsiteTaskKind {
     Copy(PointId),
     Drill,
     /// Deletes the old points that the last copy could not delete. Since release 0.28.0.
@@ -116,17 +116,17 @@ pub enum ChoreKind {
 
 /// A holder's claim. The group's leader gives it to another one if its node is silent.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Chore {
+pub struct OffsiteTask {
     pub id: JobId,
-    pub kind: ChoreKind,
+    pub kind: OffsiteTaskKind,
     pub node: NodeId,
     pub began: LogTime,
     pub progress: JobProgress,
 }
 
-/// The last attempt at a chore.
+/// The last attempt at a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct ChoreAttempt {
+pub struct OffsiteAttempt {
     pub began: LogTime,
     pub error: Option<String>,
     /// Of this attempt and those directly before it.
@@ -162,9 +162,9 @@ pub struct Backup {
     pub draft: Option<Point>,
     /// The newest one.
     pub copy: Option<OffsiteCopy>,
-    pub chore: Option<Chore>,
-    pub last_copy: Option<ChoreAttempt>,
-    pub last_drill: Option<ChoreAttempt>,
+    pub task: Option<OffsiteTask>,
+    pub last_copy: Option<OffsiteAttempt>,
+    pub last_drill: Option<OffsiteAttempt>,
     /// The wall clock when a drill has last proved a restore.
     pub proved_ms: Option<u64>,
     pub warm: Option<WarmStandby>,
@@ -173,18 +173,18 @@ pub struct Backup {
 /// A change of a [`Backup`] that nodes propose.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum BackupChange {
-    /// Replaces the chore `former`. Without a node, it only ends that.
+    /// Replaces the task `former`. Without a node, it only ends that.
     Assign {
         former: Option<JobId>,
-        new: Option<(NodeId, ChoreKind)>,
+        new: Option<(NodeId, OffsiteTaskKind)>,
     },
     Progress {
-        chore: JobId,
+        task: JobId,
         progress: JobProgress,
     },
     /// A drill has no copy.
     End {
-        chore: JobId,
+        task: JobId,
         outcome: Result<Option<OffsiteCopy>, String>,
     },
     /// Makes a copy due, or a drill.
@@ -233,8 +233,8 @@ impl BackupSettings {
             BackupSetting::Pause(ms @ 1_000..=PAUSE_MAX_MS) => self.pause_ms = ms,
             BackupSetting::Pause(_) => return Err("`pause` is 1 to 60 s"),
             BackupSetting::Retention(retention) => self.retention = retention,
-            BackupSetting::Offsite(Some(OffsitePolicy { every_ms: ..CHORE_EVERY_MIN_MS, .. }))
-            | BackupSetting::Drill(Some(..CHORE_EVERY_MIN_MS)) => {
+            BackupSetting::Offsite(Some(OffsitePolicy { every_ms: ..TASK_EVERY_MIN_MS, .. }))
+            | BackupSetting::Drill(Some(..TASK_EVERY_MIN_MS)) => {
                 return Err("copies and drills can be made every 10 s at most");
             }
             BackupSetting::Offsite(Some(policy)) if !(1..=900).contains(&policy.retention.total()) => {
@@ -267,17 +267,22 @@ impl Backup {
     }
 
     /// What a session with this `copy` in its target should do next. `newest`: its point to copy.
-    pub fn due(&self, copy: Option<&OffsiteCopy>, newest: Option<&Point>, now: LogTime) -> Option<ChoreKind> {
+    pub fn due(
+        &self,
+        copy: Option<&OffsiteCopy>,
+        newest: Option<&Point>,
+        now: LogTime,
+    ) -> Option<OffsiteTaskKind> {
         self.due_copy_or_drill(copy, newest, now).or_else(|| self.due_prune(copy?, now))
     }
 
-    fn due_prune(&self, copy: &OffsiteCopy, now: LogTime) -> Option<ChoreKind> {
+    fn due_prune(&self, copy: &OffsiteCopy, now: LogTime) -> Option<OffsiteTaskKind> {
         let last = copy.failed_prune.as_ref()?;
         let pause_ms = COPY_RETRY_MS << last.failures.saturating_sub(1).min(PRUNE_DOUBLINGS_MAX);
         let has_rested = now.0 >= last.began.0.saturating_add(pause_ms);
         // The next attempt at the copy deletes too.
         let copy_fails = self.last_copy.as_ref().is_some_and(|last| last.error.is_some());
-        (has_rested && !copy_fails).then_some(ChoreKind::Prune)
+        (has_rested && !copy_fails).then_some(OffsiteTaskKind::Prune)
     }
 
     fn due_copy_or_drill(
@@ -285,10 +290,10 @@ impl Backup {
         copy: Option<&OffsiteCopy>,
         newest: Option<&Point>,
         now: LogTime,
-    ) -> Option<ChoreKind> {
-        let is_due = |last: &Option<ChoreAttempt>, every_ms: u64, retry_ms: u64| {
+    ) -> Option<OffsiteTaskKind> {
+        let is_due = |last: &Option<OffsiteAttempt>, every_ms: u64, retry_ms: u64| {
             let pause_ms =
-                |last: &ChoreAttempt| last.error.as_ref().map_or(every_ms, |_| every_ms.min(retry_ms));
+                |last: &OffsiteAttempt| last.error.as_ref().map_or(every_ms, |_| every_ms.min(retry_ms));
             last.as_ref()
                 .is_none_or(|last| last.is_hastened || now.0 >= last.began.0.saturating_add(pause_ms(last)))
         };
@@ -301,12 +306,13 @@ impl Backup {
         let is_news = |point: &&Point| copy.is_none_or(|copy| copy.point != point.id);
         let every_ms = if has_failed || newest.filter(is_news).is_some() { every_ms } else { 24 * HOUR_MS };
         match newest.filter(|_| is_due(&self.last_copy, every_ms, COPY_RETRY_MS)) {
-            Some(point) => Some(ChoreKind::Copy(point.id)),
+            Some(point) => Some(OffsiteTaskKind::Copy(point.id)),
             None => {
                 let every_ms = self.settings.drill_ms.or(self.is_hastened(true).then_some(0));
                 let every_ms = every_ms.filter(|_| copy.is_some() && !has_failed)?;
                 let failures = self.last_drill.as_ref().map_or(0, |last| last.failures.clamp(1, 20) - 1);
-                is_due(&self.last_drill, every_ms, DRILL_RETRY_MS << failures).then_some(ChoreKind::Drill)
+                is_due(&self.last_drill, every_ms, DRILL_RETRY_MS << failures)
+                    .then_some(OffsiteTaskKind::Drill)
             }
         }
     }

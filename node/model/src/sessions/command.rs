@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, FormatLevel, NodeId};
 
-use super::backup::{BackupChange, BackupSetting, ChoreKind};
+use super::backup::{BackupChange, BackupSetting, OffsiteTaskKind};
 use super::failover::FailoverChange;
 use super::folder::FolderChange;
 use super::job::{JobId, JobProgress, Task};
@@ -111,7 +111,9 @@ impl SessionChange {
             |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
             Self::FollowDefault { .. } | Self::Declare(_) => FormatLevel::V0_29,
-            Self::Backup(BackupChange::Assign { new: Some((_, ChoreKind::Prune)), .. }) => FormatLevel::V0_28,
+            Self::Backup(BackupChange::Assign { new: Some((_, OffsiteTaskKind::Prune)), .. }) => {
+                FormatLevel::V0_28
+            }
             Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. })
                 if *copy.lost_packs > 0 || copy.failed_prune.is_some() =>
             {

@@ -10,8 +10,8 @@
 
 mod archive;
 mod backup;
+mod backup_changes;
 mod choices;
-mod chores;
 mod command;
 mod detaching;
 mod encoding;

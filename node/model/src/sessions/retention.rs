@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use longshore_core::FormatLevel;
 use longshore_core::machine::LogTime;
 
-use super::backup::ChoreKind;
+use super::backup::OffsiteTaskKind;
 use super::command::{SessionError, invalid};
 use super::job::{Step, Task};
 use super::last_point::{LastPoint, VolumeFate};
@@ -117,10 +117,10 @@ impl Session {
         let times = self.own_points().chain([new]).map(|point| point.unix_ms);
         let periodic =
             if retention.total() > 0 { retention.keep(times, new.unix_ms) } else { BTreeSet::new() };
-        let chore = self.backup.chore.as_ref().map(|chore| chore.kind);
+        let task = self.backup.task.as_ref().map(|task| task.kind);
 
         let expires = |old: &&Point| match old.reason {
-            _ if old.is_pinned || chore == Some(ChoreKind::Copy(old.id)) => false,
+            _ if old.is_pinned || task == Some(OffsiteTaskKind::Copy(old.id)) => false,
             // Without a schedule it would stay, although no user has requested it.
             _ if old.is_by_hand() && self.has_default_schedule() => false,
             PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,

@@ -110,7 +110,7 @@ impl Points {
             Err(failure) if self.router.knows(FormatLevel::V0_28) => {
                 tracing::warn!(session, %failure, "cannot delete old copies in a target");
                 let error = Some(failure.at(&self.name(self.core.me)).text);
-                let failed = ChoreAttempt { error, ..ChoreAttempt::default() };
+                let failed = OffsiteAttempt { error, ..OffsiteAttempt::default() };
                 Ok(OffsiteCopy { failed_prune: Some(failed).into(), ..copy })
             }
             Err(failure) => {

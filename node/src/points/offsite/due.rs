@@ -64,8 +64,8 @@ impl Points {
         now: LogTime,
     ) -> Option<SessionChange> {
         let (backup, target) = (&session.backup, self.target_of(session, is_project));
-        let former = backup.chore.as_ref().map(|chore| chore.id);
-        if let Some(chore) = &backup.chore {
+        let former = backup.task.as_ref().map(|chore| chore.id);
+        if let Some(chore) = &backup.task {
             if target.is_none() || is_away(chore.node) {
                 return Some(SessionChange::Backup(BackupChange::Assign { former, new: None }));
             }
@@ -93,12 +93,12 @@ impl Points {
         copy: &OffsiteCopy,
         newest: &Point,
         now: LogTime,
-    ) -> Option<ChoreKind> {
+    ) -> Option<OffsiteTaskKind> {
         let last = session.backup.last_copy.as_ref().filter(|last| last.error.is_none())?;
         let every_ms = session.backup.settings.offsite.as_ref()?.every_ms;
         let since_ms =
             now.0.saturating_sub(last.began.0) + self.stalled_ms(session, copy.taken, copy.unix_ms, now);
-        (newest.id != copy.point && since_ms >= every_ms).then_some(ChoreKind::Copy(newest.id))
+        (newest.id != copy.point && since_ms >= every_ms).then_some(OffsiteTaskKind::Copy(newest.id))
     }
 
     /// The point of a project without data that is due, or the removal of one that has no use.

@@ -44,22 +44,24 @@ impl Points {
     pub(super) async fn do_chore(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let Some(info) = self.session(name, false).await? else { return Ok(()) };
         let (backup, progress) = (&info.session.backup, Progress::new());
-        let own = backup.chore.as_ref().filter(|chore| chore.node == self.core.me);
+        let own = backup.task.as_ref().filter(|chore| chore.node == self.core.me);
         let Some((chore, policy)) = own.zip(backup.settings.offsite.as_ref()) else { return Ok(()) };
         let work = async {
             let _turn = self.chores.acquire().await;
             self.core.group.read_barrier().await.map_err(Failure::passing)?;
             let open = self.offsite.open(policy.target.as_deref())?;
             match chore.kind {
-                ChoreKind::Copy(id) => Box::pin(self.copy_out(&open, &info, id, &progress)).await.map(Some),
-                ChoreKind::Drill => Box::pin(self.drill(&open, &info, &progress)).await.map(|()| None),
-                ChoreKind::Prune => Box::pin(self.prune_again(&open, &info, &progress)).await.map(Some),
+                OffsiteTaskKind::Copy(id) => {
+                    Box::pin(self.copy_out(&open, &info, id, &progress)).await.map(Some)
+                }
+                OffsiteTaskKind::Drill => Box::pin(self.drill(&open, &info, &progress)).await.map(|()| None),
+                OffsiteTaskKind::Prune => Box::pin(self.prune_again(&open, &info, &progress)).await.map(Some),
             }
         };
         let until_outdated = async {
             loop {
                 Runtime::sleep(REPORT_INTERVAL).await;
-                let change = BackupChange::Progress { chore: chore.id, progress: progress.report() };
+                let change = BackupChange::Progress { task: chore.id, progress: progress.report() };
                 if let Ok(Err(_)) = self.router.change_session(name, SessionChange::Backup(change)).await {
                     return;
                 }
@@ -74,7 +76,7 @@ impl Points {
             tracing::warn!(session = %name, chore = ?chore.kind, %failure, "cannot use the target of a session");
             failure.at(&self.name(self.core.me)).text
         });
-        self.change(name, SessionChange::Backup(BackupChange::End { chore: chore.id, outcome }))
+        self.change(name, SessionChange::Backup(BackupChange::End { task: chore.id, outcome }))
             .await
             .map(drop)
     }

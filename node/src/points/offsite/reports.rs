@@ -31,7 +31,7 @@ fn rebuild_command(record: &TargetRecord) -> String {
     format!("longshore rebuild {}{mode}", as_arguments(&record.place))
 }
 
-fn error_of(attempt: &Option<ChoreAttempt>) -> Option<String> {
+fn error_of(attempt: &Option<OffsiteAttempt>) -> Option<String> {
     attempt.as_ref()?.error.clone()
 }
 
@@ -89,7 +89,7 @@ impl Points {
     ) -> Option<OffsiteView> {
         let (backup, (target, record)) = (&session.backup, self.target_of(session, is_project)?);
         let (policy, copy) = (backup.settings.offsite.as_ref()?, backup.copy_in(&target, record.writer));
-        let work = |Chore { node, progress, .. }: &Chore| OffsiteWork {
+        let work = |OffsiteTask { node, progress, .. }: &OffsiteTask| OffsiteWork {
             node: self.name(*node),
             doing: progress.doing.clone(),
             done_bytes: progress.done_bytes,
@@ -111,7 +111,7 @@ impl Points {
             drill_error: error_of(&backup.last_drill),
             copy_due: backup.last_copy.is_none() || backup.is_hastened(false),
             drill_due: backup.last_drill.is_none() || backup.is_hastened(true),
-            work: backup.chore.as_ref().map(work),
+            work: backup.task.as_ref().map(work),
             target,
         })
     }
@@ -133,16 +133,16 @@ impl Points {
             format!("its copy in {target} is {} old", in_words(ms))
         });
         let since =
-            |attempt: &Option<ChoreAttempt>| attempt.as_ref().map(|it| now.0.saturating_sub(it.began.0));
+            |attempt: &Option<OffsiteAttempt>| attempt.as_ref().map(|it| now.0.saturating_sub(it.began.0));
         let is_late = |age_ms: Option<u64>, every_ms: u64| {
             age_ms.is_some_and(|ms| ms > every_ms.saturating_mul(2).saturating_add(LATE_AFTER_MS))
         };
         let copied = backup.copy.as_ref().map_or(LogTime(0), |copy| copy.taken);
         let has_waited = |point: &Point| point.taken > copied && now.0 > point.taken.0 + BEGINS_WITHIN_MS;
         let is_on_its_way =
-            |chore: &Chore| !is_late(Some(now.0.saturating_sub(chore.began.0)), view.every_ms);
+            |chore: &OffsiteTask| !is_late(Some(now.0.saturating_sub(chore.began.0)), view.every_ms);
         let is_behind =
-            session.own_points().any(has_waited) && !backup.chore.as_ref().is_some_and(is_on_its_way);
+            session.own_points().any(has_waited) && !backup.task.as_ref().is_some_and(is_on_its_way);
         let failed_point =
             session.last_attempt.as_ref().and_then(|it| it.error.as_ref()).filter(|_| session.home.is_none());
         let stored = backup.copy.as_ref().filter(|_| view.point.is_some());

@@ -32,20 +32,20 @@ impl Log {
         self.info().session.newest().unwrap().clone()
     }
 
-    fn due_at(&self, ms: u64) -> Option<ChoreKind> {
+    fn due_at(&self, ms: u64) -> Option<OffsiteTaskKind> {
         let (backup, session) = (self.backup(), self.info().session);
         backup.due(backup.copy.as_ref(), session.newest(), LogTime(ms))
     }
 
-    fn assign(&mut self, kind: ChoreKind) -> JobId {
-        let former = self.backup().chore.map(|it| it.id);
+    fn assign(&mut self, kind: OffsiteTaskKind) -> JobId {
+        let former = self.backup().task.map(|it| it.id);
         self.tend(BackupChange::Assign { former, new: Some((OTHER, kind)) }).unwrap();
-        self.backup().chore.unwrap().id
+        self.backup().task.unwrap().id
     }
 
-    fn do_chore(&mut self, kind: ChoreKind, outcome: Result<Option<OffsiteCopy>, String>) {
-        let chore = self.assign(kind);
-        self.tend(BackupChange::End { chore, outcome }).unwrap();
+    fn do_task(&mut self, kind: OffsiteTaskKind, outcome: Result<Option<OffsiteCopy>, String>) {
+        let task = self.assign(kind);
+        self.tend(BackupChange::End { task, outcome }).unwrap();
     }
 
     fn begin_applying(&mut self, point: PointId) -> Result<SessionReply, SessionError> {
@@ -87,13 +87,13 @@ fn refused_setting_changes_nothing() {
 fn first_copy_and_its_drill_are_due_at_once_and_failures_are_retried_sooner_than_the_schedule() {
     let mut log = Log::new();
     let first = log.point_at(0);
-    assert_eq!(log.due_at(0), Some(ChoreKind::Copy(first.id)));
-    log.do_chore(ChoreKind::Copy(first.id), Ok(copy_of(&first)));
-    assert_eq!(log.due_at(0), Some(ChoreKind::Drill));
-    log.do_chore(ChoreKind::Drill, Ok(None));
-    let second = ChoreKind::Copy(log.point_at(1).id);
+    assert_eq!(log.due_at(0), Some(OffsiteTaskKind::Copy(first.id)));
+    log.do_task(OffsiteTaskKind::Copy(first.id), Ok(copy_of(&first)));
+    assert_eq!(log.due_at(0), Some(OffsiteTaskKind::Drill));
+    log.do_task(OffsiteTaskKind::Drill, Ok(None));
+    let second = OffsiteTaskKind::Copy(log.point_at(1).id);
     assert_eq!([HOUR_MS - 1, HOUR_MS].map(|ms| log.due_at(ms)), [None, Some(second)]);
-    log.do_chore(second, Err("denied".into()));
+    log.do_task(second, Err("denied".into()));
     assert_eq!([60_000, 60_001].map(|ms| log.due_at(ms)), [None, Some(second)]);
     assert_eq!((log.backup().copy, log.backup().proved_ms), (copy_of(&first), Some(0)));
     log.tend(BackupChange::Hasten { is_drill: false }).unwrap();
@@ -104,18 +104,21 @@ fn first_copy_and_its_drill_are_due_at_once_and_failures_are_retried_sooner_than
 fn copy_counts_if_old_points_stay_and_only_their_deletion_is_retried_less_and_less_often() {
     let mut log = Log::new();
     let point = log.point_at(0);
-    let denied = Some(ChoreAttempt { error: Some("denied".into()), ..ChoreAttempt::default() });
+    let denied = Some(OffsiteAttempt { error: Some("denied".into()), ..OffsiteAttempt::default() });
     let unpruned = copy_of(&point).map(|copy| OffsiteCopy { failed_prune: denied.into(), ..copy });
-    log.do_chore(ChoreKind::Copy(point.id), Ok(unpruned));
-    assert_eq!(log.due_at(0), Some(ChoreKind::Drill));
-    log.do_chore(ChoreKind::Drill, Ok(None));
+    log.do_task(OffsiteTaskKind::Copy(point.id), Ok(unpruned));
+    assert_eq!(log.due_at(0), Some(OffsiteTaskKind::Drill));
+    log.do_task(OffsiteTaskKind::Drill, Ok(None));
 
     log.point_at(0);
     for minutes in [1, 2, 4, 8] {
-        assert_eq!([1, 0].map(|early| log.due_at(minutes * 60_000 - early)), [None, Some(ChoreKind::Prune)]);
-        log.do_chore(ChoreKind::Prune, Err("denied".into()));
+        assert_eq!(
+            [1, 0].map(|early| log.due_at(minutes * 60_000 - early)),
+            [None, Some(OffsiteTaskKind::Prune)]
+        );
+        log.do_task(OffsiteTaskKind::Prune, Err("denied".into()));
     }
-    log.do_chore(ChoreKind::Prune, Ok(copy_of(&point)));
+    log.do_task(OffsiteTaskKind::Prune, Ok(copy_of(&point)));
     assert_eq!((log.backup().copy, log.due_at(HOUR_MS - 1)), (copy_of(&point), None));
 }
 
@@ -123,10 +126,10 @@ fn copy_counts_if_old_points_stay_and_only_their_deletion_is_retried_less_and_le
 fn inconclusive_drill_proves_nothing_and_is_not_repeated_early() {
     let mut log = Log::new();
     let point = log.point_at(0);
-    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
+    log.do_task(OffsiteTaskKind::Copy(point.id), Ok(copy_of(&point)));
     for (why, proved_ms) in [(None, Some(0)), (Some("db exited".to_owned()), None), (None, Some(0))] {
         log.tend(BackupChange::Inconclusive(why)).unwrap();
-        log.do_chore(ChoreKind::Drill, Ok(None));
+        log.do_task(OffsiteTaskKind::Drill, Ok(None));
         assert_eq!((log.backup().proved_ms, log.due_at(0)), (proved_ms, None));
     }
 }
@@ -135,10 +138,13 @@ fn inconclusive_drill_proves_nothing_and_is_not_repeated_early() {
 fn drill_that_keeps_failing_is_tried_less_and_less_often() {
     let mut log = Log::new();
     let point = log.point_at(0);
-    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
+    log.do_task(OffsiteTaskKind::Copy(point.id), Ok(copy_of(&point)));
     for hours in [1, 2, 4, 8] {
-        log.do_chore(ChoreKind::Drill, Err("it does not start".into()));
-        assert_eq!([1, 0].map(|early| log.due_at(hours * HOUR_MS - early)), [None, Some(ChoreKind::Drill)]);
+        log.do_task(OffsiteTaskKind::Drill, Err("it does not start".into()));
+        assert_eq!(
+            [1, 0].map(|early| log.due_at(hours * HOUR_MS - early)),
+            [None, Some(OffsiteTaskKind::Drill)]
+        );
     }
 }
 
@@ -148,9 +154,9 @@ fn session_without_drills_gets_one_on_demand() {
     log.configure(vec![BackupSetting::Drill(None)]).unwrap();
     let point = log.point_at(0);
     log.tend(BackupChange::Hasten { is_drill: true }).unwrap();
-    log.do_chore(ChoreKind::Copy(point.id), Ok(copy_of(&point)));
-    assert_eq!(log.due_at(0), Some(ChoreKind::Drill));
-    log.do_chore(ChoreKind::Drill, Err("damaged".into()));
+    log.do_task(OffsiteTaskKind::Copy(point.id), Ok(copy_of(&point)));
+    assert_eq!(log.due_at(0), Some(OffsiteTaskKind::Drill));
+    log.do_task(OffsiteTaskKind::Drill, Err("damaged".into()));
     assert_eq!(log.due_at(2 * HOUR_MS), None);
 }
 
@@ -158,12 +164,12 @@ fn session_without_drills_gets_one_on_demand() {
 fn holder_that_has_lost_its_claim_reports_nothing() {
     let mut log = Log::new();
     let point = log.point_at(0);
-    let [chore, _] = [(); 2].map(|()| log.assign(ChoreKind::Copy(point.id)));
+    let [task, _] = [(); 2].map(|()| log.assign(OffsiteTaskKind::Copy(point.id)));
     assert_eq!(
-        log.tend(BackupChange::End { chore, outcome: Ok(copy_of(&point)) }),
+        log.tend(BackupChange::End { task, outcome: Ok(copy_of(&point)) }),
         Err(SessionError::Outdated)
     );
-    assert_eq!(log.tend(BackupChange::Assign { former: Some(chore), new: None }), Err(SessionError::Changed));
+    assert_eq!(log.tend(BackupChange::Assign { former: Some(task), new: None }), Err(SessionError::Changed));
 }
 
 #[test]
@@ -171,7 +177,7 @@ fn points_are_thinned_and_the_one_that_is_being_copied_stays() {
     let mut log = Log::new();
     log.configure(vec![BackupSetting::Retention(Retention { hourly: 0, daily: 2, monthly: 0 })]).unwrap();
     let first = log.point_at(0).id;
-    log.assign(ChoreKind::Copy(first));
+    log.assign(OffsiteTaskKind::Copy(first));
     (1..=60).for_each(|hour| drop(log.point_at(hour * HOUR_MS)));
     assert_eq!(Vec::from_iter(log.info().session.points.iter().map(|it| it.unix_ms / HOUR_MS)), [0, 47, 60]);
 }

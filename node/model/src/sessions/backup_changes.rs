@@ -28,7 +28,7 @@ impl Session {
             return Err(invalid("a warm standby needs a schedule of recovery points"));
         }
         if backup.settings.offsite != before {
-            (backup.chore, backup.last_copy) = (None, None);
+            (backup.task, backup.last_copy) = (None, None);
         }
         Ok(SessionReply::Done)
     }
@@ -37,22 +37,23 @@ impl Session {
         let (backup, now) = (&mut **self.backup, context.now);
         match change {
             BackupChange::Assign { former, new } => {
-                if backup.chore.as_ref().map(|chore| chore.id) != former {
+                if backup.task.as_ref().map(|task| task.id) != former {
                     return Err(SessionError::Changed);
                 }
                 let progress = JobProgress::default();
-                backup.chore =
-                    new.map(|(node, kind)| Chore { id: context.id, kind, node, began: now, progress });
+                backup.task =
+                    new.map(|(node, kind)| OffsiteTask { id: context.id, kind, node, began: now, progress });
             }
-            BackupChange::Progress { chore, progress } => {
-                backup.chore(chore)?.progress = JobProgress { doing: clipped(progress.doing), ..progress };
+            BackupChange::Progress { task, progress } => {
+                backup.task(task)?.progress = JobProgress { doing: clipped(progress.doing), ..progress };
             }
-            BackupChange::End { chore, outcome } => backup.end(chore, outcome, context.unix_ms)?,
+            BackupChange::End { task, outcome } => backup.end(task, outcome, context.unix_ms)?,
             BackupChange::Hasten { is_drill } => {
                 // One that is under way may have an older point. What it has uploaded stays.
-                backup.chore.take_if(|chore| (chore.kind == ChoreKind::Drill) == is_drill);
+                backup.task.take_if(|task| (task.kind == OffsiteTaskKind::Drill) == is_drill);
                 let last = if is_drill { &mut backup.last_drill } else { &mut backup.last_copy };
-                last.get_or_insert(ChoreAttempt { began: now, ..ChoreAttempt::default() }).is_hastened = true;
+                last.get_or_insert(OffsiteAttempt { began: now, ..OffsiteAttempt::default() }).is_hastened =
+                    true;
             }
             BackupChange::DropDraft => backup.draft = None,
             BackupChange::Apply { node, point, volumes, afresh } => {
@@ -130,8 +131,8 @@ impl Session {
 }
 
 impl Backup {
-    fn chore(&mut self, id: JobId) -> Result<&mut Chore, SessionError> {
-        self.chore.as_mut().filter(|chore| chore.id == id).ok_or(SessionError::Outdated)
+    fn task(&mut self, id: JobId) -> Result<&mut OffsiteTask, SessionError> {
+        self.task.as_mut().filter(|task| task.id == id).ok_or(SessionError::Outdated)
     }
 
     fn end(
@@ -140,21 +141,21 @@ impl Backup {
         outcome: Result<Option<OffsiteCopy>, String>,
         unix_ms: u64,
     ) -> Result<(), SessionError> {
-        let Chore { kind, began, .. } = *self.chore(id)?;
+        let OffsiteTask { kind, began, .. } = *self.task(id)?;
         let last = match kind {
-            ChoreKind::Copy(_) => self.last_copy.as_ref(),
-            ChoreKind::Drill => self.last_drill.as_ref(),
-            ChoreKind::Prune => self.failed_prune(),
+            OffsiteTaskKind::Copy(_) => self.last_copy.as_ref(),
+            OffsiteTaskKind::Drill => self.last_drill.as_ref(),
+            OffsiteTaskKind::Prune => self.failed_prune(),
         };
         let attempt = Some(attempt_after(last, began, outcome.clone().err()));
         match (kind, outcome) {
-            (ChoreKind::Drill, Ok(_)) => {
+            (OffsiteTaskKind::Drill, Ok(_)) => {
                 self.last_drill = attempt;
                 self.proved_ms = self.inconclusive.is_none().then_some(unix_ms);
             }
-            (ChoreKind::Drill, Err(_)) => self.last_drill = attempt,
-            (ChoreKind::Copy(_), Err(_) | Ok(None)) => self.last_copy = attempt,
-            (ChoreKind::Copy(_), Ok(Some(copy))) => {
+            (OffsiteTaskKind::Drill, Err(_)) => self.last_drill = attempt,
+            (OffsiteTaskKind::Copy(_), Err(_) | Ok(None)) => self.last_copy = attempt,
+            (OffsiteTaskKind::Copy(_), Ok(Some(copy))) => {
                 // A drill proves only the target that it has read.
                 if self.copy_in(&copy.target, copy.writer).is_none() {
                     self.last_drill.take_if(|last| !last.is_hastened);
@@ -170,29 +171,29 @@ impl Backup {
                 });
                 self.last_copy = attempt;
             }
-            (ChoreKind::Prune, Ok(Some(pruned))) => {
+            (OffsiteTaskKind::Prune, Ok(Some(pruned))) => {
                 if let Some(copy) = &mut self.copy {
                     *copy = OffsiteCopy { lacks: copy.lacks.take(), failed_prune: None.into(), ..pruned };
                 }
             }
-            (ChoreKind::Prune, Err(_) | Ok(None)) => {
+            (OffsiteTaskKind::Prune, Err(_) | Ok(None)) => {
                 if let Some(copy) = &mut self.copy {
                     *copy.failed_prune = attempt;
                 }
             }
         }
-        self.chore = None;
+        self.task = None;
         Ok(())
     }
 
-    fn failed_prune(&self) -> Option<&ChoreAttempt> {
+    fn failed_prune(&self) -> Option<&OffsiteAttempt> {
         self.copy.as_ref()?.failed_prune.as_ref()
     }
 }
 
 /// The record of an attempt that follows `last`.
-fn attempt_after(last: Option<&ChoreAttempt>, began: LogTime, error: Option<String>) -> ChoreAttempt {
+fn attempt_after(last: Option<&OffsiteAttempt>, began: LogTime, error: Option<String>) -> OffsiteAttempt {
     let earlier_failures = last.map_or(0, |last| last.failures);
     let failures = if error.is_some() { earlier_failures.saturating_add(1) } else { 0 };
-    ChoreAttempt { began, error: error.map(clipped), failures, is_hastened: false }
+    OffsiteAttempt { began, error: error.map(clipped), failures, is_hastened: false }
 }
