@@ -33,7 +33,32 @@ fn runs_on(generation: &Generation, volumes: &BTreeMap<String, String>) -> Vec<R
     runs
 }
 
-/// A run as a point records it. The group does not keep it.
+/// The engine's names of those `volumes` of the `old` generation that the fleet may delete later.
+/// The user's own volumes stay, and so do those that the `new` generation goes on using.
+///
+/// `volumes_in_use` are the volumes that a run has used until the switch.
+fn expiring_volumes(
+    volumes: &BTreeMap<String, String>,
+    volumes_in_use: &BTreeMap<String, String>,
+    old: &Generation,
+    new: &Generation,
+) -> Vec<String> {
+    let mut expiring = Vec::new();
+    for (given, on_engine) in volumes {
+        // Without a run, nothing tells whether the user has created the volume.
+        let may_be_external = given == on_engine && !volumes_in_use.contains_key(given);
+        let mut runs = old.runs.iter().chain(&new.runs);
+        let belongs_to_user = may_be_external || runs.any(|run| is_external(&run.spec.container, on_engine));
+        let stays_in_use = new.resolves(old.home, given, on_engine);
+        if !belongs_to_user && !stays_in_use {
+            expiring.push(on_engine.clone());
+        }
+    }
+    expiring
+}
+
+/// Makes a [`Kept`] from a saved plan, for code that reads runs. The group does not keep this run,
+/// and its one copy on `node` is down. `position` tells such runs apart.
 pub(crate) fn unkept_run(session: &Session, plan: RunPlan, node: NodeId, position: u32) -> Kept {
     let run = OperationId { index: 0, position, partition: session.name.partition() };
     let copy = KeptCopy {
@@ -56,16 +81,14 @@ impl Stored {
         self.archive.insert(number, Archived { generation, values: self.previous.take() });
     }
 
-    /// What a return to this generation brings back.
+    /// The runs, volumes and state that a return to this generation brings back.
     pub(super) fn archived(&self, number: u32, operations: &Operations) -> Result<Archived, SessionError> {
         let session = &self.session;
         let listed = session.generations.get(number).ok_or(SessionError::NothingToUndo)?;
-        let mut archived = self.archive.get(&number).cloned().unwrap_or_else(|| {
-            let runs = operations.stateful(&session.name).map(RunPlan::of).collect();
-            let present = Generation { home: session.home, runs, volumes: session.volumes.clone() };
-            let runs = runs_on(&present, &listed.volumes);
-            Archived { generation: Generation { home: listed.home, runs, ..present }, values: None }
-        });
+        let mut archived = match self.archive.get(&number) {
+            Some(archived) => archived.clone(),
+            None => self.present_runs_on(listed, operations),
+        };
 
         let volumes = &mut archived.generation.volumes;
         if listed.home == session.home {
@@ -73,8 +96,19 @@ impl Stored {
             volumes.clone_from(&session.volumes);
         }
         volumes.extend(listed.volumes.clone());
+        // The map has only the volumes that were renamed.
         volumes.retain(|given, on_engine| given != on_engine);
         Ok(archived)
+    }
+
+    /// Stands in for a generation that the archive lacks: the present runs and state, on the
+    /// volumes of that generation.
+    fn present_runs_on(&self, listed: &RetainedGeneration, operations: &Operations) -> Archived {
+        let session = &self.session;
+        let runs = operations.stateful(&session.name).map(RunPlan::of).collect();
+        let present = Generation { home: session.home, runs, volumes: session.volumes.clone() };
+        let runs = runs_on(&present, &listed.volumes);
+        Archived { generation: Generation { home: listed.home, runs, ..present }, values: None }
     }
 
     /// The session as it would be after a return to this generation.
@@ -82,29 +116,40 @@ impl Stored {
         let Archived { generation, values } = self.archived(number, operations).ok()?;
         let Generation { home, runs, volumes } = generation;
         let session = Session { home, volumes, ..self.session.clone() };
-        let unkept = |(plan, position)| Some(unkept_run(&session, plan, home?, position));
-        let runs = runs.into_iter().zip(0..).filter_map(unkept).collect();
-        Some(SessionInfo { session, runs, values: values.unwrap_or_else(|| self.values.clone()), now })
+        let mut kept = Vec::new();
+        if let Some(home) = home {
+            for (position, plan) in (0..).zip(runs) {
+                kept.push(unkept_run(&session, plan, home, position));
+            }
+        }
+        let values = values.unwrap_or_else(|| self.values.clone());
+        Some(SessionInfo { session, runs: kept, values, now })
     }
 
-    /// Lists the `old` generation, and lets the volumes expire that the `new` one replaces. Call it
-    /// before the session takes the new one's home and volumes.
-    pub(super) fn set_aside(
+    /// Lists the `old` generation as retained, and lets the volumes that the `new` one replaces
+    /// expire at `until`. Call it before the session takes the new generation's home and volumes.
+    pub(super) fn retain_generation(
         &mut self,
         context: &Context<'_>,
         mut old: Archived,
         new: &Generation,
         until: LogTime,
     ) {
-        let used = old.generation.used_volumes();
-        let mut volumes = used.clone();
+        let volumes_in_use = old.generation.used_volumes();
+        let mut volumes = volumes_in_use.clone();
+        // Replaced volumes that no run uses, as after `down`, belong to the old generation too. A
+        // generation is on one node, so without runs the first such volume decides its home.
         for (given, node) in self.places_of_replaced(context, new) {
-            if *old.generation.home.get_or_insert(node) == node {
+            let home = *old.generation.home.get_or_insert(node);
+            if home == node {
                 let on_engine = self.session.engine_name(&given).to_owned();
                 volumes.entry(given).or_insert(on_engine);
             }
         }
         let home = old.generation.home;
+
+        // A generation with volumes and without runs borrows the new runs, so that an undo can
+        // start.
         if old.generation.runs.is_empty() && home.is_some() {
             old.generation.runs = runs_on(new, &volumes);
             // These runs may need volumes that the project did not have.
@@ -115,19 +160,10 @@ impl Stored {
             }
         }
 
-        let expires = |(given, on_engine): &(&String, &String)| {
-            let mut runs = old.generation.runs.iter().chain(&new.runs);
-            // Without a run, nothing tells whether the user has created the volume.
-            let may_be_external = given == on_engine && !used.contains_key(*given);
-            let belongs_to_user =
-                may_be_external || runs.any(|run| is_external(&run.spec.container, on_engine));
-            !belongs_to_user && !new.resolves(home, given, on_engine)
-        };
-        let expiring = volumes.iter().filter(expires).map(|(_, on_engine)| on_engine.clone()).collect();
         if let Some(node) = home {
+            let expiring = expiring_volumes(&volumes, &volumes_in_use, &old.generation, new);
             self.session.retain_volumes(node, expiring, until);
         }
-
         let listed = RetainedGeneration {
             number: self.session.generation(),
             switch: self.session.switches,
@@ -147,28 +183,40 @@ impl Stored {
             // The volumes with these names belong to the original.
             return BTreeMap::new();
         }
-        let used = new.used_volumes();
-        let place = |given: &String| {
-            let is_own = session.volumes.contains_key(given) || session.covered.contains_key(given);
-            let node = match context.places.get(given) {
-                Some(node) => *node,
-                None if is_own => session.home?,
-                None => return None,
-            };
-            let is_left_behind =
-                !used.contains_key(given) && new.volumes.get(given) == session.volumes.get(given);
-            let is_replaced = !is_left_behind && !new.resolves(Some(node), given, session.engine_name(given));
-            is_replaced.then(|| (given.clone(), node))
-        };
-        let mut names = Vec::from_iter(used.keys().chain(new.volumes.keys()));
+
+        let used_by_new = new.used_volumes();
+        let mut candidates = Vec::from_iter(used_by_new.keys().chain(new.volumes.keys()));
         if new.home == session.home {
-            names.extend(session.volumes.keys());
+            candidates.extend(session.volumes.keys());
         }
-        names.into_iter().filter_map(place).collect()
+
+        let mut places = BTreeMap::new();
+        for given in candidates {
+            let Some(node) = self.place_of(context, given) else { continue };
+            let is_untouched =
+                !used_by_new.contains_key(given) && new.volumes.get(given) == session.volumes.get(given);
+            let stays_in_use = new.resolves(Some(node), given, session.engine_name(given));
+            if !is_untouched && !stays_in_use {
+                places.insert(given.clone(), node);
+            }
+        }
+        places
     }
 
+    /// The node that has the volume with this given name, if the project or the session knows it.
+    fn place_of(&self, context: &Context<'_>, given: &str) -> Option<NodeId> {
+        if let Some(node) = context.places.get(given) {
+            return Some(*node);
+        }
+        let session = &self.session;
+        let is_own = session.volumes.contains_key(given) || session.covered.contains_key(given);
+        if is_own { session.home } else { None }
+    }
+
+    /// Adds a generation to the list and to the archive. The next undo returns to it.
     fn list(&mut self, listed: RetainedGeneration, archived: Archived) {
-        // The generations that moves have left have shared the state that is now replaced.
+        // A move keeps the state, so the generation that it leaves has no state of its own. It gets
+        // one when the shared state is replaced.
         for earlier in self.archive.values_mut().filter(|earlier| earlier.values.is_none()) {
             earlier.values.clone_from(&archived.values);
         }
@@ -177,12 +225,13 @@ impl Stored {
         self.session.generations.retained.push(listed);
     }
 
-    /// Notes which generation is in use after a switch: a retained one, or else that of the job.
-    /// Call it before the session counts the switch.
-    pub(super) fn take_up(&mut self, context: &Context<'_>, retained: Option<u32>) {
-        let Session { generations, job, switches, .. } = &mut self.session;
-        generations.present = Some(retained.unwrap_or(*switches + 2));
-        generations.start = match retained {
+    /// Notes which generation is in use after a switch: the retained one that it `returns_to`, or
+    /// else the job's new one. Call it before the session counts the switch.
+    pub(super) fn note_present_generation(&mut self, context: &Context<'_>, returns_to: Option<u32>) {
+        let present = returns_to.unwrap_or(self.session.next_generation());
+        let Session { generations, job, .. } = &mut self.session;
+        generations.present = Some(present);
+        generations.start = match returns_to {
             Some(number) => generations.get(number).and_then(|listed| listed.start.clone()),
             None => job.as_ref().map(|job| Start {
                 task: job.task.clone(),
@@ -191,21 +240,29 @@ impl Stored {
             }),
         };
 
-        // One without volumes stands for the keys of a cache, which only the next undo finds.
-        let last = generations.undo;
-        let is_of_use = |it: &RetainedGeneration| it.home.is_some() || Some(it.number) == last;
-        self.unlist(|it| Some(it.number) == retained || it.until <= context.now || !is_of_use(it));
-        self.keep_limits();
+        let next_undo = generations.undo;
+        self.unlist(|listed| {
+            let is_present = Some(listed.number) == returns_to;
+            let has_expired = listed.until <= context.now;
+            // A generation without volumes stands for the keys of a cache, which only the next undo
+            // finds.
+            let is_useless = listed.home.is_none() && Some(listed.number) != next_undo;
+            is_present || has_expired || is_useless
+        });
+        self.enforce_limits();
     }
 
-    /// Drops the oldest entries. Their volumes stay until they expire.
-    fn keep_limits(&mut self) {
+    /// Drops the oldest entries of the list and of the archive until both fit their limits. Their
+    /// volumes stay until they expire.
+    fn enforce_limits(&mut self) {
+        // The newest generation stays listed, whatever its size.
         while let all @ [oldest, _, ..] = &self.session.generations.retained[..]
             && encoded_len(&all) > LIST_BYTES_MAX
         {
             let number = oldest.number;
-            self.unlist(|it| it.number == number);
+            self.unlist(|listed| listed.number == number);
         }
+
         let mut bytes = 0;
         for listed in self.session.generations.retained.iter().rev() {
             let Some(Archived { generation, values }) = self.archive.get(&listed.number) else { continue };
@@ -216,14 +273,16 @@ impl Stored {
         }
     }
 
+    /// Removes from the list and from the archive each generation for which `goes` is true.
     pub(super) fn unlist(&mut self, goes: impl Fn(&RetainedGeneration) -> bool) {
         let generations = &mut self.session.generations;
         generations.retained.retain(|listed| !goes(listed));
         self.archive.retain(|number, _| generations.get(*number).is_some());
     }
 
-    /// The generation that a new job works on. `named`: by its request.
-    pub(super) fn choose(
+    /// The retained generation that a new undo or save works on. `named` is the one that its
+    /// request names.
+    pub(super) fn choose_generation(
         &self,
         task: &Task,
         named: Option<u32>,
@@ -243,7 +302,9 @@ impl Stored {
         generations.available(now).find(|listed| listed.number == number)
     }
 
-    /// Whether a container would start on replaced data without [`Session::volumes`].
+    /// Whether [`Session::volumes`] must outlast the session's record. Without that map, a
+    /// container would mount a volume by its given name, and so start on the data that a switch has
+    /// replaced.
     pub(super) fn names_are_needed(&self, context: &Context<'_>) -> bool {
         longshore_core::mutant!("forget-the-names-of-volumes" => return false);
         let session = &self.session;

@@ -1,13 +1,16 @@
-//! What a session does with its points besides taking them: it copies them to a target, proves that
-//! they can be restored, and keeps a warm standby. Since release 0.21.0.
+//! What a session does with its points besides taking them. Since release 0.21.0.
+//!
+//! It copies them to a *target*, which is a bucket or folder outside the fleet. A *drill* proves
+//! that the copy can be restored. A *warm standby* keeps volumes on another node at the newest
+//! point.
 //!
 //! None of that is a job, so it never delays a point or a failover.
 
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::job::{JobId, JobProgress};
 use super::last_point::{LastPoint, VolumeFate};
@@ -17,16 +20,24 @@ use crate::added::Added;
 use crate::offsite::{Retention, Writer};
 
 const HOUR_MS: u64 = 3_600_000;
-/// The usual limit of a pause, and the highest one.
+/// How long a point may pause the containers, unless the user sets another limit.
 pub const PAUSE_USUAL_MS: u64 = 5_000;
+/// The lowest and the highest limit that a user can set for that pause.
+const PAUSE_MIN_MS: u64 = 1_000;
 pub const PAUSE_MAX_MS: u64 = 60_000;
 const DRILL_USUAL_MS: u64 = 7 * 24 * HOUR_MS;
+/// Most points that a session keeps in a target.
+const TARGET_POINTS_MAX: u64 = 900;
+/// A target is visited this often even without a new point, to extend the locks of the old copy.
+const LOCK_RENEWAL_MS: u64 = 24 * HOUR_MS;
 /// Shortest time between two copies, and between two drills.
 const TASK_EVERY_MIN_MS: u64 = 10_000;
 /// Longest time before a copy that has failed is tried again.
 const COPY_RETRY_MS: u64 = 60_000;
-/// The same for a drill. It doubles with each failure, since a drill downloads everything.
+/// The pause after a failed drill. It doubles with each failure, since a drill downloads
+/// everything.
 const DRILL_RETRY_MS: u64 = HOUR_MS;
+const DRILL_DOUBLINGS_MAX: u8 = 19;
 /// The pause after a failed deletion begins with that of a copy, and doubles this often: to 17 h.
 const PRUNE_DOUBLINGS_MAX: u8 = 10;
 
@@ -45,17 +56,20 @@ impl Default for OffsitePolicy {
     }
 }
 
-/// What users set.
+/// The backup settings that users choose, besides the schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct BackupSettings {
+    /// How long a point may pause the containers.
     pub pause_ms: u64,
     /// The points that stay in the fleet beyond the schedule's `keep`.
     pub retention: Retention,
-    /// Since release 0.29.0.
+    /// Who has chosen the settings. Since release 0.29.0.
     pub origins: Added<Origins, 2>,
-    /// `None`: it has opted out.
+    /// `None`: the session's points are not copied to any target.
     pub offsite: Option<OffsitePolicy>,
+    /// Time between two drills. `None`: there are no regular drills.
     pub drill_ms: Option<u64>,
+    /// Whether the session keeps a [`WarmStandby`].
     pub is_warm: bool,
 }
 
@@ -82,22 +96,22 @@ pub enum BackupSetting {
     Warm(bool),
 }
 
-/// A point in a target.
+/// The newest point that was copied to a target, and what else the session has there.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct OffsiteCopy {
     pub target: String,
     pub writer: Writer,
     pub point: PointId,
-    /// As those of the point.
+    /// When the point was taken, in log time and by the wall clock.
     pub taken: LogTime,
     pub unix_ms: u64,
     pub has_data: bool,
-    /// What the session has in the target.
+    /// The number and the size of all points that the session has in the target.
     pub points: u32,
     pub bytes: u64,
     /// The packs of older points that the bucket has archived. Since release 0.26.0.
     pub archived_packs: Added<u32, 2>,
-    /// Those that the bucket has lost or truncated. Since release 0.28.0, like the next.
+    /// The packs that the bucket has lost or truncated. Since release 0.28.0, like the next field.
     pub lost_packs: Added<u32, 3>,
     /// The last attempt to delete old points, if it has failed. The figures are then older.
     pub failed_prune: Added<Option<OffsiteAttempt>, 4>,
@@ -105,16 +119,19 @@ pub struct OffsiteCopy {
     pub lacks: Option<String>,
 }
 
-/// What a holder does for a session with a target.
+/// What a holder of the session's points does with the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum OffsiteTaskKind {
+    /// Copies this point to the target.
     Copy(PointId),
+    /// Proves that the copy in the target can be restored.
     Drill,
     /// Deletes the old points that the last copy could not delete. Since release 0.28.0.
     Prune,
 }
 
-/// A holder's claim. The group's leader gives it to another one if its node is silent.
+/// A copy, drill or prune that is assigned to a node. If that node falls silent, the group's leader
+/// assigns the task to another one.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct OffsiteTask {
     pub id: JobId,
@@ -124,14 +141,14 @@ pub struct OffsiteTask {
     pub progress: JobProgress,
 }
 
-/// The last attempt at a task.
+/// The last attempt at a copy, a drill or a prune.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct OffsiteAttempt {
     pub began: LogTime,
     pub error: Option<String>,
-    /// Of this attempt and those directly before it.
+    /// Failures in a row, including this attempt.
     pub failures: u8,
-    /// A user wants the next one now.
+    /// A user wants the next attempt now.
     pub is_hastened: bool,
 }
 
@@ -139,15 +156,16 @@ pub struct OffsiteAttempt {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct WarmStandby {
     pub node: NodeId,
-    /// As [`Session::volumes`](super::Session::volumes).
+    /// The names on the engine, by the names that users gave the volumes.
     pub volumes: BTreeMap<String, String>,
-    /// What they have. Its packs stay.
+    /// The point that the volumes contain. Its packs must stay.
     pub at: Option<Point>,
-    /// They are between two points. If that is interrupted, they are of no use.
+    /// The point that is being written into the volumes. If that is interrupted, they are of no
+    /// use.
     pub applying: Option<PointId>,
 }
 
-/// A part of a session's record.
+/// The part of a session's record that is about offsite copies, drills and the warm standby.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Backup {
     pub settings: BackupSettings,
@@ -155,13 +173,14 @@ pub struct Backup {
     pub last_points: Added<BTreeMap<PointId, LastPoint>, 8>,
     /// The caches that the newest point lacks, and what its dumps have left out, in words.
     pub omitted: Added<Option<String>, 9>,
-    /// Why the last drill has proved no restore although it has not failed. In the session of a
-    /// test: the same of that test. Since release 0.26.0.
+    /// Why the last drill has proved no restore, although it has not failed. The session of a test
+    /// has the same note about that test. Since release 0.26.0.
     pub inconclusive: Added<Option<String>, 10>,
     /// What a point has read before it gave up. It is never listed; the next one shares its packs.
     pub draft: Option<Point>,
-    /// The newest one.
+    /// The newest copy in a target.
     pub copy: Option<OffsiteCopy>,
+    /// The copy, drill or prune that is under way.
     pub task: Option<OffsiteTask>,
     pub last_copy: Option<OffsiteAttempt>,
     pub last_drill: Option<OffsiteAttempt>,
@@ -173,7 +192,8 @@ pub struct Backup {
 /// A change of a [`Backup`] that nodes propose.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum BackupChange {
-    /// Replaces the task `former`. Without a node, it only ends that.
+    /// Replaces the offsite task `former` by a `new` one for this node, or by none. Refused unless
+    /// `former` is the present task.
     Assign {
         former: Option<JobId>,
         new: Option<(NodeId, OffsiteTaskKind)>,
@@ -182,7 +202,8 @@ pub enum BackupChange {
         task: JobId,
         progress: JobProgress,
     },
-    /// A drill has no copy.
+    /// Ends an offsite task. A copy or a prune reports what the target has now; a drill reports
+    /// `None`.
     End {
         task: JobId,
         outcome: Result<Option<OffsiteCopy>, String>,
@@ -191,6 +212,7 @@ pub enum BackupChange {
     Hasten {
         is_drill: bool,
     },
+    /// Forgets [`Backup::draft`], so that its packs can be deleted.
     DropDraft,
     /// The node is about to write a point into its warm volumes. It gets new ones if it wants to
     /// begin `afresh`, or if they do not fit.
@@ -200,12 +222,14 @@ pub enum BackupChange {
         volumes: Vec<String>,
         afresh: bool,
     },
+    /// The node's warm volumes now contain this point.
     Applied {
         node: NodeId,
         point: Box<Point>,
     },
+    /// Gives up the warm volumes.
     DropWarm,
-    /// The copy is that of a deploy, and the project has data by now, or is removed.
+    /// Forgets the copy of a deploy's point, because the project has data by now or is removed.
     ForgetCopy,
     /// Pins the last point with a volume's data. Since release 0.26.0, like the next one.
     KeepLast {
@@ -219,6 +243,23 @@ pub enum BackupChange {
     Inconclusive(Option<String>),
 }
 
+impl BackupChange {
+    /// The first format level at which all nodes can decode and apply this change.
+    pub(super) fn level(&self) -> FormatLevel {
+        match self {
+            Self::Assign { new: Some((_, OffsiteTaskKind::Prune)), .. } => FormatLevel::V0_28,
+            Self::End { outcome: Ok(Some(copy)), .. }
+                if *copy.lost_packs > 0 || copy.failed_prune.is_some() =>
+            {
+                FormatLevel::V0_28
+            }
+            Self::End { outcome: Ok(Some(copy)), .. } if *copy.archived_packs > 0 => FormatLevel::V0_26,
+            Self::KeepLast { .. } | Self::Omit(_) | Self::Inconclusive(_) => FormatLevel::V0_26,
+            _ => FormatLevel::V0_21,
+        }
+    }
+}
+
 impl BackupSettings {
     /// Whether this setting would change nothing.
     pub fn has(&self, setting: &BackupSetting) -> bool {
@@ -230,14 +271,16 @@ impl BackupSettings {
     /// A sentence that says what is wrong.
     pub(super) fn set(&mut self, setting: BackupSetting) -> Result<(), &'static str> {
         match setting {
-            BackupSetting::Pause(ms @ 1_000..=PAUSE_MAX_MS) => self.pause_ms = ms,
+            BackupSetting::Pause(ms @ PAUSE_MIN_MS..=PAUSE_MAX_MS) => self.pause_ms = ms,
             BackupSetting::Pause(_) => return Err("`pause` is 1 to 60 s"),
             BackupSetting::Retention(retention) => self.retention = retention,
             BackupSetting::Offsite(Some(OffsitePolicy { every_ms: ..TASK_EVERY_MIN_MS, .. }))
             | BackupSetting::Drill(Some(..TASK_EVERY_MIN_MS)) => {
                 return Err("copies and drills can be made every 10 s at most");
             }
-            BackupSetting::Offsite(Some(policy)) if !(1..=900).contains(&policy.retention.total()) => {
+            BackupSetting::Offsite(Some(policy))
+                if !(1..=TARGET_POINTS_MAX).contains(&policy.retention.total()) =>
+            {
                 return Err("`hourly`, `daily` and `monthly` must keep 1 to 900 points in a target");
             }
             BackupSetting::Offsite(policy) => self.offsite = policy,
@@ -245,6 +288,15 @@ impl BackupSettings {
             BackupSetting::Warm(is_warm) => self.is_warm = is_warm,
         }
         Ok(())
+    }
+}
+
+impl OffsiteAttempt {
+    /// Whether the next attempt is due: after `every_ms`, or after `retry_ms` if this one has
+    /// failed.
+    fn is_next_due(&self, every_ms: u64, retry_ms: u64, now: LogTime) -> bool {
+        let pause_ms = if self.error.is_some() { every_ms.min(retry_ms) } else { every_ms };
+        self.is_hastened || now.0 >= self.began.0.saturating_add(pause_ms)
     }
 }
 
@@ -261,12 +313,12 @@ impl Backup {
 
     /// Whether a user waits for a copy, or for a drill.
     pub fn is_hastened(&self, is_drill: bool) -> bool {
-        (if is_drill { &self.last_drill } else { &self.last_copy })
-            .as_ref()
-            .is_some_and(|last| last.is_hastened)
+        let last = if is_drill { &self.last_drill } else { &self.last_copy };
+        last.as_ref().is_some_and(|last| last.is_hastened)
     }
 
-    /// What a session with this `copy` in its target should do next. `newest`: its point to copy.
+    /// The next offsite task, if one is due. `copy` is the session's newest copy in its target, and
+    /// `newest` is the point that a copy would upload.
     pub fn due(
         &self,
         copy: Option<&OffsiteCopy>,
@@ -276,13 +328,21 @@ impl Backup {
         self.due_copy_or_drill(copy, newest, now).or_else(|| self.due_prune(copy?, now))
     }
 
+    /// A prune is a task of its own only after a copy has failed to delete the old points.
     fn due_prune(&self, copy: &OffsiteCopy, now: LogTime) -> Option<OffsiteTaskKind> {
         let last = copy.failed_prune.as_ref()?;
-        let pause_ms = COPY_RETRY_MS << last.failures.saturating_sub(1).min(PRUNE_DOUBLINGS_MAX);
-        let has_rested = now.0 >= last.began.0.saturating_add(pause_ms);
-        // The next attempt at the copy deletes too.
-        let copy_fails = self.last_copy.as_ref().is_some_and(|last| last.error.is_some());
-        (has_rested && !copy_fails).then_some(OffsiteTaskKind::Prune)
+        if self.has_last_copy_failed() {
+            // The next attempt at the copy deletes too.
+            return None;
+        }
+        let doublings = last.failures.saturating_sub(1).min(PRUNE_DOUBLINGS_MAX);
+        let pause_ms = COPY_RETRY_MS << doublings;
+        let is_pause_over = now.0 >= last.began.0.saturating_add(pause_ms);
+        is_pause_over.then_some(OffsiteTaskKind::Prune)
+    }
+
+    fn has_last_copy_failed(&self) -> bool {
+        self.last_copy.as_ref().is_some_and(|last| last.error.is_some())
     }
 
     fn due_copy_or_drill(
@@ -291,28 +351,38 @@ impl Backup {
         newest: Option<&Point>,
         now: LogTime,
     ) -> Option<OffsiteTaskKind> {
-        let is_due = |last: &Option<OffsiteAttempt>, every_ms: u64, retry_ms: u64| {
-            let pause_ms =
-                |last: &OffsiteAttempt| last.error.as_ref().map_or(every_ms, |_| every_ms.min(retry_ms));
-            last.as_ref()
-                .is_none_or(|last| last.is_hastened || now.0 >= last.began.0.saturating_add(pause_ms(last)))
-        };
-        let has_failed = self.last_copy.as_ref().is_some_and(|last| last.error.is_some());
-        // A first copy of data, and that of a deploy, do not wait.
-        let is_urgent =
-            copy.is_none_or(|copy| !copy.has_data) || newest.is_some_and(|point| !point.reason.has_data());
-        let every_ms = if is_urgent && !has_failed { 0 } else { self.settings.offsite.as_ref()?.every_ms };
-        // An old copy is visited daily: its locks must be extended.
-        let is_news = |point: &&Point| copy.is_none_or(|copy| copy.point != point.id);
-        let every_ms = if has_failed || newest.filter(is_news).is_some() { every_ms } else { 24 * HOUR_MS };
-        match newest.filter(|_| is_due(&self.last_copy, every_ms, COPY_RETRY_MS)) {
-            Some(point) => Some(OffsiteTaskKind::Copy(point.id)),
-            None => {
-                let every_ms = self.settings.drill_ms.or(self.is_hastened(true).then_some(0));
-                let every_ms = every_ms.filter(|_| copy.is_some() && !has_failed)?;
-                let failures = self.last_drill.as_ref().map_or(0, |last| last.failures.clamp(1, 20) - 1);
-                is_due(&self.last_drill, every_ms, DRILL_RETRY_MS << failures)
-                    .then_some(OffsiteTaskKind::Drill)
+        let every_ms = self.copy_interval_ms(copy, newest)?;
+        let is_copy_due =
+            self.last_copy.as_ref().is_none_or(|last| last.is_next_due(every_ms, COPY_RETRY_MS, now));
+        if is_copy_due && let Some(point) = newest {
+            return Some(OffsiteTaskKind::Copy(point.id));
+        }
+
+        let can_drill = copy.is_some() && !self.has_last_copy_failed();
+        (can_drill && self.is_drill_due(now)).then_some(OffsiteTaskKind::Drill)
+    }
+
+    /// The time from the last copy to the next one. `None`: the session has opted out of copies.
+    fn copy_interval_ms(&self, copy: Option<&OffsiteCopy>, newest: Option<&Point>) -> Option<u64> {
+        let has_failed = self.has_last_copy_failed();
+        // The first copy of data, and the copy of a deploy's point, do not wait.
+        let target_lacks_data = copy.is_none_or(|copy| !copy.has_data);
+        let is_of_a_deploy = newest.is_some_and(|point| !point.reason.has_data());
+        let is_urgent = (target_lacks_data || is_of_a_deploy) && !has_failed;
+        let every_ms = if is_urgent { 0 } else { self.settings.offsite.as_ref()?.every_ms };
+
+        let has_new_point = newest.is_some_and(|point| copy.is_none_or(|copy| copy.point != point.id));
+        Some(if has_failed || has_new_point { every_ms } else { LOCK_RENEWAL_MS })
+    }
+
+    fn is_drill_due(&self, now: LogTime) -> bool {
+        match (self.settings.drill_ms, &self.last_drill) {
+            // Without regular drills, only a user's request begins one.
+            (None, last) => last.as_ref().is_some_and(|last| last.is_hastened),
+            (Some(_), None) => true,
+            (Some(every_ms), Some(last)) => {
+                let doublings = last.failures.saturating_sub(1).min(DRILL_DOUBLINGS_MAX);
+                last.is_next_due(every_ms, DRILL_RETRY_MS << doublings, now)
             }
         }
     }

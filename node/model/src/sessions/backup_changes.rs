@@ -1,4 +1,5 @@
-//! The transitions of a session's [`Backup`](super::Backup).
+//! Applies the changes of a session's [`Backup`]: its settings, its offsite tasks and its warm
+//! standby.
 
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
@@ -7,35 +8,48 @@ use super::backup::*;
 use super::command::{SessionError, SessionReply, invalid};
 use super::job::{JobId, JobProgress};
 use super::jobs::{check_point, clipped};
-use super::names::generation_of;
-use super::point::PointId;
+use super::names::next_generation_names;
+use super::point::{Point, PointId};
 use super::record::{Retained, SCHEDULED_MAX, Session};
 use super::table::{Context, Replied};
 
 impl Session {
+    /// Applies backup settings. A refusal leaves some of them applied, so call it on a copy.
     pub(super) fn configure(&mut self, settings: Vec<BackupSetting>) -> Replied {
-        let (backup, policy) = (&mut **self.backup, self.policy);
-        let before = backup.settings.offsite.clone();
-        settings.into_iter().try_for_each(|setting| backup.settings.set(setting)).map_err(invalid)?;
-        let scheduled =
-            policy.map_or(0, |policy| if policy.overflows() { 1 } else { policy.keep_ms / policy.every_ms });
-        if scheduled + backup.settings.retention.total() > SCHEDULED_MAX {
+        let backup = &mut **self.backup;
+        let former_offsite = backup.settings.offsite.clone();
+        for setting in settings {
+            backup.settings.set(setting).map_err(invalid)?;
+        }
+
+        let scheduled_points = match self.policy {
+            None => 0,
+            // Retention cuts such a schedule down to the room that the other points leave.
+            Some(policy) if policy.overflows() => 1,
+            Some(policy) => policy.keep_ms / policy.every_ms,
+        };
+        if scheduled_points + backup.settings.retention.total() > SCHEDULED_MAX {
             return Err(invalid(
                 "that would keep more than 900 points; lower `keep`, `hourly`, `daily` or `monthly`",
             ));
         }
-        if backup.settings.is_warm && policy.is_none() {
+        if backup.settings.is_warm && self.policy.is_none() {
             return Err(invalid("a warm standby needs a schedule of recovery points"));
         }
-        if backup.settings.offsite != before {
-            (backup.task, backup.last_copy) = (None, None);
+
+        // With new offsite settings, the present task ends and the next copy is due at once.
+        if backup.settings.offsite != former_offsite {
+            backup.task = None;
+            backup.last_copy = None;
         }
         Ok(SessionReply::Done)
     }
 
     pub(super) fn change_backup(&mut self, context: &Context<'_>, change: BackupChange) -> Replied {
-        let (backup, now) = (&mut **self.backup, context.now);
+        let backup = &mut **self.backup;
+        let now = context.now;
         match change {
+            // Offsite tasks.
             BackupChange::Assign { former, new } => {
                 if backup.task.as_ref().map(|task| task.id) != former {
                     return Err(SessionError::Changed);
@@ -47,143 +61,171 @@ impl Session {
             BackupChange::Progress { task, progress } => {
                 backup.task(task)?.progress = JobProgress { doing: clipped(progress.doing), ..progress };
             }
-            BackupChange::End { task, outcome } => backup.end(task, outcome, context.unix_ms)?,
-            BackupChange::Hasten { is_drill } => {
-                // One that is under way may have an older point. What it has uploaded stays.
-                backup.task.take_if(|task| (task.kind == OffsiteTaskKind::Drill) == is_drill);
-                let last = if is_drill { &mut backup.last_drill } else { &mut backup.last_copy };
-                last.get_or_insert(OffsiteAttempt { began: now, ..OffsiteAttempt::default() }).is_hastened =
-                    true;
-            }
-            BackupChange::DropDraft => backup.draft = None,
+            BackupChange::End { task, outcome } => backup.end_task(task, outcome, context.unix_ms)?,
+            BackupChange::Hasten { is_drill } => backup.hasten(is_drill, now),
+            BackupChange::ForgetCopy => backup.forget_copy_without_data(),
+            BackupChange::Inconclusive(why) => *backup.inconclusive = why.map(clipped),
+
+            // The warm standby.
             BackupChange::Apply { node, point, volumes, afresh } => {
-                return self.begin_applying(context, (node, point), volumes, afresh);
+                return self.begin_applying(context, node, point, volumes, afresh);
             }
-            BackupChange::Applied { node, point } => {
-                check_point(&point)?;
-                let warm = backup.warm.as_mut().filter(|it| (it.node, it.applying) == (node, Some(point.id)));
-                let warm = warm.ok_or(SessionError::Outdated)?;
-                (warm.at, warm.applying) = (Some(*point), None);
-            }
-            BackupChange::ForgetCopy if backup.copy.as_ref().is_some_and(|copy| copy.has_data) => {}
-            BackupChange::ForgetCopy => {
-                (backup.copy, backup.last_copy, backup.last_drill, backup.proved_ms) = Default::default();
-            }
+            BackupChange::Applied { node, point } => backup.finish_applying(node, *point)?,
             BackupChange::DropWarm => self.drop_warm(now),
+
+            // Points.
+            BackupChange::DropDraft => backup.draft = None,
             BackupChange::KeepLast { point, volume, fate } => self.keep_last(context, point, volume, fate)?,
             BackupChange::Omit(omitted) => *backup.omitted = omitted.map(clipped),
-            BackupChange::Inconclusive(why) => *backup.inconclusive = why.map(clipped),
         }
         Ok(SessionReply::Done)
     }
 
-    /// Its node removes the volumes.
+    /// Gives up the warm standby. Its volumes expire at once, so that their node removes them.
     pub(super) fn drop_warm(&mut self, now: LogTime) {
-        if let Some(WarmStandby { node, volumes, .. }) = self.backup.warm.take() {
-            self.retained.extend(volumes.into_values().map(|volume| Retained {
-                node,
-                volume,
-                until: Some(now),
-            }));
+        let Some(WarmStandby { node, volumes, .. }) = self.backup.warm.take() else { return };
+        for volume in volumes.into_values() {
+            self.retained.push(Retained { node, volume, until: Some(now) });
         }
     }
 
+    /// Notes that `node` is about to write a point into its warm volumes, and replies with their
+    /// names. The node gets new volumes if it asks to begin `afresh`, or if the present ones do not
+    /// fit.
     fn begin_applying(
         &mut self,
         context: &Context<'_>,
-        (node, point): (NodeId, PointId),
+        node: NodeId,
+        point: PointId,
         mut volumes: Vec<String>,
         afresh: bool,
     ) -> Replied {
         if self.is_switching() || !self.backup.settings.is_warm || self.point(point).is_none() {
             return Err(SessionError::Changed);
         }
+
+        // Volumes that were left between two points are of no use.
         volumes.sort();
-        let fits = |warm: &&mut WarmStandby| {
-            let is_whole = warm.applying.is_none() && !afresh;
-            is_whole && warm.node == node && warm.volumes.keys().eq(&volumes)
-        };
-        if let Some(warm) = self.backup.warm.as_mut().filter(fits) {
+        if !afresh
+            && let Some(warm) = &mut self.backup.warm
+            && warm.applying.is_none()
+            && warm.node == node
+            && warm.volumes.keys().eq(&volumes)
+        {
             warm.applying = Some(point);
             return Ok(SessionReply::Staged(warm.volumes.clone()));
         }
-        let volumes = generation_of(self, volumes, context)?;
+
+        let volumes = next_generation_names(self, volumes, context)?;
         self.drop_warm(context.now);
         self.backup.warm =
             Some(WarmStandby { node, volumes: volumes.clone(), at: None, applying: Some(point) });
         Ok(SessionReply::Staged(volumes))
     }
 
-    /// Makes the warm volumes those of the job, if they are still `at` this point.
-    pub(super) fn take_warm(&mut self, now: LogTime, at: PointId) -> Replied {
-        let job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+    /// Gives the warm volumes to the job as its new generation, if they are on the job's target and
+    /// still contain `point`.
+    pub(super) fn take_warm(&mut self, now: LogTime, point: PointId) -> Replied {
+        let target = self.job.as_ref().ok_or(SessionError::Outdated)?.target;
         let is_usable = |warm: &mut WarmStandby| {
-            warm.node == job.target
-                && warm.applying.is_none()
-                && warm.at.as_ref().is_some_and(|it| it.id == at)
+            let has_point = warm.at.as_ref().is_some_and(|contained| contained.id == point);
+            warm.node == target && warm.applying.is_none() && has_point
         };
-        job.staged = self.backup.warm.take_if(is_usable).ok_or(SessionError::Changed)?.volumes;
-        self.retained.iter_mut().for_each(|earlier| earlier.until = earlier.until.or(Some(now)));
-        let retained = |volume: &String| Retained { node: job.target, volume: volume.clone(), until: None };
-        self.retained.extend(job.staged.values().map(retained));
-        Ok(SessionReply::Staged(job.staged.clone()))
+        let warm = self.backup.warm.take_if(is_usable).ok_or(SessionError::Changed)?;
+        self.set_staged_volumes(warm.volumes, now)
     }
 }
 
 impl Backup {
+    /// The present offsite task, unless the task with this id has ended.
     fn task(&mut self, id: JobId) -> Result<&mut OffsiteTask, SessionError> {
         self.task.as_mut().filter(|task| task.id == id).ok_or(SessionError::Outdated)
     }
 
-    fn end(
+    /// Makes a drill or a copy due at once.
+    fn hasten(&mut self, is_drill: bool, now: LogTime) {
+        // A task that is under way may have an older point, so it ends. What it has uploaded stays.
+        self.task.take_if(|task| (task.kind == OffsiteTaskKind::Drill) == is_drill);
+
+        let last = if is_drill { &mut self.last_drill } else { &mut self.last_copy };
+        let last = last.get_or_insert(OffsiteAttempt { began: now, ..OffsiteAttempt::default() });
+        last.is_hastened = true;
+    }
+
+    fn forget_copy_without_data(&mut self) {
+        if self.copy.as_ref().is_some_and(|copy| copy.has_data) {
+            return;
+        }
+        self.copy = None;
+        self.last_copy = None;
+        self.last_drill = None;
+        self.proved_ms = None;
+    }
+
+    /// Notes that the warm volumes contain `point`, if `node` has announced that it writes this
+    /// point.
+    fn finish_applying(&mut self, node: NodeId, point: Point) -> Result<(), SessionError> {
+        check_point(&point)?;
+        let warm = self.warm.as_mut().ok_or(SessionError::Outdated)?;
+        if warm.node != node || warm.applying != Some(point.id) {
+            return Err(SessionError::Outdated);
+        }
+        warm.at = Some(point);
+        warm.applying = None;
+        Ok(())
+    }
+
+    /// Records the outcome of the present offsite task, and ends the task.
+    fn end_task(
         &mut self,
         id: JobId,
         outcome: Result<Option<OffsiteCopy>, String>,
         unix_ms: u64,
     ) -> Result<(), SessionError> {
         let OffsiteTask { kind, began, .. } = *self.task(id)?;
-        let last = match kind {
-            OffsiteTaskKind::Copy(_) => self.last_copy.as_ref(),
-            OffsiteTaskKind::Drill => self.last_drill.as_ref(),
-            OffsiteTaskKind::Prune => self.failed_prune(),
-        };
-        let attempt = Some(attempt_after(last, began, outcome.clone().err()));
-        match (kind, outcome) {
-            (OffsiteTaskKind::Drill, Ok(_)) => {
-                self.last_drill = attempt;
-                self.proved_ms = self.inconclusive.is_none().then_some(unix_ms);
-            }
-            (OffsiteTaskKind::Drill, Err(_)) => self.last_drill = attempt,
-            (OffsiteTaskKind::Copy(_), Err(_) | Ok(None)) => self.last_copy = attempt,
-            (OffsiteTaskKind::Copy(_), Ok(Some(copy))) => {
-                // A drill proves only the target that it has read.
-                if self.copy_in(&copy.target, copy.writer).is_none() {
-                    self.last_drill.take_if(|last| !last.is_hastened);
-                    self.proved_ms = None;
-                }
-                let prune_error = copy.failed_prune.as_ref().and_then(|failed| failed.error.clone());
-                let failed_prune =
-                    prune_error.map(|why| attempt_after(self.failed_prune(), began, Some(why)));
-                self.copy = Some(OffsiteCopy {
-                    lacks: copy.lacks.map(clipped),
-                    failed_prune: failed_prune.into(),
-                    ..copy
-                });
-                self.last_copy = attempt;
-            }
-            (OffsiteTaskKind::Prune, Ok(Some(pruned))) => {
-                if let Some(copy) = &mut self.copy {
-                    *copy = OffsiteCopy { lacks: copy.lacks.take(), failed_prune: None.into(), ..pruned };
+        let error = outcome.as_ref().err().cloned();
+        match kind {
+            OffsiteTaskKind::Drill => {
+                self.last_drill = Some(attempt_after(self.last_drill.as_ref(), began, error));
+                if outcome.is_ok() {
+                    self.proved_ms = if self.inconclusive.is_none() { Some(unix_ms) } else { None };
                 }
             }
-            (OffsiteTaskKind::Prune, Err(_) | Ok(None)) => {
+            OffsiteTaskKind::Copy(_) => {
+                self.last_copy = Some(attempt_after(self.last_copy.as_ref(), began, error));
+                if let Ok(Some(copy)) = outcome {
+                    self.note_copy(copy, began);
+                }
+            }
+            OffsiteTaskKind::Prune => {
+                let attempt = attempt_after(self.failed_prune(), began, error);
                 if let Some(copy) = &mut self.copy {
-                    *copy.failed_prune = attempt;
+                    if let Ok(Some(pruned)) = outcome {
+                        *copy = OffsiteCopy { lacks: copy.lacks.take(), failed_prune: None.into(), ..pruned };
+                    } else {
+                        *copy.failed_prune = Some(attempt);
+                    }
                 }
             }
         }
         self.task = None;
         Ok(())
+    }
+
+    /// Records a successful copy, whose task `began` at this time.
+    fn note_copy(&mut self, copy: OffsiteCopy, began: LogTime) {
+        // A drill proves only the target that it has read.
+        let is_new_target = self.copy_in(&copy.target, copy.writer).is_none();
+        if is_new_target {
+            self.last_drill.take_if(|last| !last.is_hastened);
+            self.proved_ms = None;
+        }
+
+        // The node reports only the error of its prune. The failures in a row are counted here.
+        let prune_error = copy.failed_prune.as_ref().and_then(|failed| failed.error.clone());
+        let failed_prune = prune_error.map(|why| attempt_after(self.failed_prune(), began, Some(why)));
+        self.copy =
+            Some(OffsiteCopy { lacks: copy.lacks.map(clipped), failed_prune: failed_prune.into(), ..copy });
     }
 
     fn failed_prune(&self) -> Option<&OffsiteAttempt> {

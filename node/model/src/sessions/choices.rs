@@ -22,41 +22,66 @@ pub struct HolderCandidate<'a> {
     pub is_draining: bool,
 }
 
+/// How well a member suits as the next holder. Less is better, and earlier fields weigh more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_home: bool,
+    /// It would be the last holder, and in the same zone as the home and all other holders.
+    leaves_all_in_one_zone: bool,
+    /// Its position among the preferred nodes.
+    preference: usize,
+    is_draining: bool,
+    zone_has_data: bool,
+    /// A hash of session and node, which spreads the sessions over equally good nodes.
+    lot: u64,
+}
+
 /// The members that could hold points of a session whose volumes are on `home`, the best first:
 /// the `preferred` ones, then those in zones that have no copy yet. In a fleet of one or two, the
 /// home itself comes last. So it can take and restore points while the other host is off.
 pub fn rank_holders(
-    mut left: Vec<HolderCandidate<'_>>,
+    mut candidates: Vec<HolderCandidate<'_>>,
     session: &SessionId,
     home: Option<NodeId>,
     preferred: &[NodeId],
 ) -> impl Iterator<Item = NodeId> {
-    let mut zones = Vec::from_iter(left.iter().filter(|it| Some(it.node) == home).map(|it| it.zone));
-    let lacks_others = left.len() <= HOLDERS;
-    left.retain(|it| it.is_up && (lacks_others || Some(it.node) != home));
+    let is_home = move |candidate: &HolderCandidate<'_>| Some(candidate.node) == home;
+    let mut zones_with_data =
+        Vec::from_iter(candidates.iter().filter(|candidate| is_home(candidate)).map(|home| home.zone));
+    let home_may_hold = candidates.len() <= HOLDERS;
+    candidates.retain(|candidate| candidate.is_up && (home_may_hold || !is_home(candidate)));
+
+    // Each choice adds a zone, so the remaining candidates are ranked anew for the next one.
     (1..=CANDIDATES_MAX).map_while(move |number| {
-        let rank = |it: &HolderCandidate<'_>| {
-            let place = preferred.iter().position(|other| *other == it.node).unwrap_or(usize::MAX);
-            let drawn = lot(&[session.as_str().as_bytes(), &it.node.0.to_le_bytes()]);
-            // One of the holders is in another zone, also if the earlier ones were not.
-            let is_last = number == HOLDERS && zones.iter().all(|zone| *zone == it.zone);
-            (Some(it.node) == home, is_last, place, it.is_draining, zones.contains(&it.zone), drawn)
+        let rank = |candidate: &HolderCandidate<'_>| Rank {
+            is_home: is_home(candidate),
+            leaves_all_in_one_zone: number == HOLDERS
+                && zones_with_data.iter().all(|zone| *zone == candidate.zone),
+            preference: preferred.iter().position(|node| *node == candidate.node).unwrap_or(usize::MAX),
+            is_draining: candidate.is_draining,
+            zone_has_data: zones_with_data.contains(&candidate.zone),
+            lot: lot(&[session.as_str().as_bytes(), &candidate.node.0.to_le_bytes()]),
         };
-        let best = left.swap_remove((0..left.len()).min_by_key(|at| rank(&left[*at]))?);
-        zones.push(best.zone);
+        let best_index = (0..candidates.len()).min_by_key(|index| rank(&candidates[*index]))?;
+        let best = candidates.swap_remove(best_index);
+        zones_with_data.push(best.zone);
         Some(best.node)
     })
 }
 
 impl Session {
-    /// The newest point that one of some nodes has. An import counts if there is no other.
+    /// The newest intact point with a complete holder that `counts`. An import is chosen only if
+    /// there is no other point.
     pub fn point_on(&self, counts: impl Fn(NodeId) -> bool) -> Option<&Point> {
         self.restorable().find(|point| point.complete().any(&counts))
     }
 
     /// The bytes that a restore finds in warm volumes on this node.
     pub fn warm_bytes(&self, node: NodeId) -> u64 {
-        self.backup.warm.iter().filter(|it| it.node == node).flat_map(|it| &it.at).map(|at| at.bytes).sum()
+        match &self.backup.warm {
+            Some(warm) if warm.node == node => warm.at.as_ref().map_or(0, |point| point.bytes),
+            _ => 0,
+        }
     }
 }
 

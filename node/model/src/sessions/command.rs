@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, FormatLevel, NodeId};
 
-use super::backup::{BackupChange, BackupSetting, OffsiteTaskKind};
+use super::backup::{BackupChange, BackupSetting};
 use super::failover::FailoverChange;
 use super::folder::FolderChange;
 use super::job::{JobId, JobProgress, Task};
@@ -16,6 +16,7 @@ use super::record::{Consistency, PointPolicy, Session, Values};
 use crate::added::Added;
 use crate::operations::{Kept, OperationId, RunPlan, SessionId};
 
+/// A log entry that changes one session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SessionCommand {
     pub session: SessionId,
@@ -24,6 +25,7 @@ pub struct SessionCommand {
     pub unix_ms: u64,
 }
 
+/// What a [`SessionCommand`] does.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum SessionChange {
     /// Creates the record if there is none.
@@ -34,6 +36,7 @@ pub enum SessionChange {
     },
     /// Removes the record if it has expired. The leader proposes it.
     Expire,
+    /// Begins a job, unless the session has one.
     Begin(Box<JobRequest>),
     /// Ends a job where it is.
     Cancel {
@@ -49,11 +52,13 @@ pub enum SessionChange {
     Claim {
         node: NodeId,
     },
+    /// The node of the present step reports on it, with the token that its claim has returned.
     Report {
         job: JobId,
         token: u32,
         report: Report,
     },
+    /// Makes the same change to each of these points.
     Points {
         points: Vec<PointId>,
         change: PointChange,
@@ -67,8 +72,9 @@ pub enum SessionChange {
     SetFailover {
         max_loss_ms: Option<u64>,
     },
-    /// The home sets [`AutoFailover::lease`](super::AutoFailover::lease), unless that was set after
-    /// `seen`.
+    /// Arms the session for automatic failover: the home sets
+    /// [`AutoFailover::lease`](super::AutoFailover::lease). Refused if the lease was changed after
+    /// the log position `seen`.
     Arm {
         seen: JobId,
         lease: Option<(NodeId, u64)>,
@@ -78,7 +84,8 @@ pub enum SessionChange {
         update: SessionUpdate,
         max_loss_ms: Option<u64>,
     },
-    /// The same with these settings. `failover`: `None` leaves it as it is.
+    /// Like [`Self::UpdateWithFailover`], with backup settings: all or nothing. `failover` is the
+    /// most that a failover may lose; the outer `None` leaves it as it is.
     Configure {
         update: SessionUpdate,
         failover: Option<Option<u64>>,
@@ -105,31 +112,15 @@ pub enum SessionChange {
 }
 
 impl SessionChange {
-    /// The first level that has it.
+    /// The first format level at which all nodes can decode and apply this change.
     pub fn level(&self) -> FormatLevel {
-        let clones =
-            |it: &SessionUpdate| it.policy.flatten().is_some_and(|it| it.consistency == Consistency::Clone);
         match self {
             Self::FollowDefault { .. } | Self::Declare(_) => FormatLevel::V0_29,
-            Self::Backup(BackupChange::Assign { new: Some((_, OffsiteTaskKind::Prune)), .. }) => {
-                FormatLevel::V0_28
-            }
-            Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. })
-                if *copy.lost_packs > 0 || copy.failed_prune.is_some() =>
-            {
-                FormatLevel::V0_28
-            }
             Self::Failover(_) => FormatLevel::V0_27,
-            Self::BeginWith { .. } => FormatLevel::V0_26,
-            Self::Backup(BackupChange::End { outcome: Ok(Some(copy)), .. }) if *copy.archived_packs > 0 => {
-                FormatLevel::V0_26
-            }
-            Self::Folder { .. }
-            | Self::Backup(
-                BackupChange::KeepLast { .. } | BackupChange::Omit(_) | BackupChange::Inconclusive(_),
-            ) => FormatLevel::V0_26,
-            Self::Configure { .. } | Self::Backup(_) => FormatLevel::V0_21,
-            Self::Update(update) | Self::UpdateWithFailover { update, .. } if clones(update) => {
+            Self::BeginWith { .. } | Self::Folder { .. } => FormatLevel::V0_26,
+            Self::Backup(change) => change.level(),
+            Self::Configure { .. } => FormatLevel::V0_21,
+            Self::Update(update) | Self::UpdateWithFailover { update, .. } if update.clones_files() => {
                 FormatLevel::V0_21
             }
             Self::Begin(request) if request.task.is_of_0_21() => FormatLevel::V0_21,
@@ -142,9 +133,23 @@ impl SessionChange {
             _ => FormatLevel::V0_10,
         }
     }
+
+    /// Whether the change creates the session's record if there is none.
+    pub(super) fn may_create_record(&self) -> bool {
+        matches!(
+            self,
+            Self::Update(_)
+                | Self::UpdateWithFailover { .. }
+                | Self::Configure { .. }
+                | Self::FollowDefault { .. }
+                | Self::Declare(_)
+                | Self::Begin(_)
+        )
+    }
 }
 
-/// `None` leaves a setting as it is.
+/// A change of a session's state and settings. For a setting, `None` leaves it as it is, and
+/// `Some(None)` removes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SessionUpdate {
     /// Only if the session has this version. 0: only if it has no record.
@@ -153,24 +158,33 @@ pub struct SessionUpdate {
     pub values: Vec<(String, Option<Blob>)>,
     pub labels: Vec<(String, Option<String>)>,
     pub policy: Option<Option<PointPolicy>>,
-    /// A policy that the session has stays.
+    /// `policy` applies only if the session has none.
     pub keeps_policy: bool,
     pub quota_bytes: Option<Option<u64>>,
     pub ttl_ms: Option<Option<u64>>,
 }
 
+impl SessionUpdate {
+    fn clones_files(&self) -> bool {
+        self.policy.flatten().is_some_and(|policy| policy.consistency == Consistency::Clone)
+    }
+}
+
+/// What a new job should do.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct JobRequest {
     pub task: Task,
     /// The point to restore or import.
     pub source: Option<Point>,
-    /// `None`: the home.
+    /// The node that gets the data. `None`: the home.
     pub target: Option<NodeId>,
     /// It is a failover that no operator has asked for, so `--max-loss` applies. Since release
     /// 0.16.0.
     pub is_bounded: Added<bool, 2>,
+    /// The fleet has chosen the target, and may choose another one.
     pub may_retarget: bool,
-    /// The home and the version that the request was checked against.
+    /// The home and the version that the sender has checked the request against. If either has
+    /// changed since, the request is refused.
     pub checked: Option<(Option<NodeId>, u64)>,
 }
 
@@ -178,9 +192,9 @@ pub struct JobRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Report {
     Progress(JobProgress),
-    /// It is about to stop the containers, or to start them again.
+    /// The node is about to stop the containers (`true`), or to start them again (`false`).
     Hold(bool),
-    /// It is about to create a new generation of these volumes.
+    /// The node is about to create a new generation of these volumes, and needs names for them.
     Stage(Vec<String>),
     /// A part of the state for the switch.
     Values(Values),
@@ -193,7 +207,7 @@ pub enum Report {
     SwitchBack {
         error: Option<String>,
     },
-    /// `may_pass`: another attempt may succeed.
+    /// The attempt has failed. `may_pass`: another attempt may succeed.
     Failed {
         error: String,
         may_pass: bool,
@@ -205,8 +219,8 @@ pub enum Report {
     },
     /// In place of `Stage`: the warm volumes, which have this point, become the new generation.
     TakeWarm(PointId),
-    /// After `Stage` or `TakeWarm`: it has created these volumes under the names that users gave
-    /// them. Since release 0.26.0.
+    /// After `Stage` or `TakeWarm`: the node has created these volumes under the names that users
+    /// gave them. Since release 0.26.0.
     KeepNames(Vec<String>),
 }
 
@@ -218,7 +232,7 @@ pub enum SessionReply {
         job: JobId,
         token: u32,
     },
-    /// As [`DataJob::staged`](super::DataJob::staged).
+    /// The names that the new volumes must have on the engine, by their given names.
     Staged(BTreeMap<String, String>),
 }
 
@@ -253,6 +267,7 @@ pub enum SessionError {
     Invalid(String),
 }
 
+/// A query for sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum SessionRead {
     One {
@@ -261,7 +276,8 @@ pub enum SessionRead {
     },
     /// The session that has this point.
     OfPoint(PointId),
-    /// The group's sessions after this one, by name: about a MiB of them, and at least one.
+    /// The group's sessions whose names follow `after`: about a MiB of them, and at least one. With
+    /// `concerning`, only those for which that node has something to keep or to do.
     Page {
         after: Option<SessionId>,
         concerning: Option<NodeId>,
@@ -314,13 +330,15 @@ impl SessionInfo {
     }
 }
 
+/// The node of these runs. Fails unless each run has one copy, and all are on the same node.
 pub(super) fn home_of<'a>(runs: impl Iterator<Item = &'a Kept>) -> Result<Option<NodeId>, SessionError> {
     let mut home = None;
     for run in runs {
-        match &run.copies[..] {
-            [copy] if *home.get_or_insert(copy.node) == copy.node => {}
-            _ => return Err(SessionError::Scattered),
+        let [copy] = &run.copies[..] else { return Err(SessionError::Scattered) };
+        if home.is_some_and(|home| home != copy.node) {
+            return Err(SessionError::Scattered);
         }
+        home = Some(copy.node);
     }
     Ok(home)
 }

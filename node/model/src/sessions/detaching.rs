@@ -13,12 +13,14 @@ use super::table::{Context, Replied};
 use crate::container::volume_folder;
 
 impl Session {
-    /// Follows the switch of the present job. `before`: [`Session::volumes`] until then.
+    /// Records the folders that the present job's switch has replaced. `before` is what
+    /// [`Session::volumes`] was until the switch.
     pub(super) fn detach_folders(&mut self, context: &Context<'_>, before: &BTreeMap<String, String>) {
         let Some(job) = &self.job else { return };
         if context.level < FormatLevel::V0_26 {
             return;
         }
+
         let is_move = job.task == Task::Move;
         let point_ms = job.source.as_ref().map_or(0, |point| point.unix_ms);
         // A move takes its point after the stop, by the clock that has stamped the files.
@@ -30,10 +32,11 @@ impl Session {
             if volume_folder(given).is_none() || replaced == Some(on_engine) {
                 continue;
             }
+
             let first = DetachedFolder { detached_ms, ..DetachedFolder::default() };
             let folder = self.folders.entry(given.clone()).or_insert(first);
-            let was_in_place = replaced.is_none() || replaced == folder.returned.as_ref();
-            if was_in_place {
+            let used_users_folder = replaced.is_none() || replaced == folder.returned.as_ref();
+            if used_users_folder {
                 folder.detached_ms = detached_ms;
                 *folder.restored_to_ms = None;
             }
@@ -52,7 +55,8 @@ impl Session {
         self.job.as_ref().is_some_and(|job| !matches!(job.task, Task::Point { .. }))
     }
 
-    /// Fails unless `on_engine` is the present generation of a folder, and stays so.
+    /// Changes the record of a detached folder. Fails unless `on_engine` is the folder's present
+    /// generation, and no job is about to replace that.
     pub(super) fn change_folder(
         &mut self,
         context: &Context<'_>,
@@ -66,6 +70,7 @@ impl Session {
         if given == on_engine {
             return Err(SessionError::Changed);
         }
+
         match change {
             FolderChange::Updated(update) => {
                 // An earlier release has not noted the time of its switch.
@@ -79,6 +84,8 @@ impl Session {
                 let volume = returned_copy(&on_engine);
                 let first = DetachedFolder { detached_ms: context.unix_ms, ..DetachedFolder::default() };
                 self.folders.entry(given).or_insert(first).returned = Some(on_engine);
+
+                // The node keeps its copy for a day, like a volume that a restore has replaced.
                 self.retained.retain(|retained| retained.volume != volume);
                 self.retained.push(Retained {
                     node,

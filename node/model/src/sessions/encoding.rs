@@ -1,7 +1,8 @@
 //! The stored format of a session.
 //!
-//! In release 0.10.0 it began with the name, which is never empty. An empty text in its place means
-//! that [`AutoFailover`](super::AutoFailover) comes first. So other sessions keep their bytes.
+//! In release 0.10.0 the record began with the session's name, which is never empty. An empty text
+//! in its place means that [`AutoFailover`](super::AutoFailover) comes first. So sessions without
+//! automatic failover keep their bytes.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -16,6 +17,8 @@ impl Encode for Session {
         if let Some(failover) = &self.failover {
             ("", failover).encode(encoder)?;
         }
+
+        // A tuple is encoded as its fields in order, so the grouping does not affect the bytes.
         (&self.name, self.version, &self.labels, self.policy, self.quota_bytes).encode(encoder)?;
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
         (&self.retained, &self.previous, &self.points, &self.folders, &self.covered, &self.backup)
@@ -27,10 +30,14 @@ impl Encode for Session {
 
 impl<Context> Decode<Context> for Session {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (failover, name) = match SessionId::decode(decoder)? {
-            mark if mark.as_str().is_empty() => (Some(Decode::decode(decoder)?), Decode::decode(decoder)?),
-            name => (None, name),
-        };
+        let mut name = SessionId::decode(decoder)?;
+        let mut failover = None;
+        let begins_with_failover = name.as_str().is_empty();
+        if begins_with_failover {
+            failover = Some(Decode::decode(decoder)?);
+            name = Decode::decode(decoder)?;
+        }
+
         Ok(Self {
             name,
             version: Decode::decode(decoder)?,

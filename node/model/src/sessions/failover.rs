@@ -15,13 +15,14 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::command::{SessionError, SessionReply, home_of, invalid};
 use super::job::{EndedJob, JobId, Step, Task};
-use super::point::Point;
+use super::point::{Point, PointId};
 use super::record::{AutoFailover, Session};
 use super::table::{Context, Replied, Stored};
 use super::wait::{Term, WAIT_MS, Wait};
 use crate::operations::Kept;
 
-/// A session that has failed over so often in this time stays: the cause probably moves with it.
+/// A session that has failed over this often within [`FAILOVERS_WITHIN_MS`] stays where it is: the
+/// cause probably moves with it.
 pub const FAILOVERS_MAX: usize = 3;
 pub const FAILOVERS_WITHIN_MS: u64 = 600_000;
 
@@ -31,6 +32,11 @@ const IDLE_EPOCHS: u64 = 1 << 63;
 /// Whether an epoch stands for a time in which no container runs. Since release 0.27.0.
 pub fn is_idle_epoch(epoch: u64) -> bool {
     epoch >= IDLE_EPOCHS
+}
+
+/// A new idle epoch. The command's place in the log sets it apart from earlier ones.
+fn new_idle_epoch(context: &Context<'_>) -> u64 {
+    IDLE_EPOCHS + context.id.index
 }
 
 /// A change of automatic failover. Since release 0.27.0.
@@ -68,10 +74,12 @@ pub enum Stays {
     NoPoint,
     /// The newest point is older than this many ms.
     LosesMoreThan(u64),
+    /// It has failed over [`FAILOVERS_MAX`] times recently.
     TooOften,
 }
 
 impl AutoFailover {
+    /// Arms or disarms the session, and clears what belonged to the former lease.
     fn set_lease(&mut self, context: &Context<'_>, lease: Option<(NodeId, u64)>) {
         self.lease = lease;
         self.changed = context.id;
@@ -89,7 +97,8 @@ impl AutoFailover {
 impl Session {
     /// The epoch with which the session is armed, if that is one of `home`.
     pub fn epoch_at(&self, home: NodeId) -> Option<u64> {
-        self.failover.as_ref()?.lease.filter(|(node, _)| *node == home).map(|(_, epoch)| epoch)
+        let (node, epoch) = self.failover.as_ref()?.lease?;
+        (node == home).then_some(epoch)
     }
 
     /// Whether no container has written since the newest point, and none can.
@@ -97,20 +106,22 @@ impl Session {
         let Some((auto, point)) = self.failover.as_ref().zip(self.newest()) else { return false };
         let is_idle = auto.lease.is_some_and(|(_, epoch)| is_idle_epoch(epoch));
         longshore_core::mutant!("hand-over-without-a-last-point" => return is_idle);
-        let is_last = !*auto.is_handed_over || point.id.0 > auto.changed;
-        is_idle && is_last && point.taken >= auto.points_from
+
+        // After a hand-over, only a point that began later has the containers' last writes.
+        let PointId(point_began) = point.id;
+        let has_last_writes = !*auto.is_handed_over || point_began > auto.changed;
+        is_idle && has_last_writes && point.taken >= auto.points_from
     }
 
-    /// Whether the home must take a last point, so that the session can leave without a loss. If
-    /// it cannot read its volumes, it counts as dead.
+    /// Whether the home must take a last point, so that the session can leave without a loss. A
+    /// home that has failed at that point counts as dead.
     pub fn awaits_last_point(&self) -> bool {
-        let is_handed_over =
-            self.failover.as_ref().is_some_and(|it| *it.is_handed_over && it.lease.is_some());
-        let has_failed = |job: &EndedJob| {
-            let is_later = self.failover.as_ref().is_some_and(|auto| job.id > auto.changed);
-            is_later && job.error.is_some() && matches!(job.task, Task::Point { .. })
+        let Some(auto) = &self.failover else { return false };
+        let is_handed_over = *auto.is_handed_over && auto.lease.is_some();
+        let is_failed_last_point = |job: &EndedJob| {
+            job.id > auto.changed && job.error.is_some() && matches!(job.task, Task::Point { .. })
         };
-        is_handed_over && !self.is_wholly_saved() && !self.ended.iter().any(has_failed)
+        is_handed_over && !self.is_wholly_saved() && !self.ended.iter().any(is_failed_last_point)
     }
 
     /// Whether no failover could begin, now or after the next point. A lease would then only let
@@ -131,15 +142,18 @@ impl Session {
     /// If it must not begin.
     pub fn failover_point(&self, runs: &[&Kept], now: LogTime, last_write: LogTime) -> Result<&Point, Stays> {
         let (auto, point) = self.failover.as_ref().zip(self.newest()).ok_or(Stays::NoPoint)?;
-        let is_recent = |at: &&LogTime| now.0 < at.0 + FAILOVERS_WITHIN_MS;
-        match point.taken {
-            _ if auto.happened.iter().filter(is_recent).count() >= FAILOVERS_MAX => Err(Stays::TooOften),
-            taken if taken < auto.points_from || self.uncovered(point, runs).is_some() => Err(Stays::NoPoint),
-            taken if auto.would_lose_too_much(taken, last_write) && !self.is_wholly_saved() => {
-                Err(Stays::LosesMoreThan(auto.max_loss_ms))
-            }
-            _ => Ok(point),
+        let recent_failovers = auto.happened.iter().filter(|at| now.0 < at.0 + FAILOVERS_WITHIN_MS).count();
+        if recent_failovers >= FAILOVERS_MAX {
+            return Err(Stays::TooOften);
         }
+        let has_discarded_data = point.taken < auto.points_from;
+        if has_discarded_data || self.uncovered(point, runs).is_some() {
+            return Err(Stays::NoPoint);
+        }
+        if auto.would_lose_too_much(point.taken, last_write) && !self.is_wholly_saved() {
+            return Err(Stays::LosesMoreThan(auto.max_loss_ms));
+        }
+        Ok(point)
     }
 
     /// Fails if a job counts on the end of an epoch with which the session is not armed.
@@ -152,55 +166,73 @@ impl Session {
         }
     }
 
-    /// After a switch, the containers are others.
+    /// Ends the lease of the containers that a switch has replaced, and notes which points a later
+    /// failover may use.
     pub(super) fn disarm_after_switch(&mut self, context: &Context<'_>) {
         let newest = self.newest().map(|point| point.id);
         let (Some(auto), Some(job)) = (&mut self.failover, &self.job) else { return };
+
+        // No container has written to the new volumes yet, so the session is idle. But a switch
+        // back, in the step `Verify`, returns to volumes with writes that no point has.
         let knows_idle_epochs = context.level >= FormatLevel::V0_27;
-        // A switch back returns to volumes with writes that no point has.
         let is_idle = knows_idle_epochs && job.step != Step::Verify;
-        let home = if is_idle { self.home } else { None };
-        auto.set_lease(context, home.map(|node| (node, IDLE_EPOCHS + context.id.index)));
+        let lease = if is_idle { self.home.map(|home| (home, new_idle_epoch(context))) } else { None };
+        auto.set_lease(context, lease);
+
+        // Without a last attempt, the next point is due at once.
+        let has_restored_newest = job.source.as_ref().map(|point| point.id) == newest;
         match job.task {
             Task::Move => {}
-            Task::AutoFailover { .. } if job.source.as_ref().map(|point| point.id) == newest => {
-                auto.happened.drain(..auto.happened.len().saturating_sub(FAILOVERS_MAX - 1));
+            Task::AutoFailover { .. } if has_restored_newest => {
+                let surplus = auto.happened.len().saturating_sub(FAILOVERS_MAX - 1);
+                auto.happened.drain(..surplus);
                 auto.happened.push(context.now);
-                // Otherwise the next failover would return to the same old point.
-                self.last_attempt.take_if(|_| knows_idle_epochs);
+                if knows_idle_epochs {
+                    // Otherwise the next failover would return to the same old point.
+                    self.last_attempt = None;
+                }
             }
-            // That makes the next point due.
-            _ => (auto.points_from, self.last_attempt) = (context.now, None),
+            // The points so far have data that this switch has discarded.
+            _ => {
+                auto.points_from = context.now;
+                self.last_attempt = None;
+            }
         }
     }
 }
 
 impl Stored {
+    /// Turns automatic failover on, or changes the most that it may lose. `None` turns it off.
     pub(super) fn set_failover(&mut self, context: &Context<'_>, max_loss_ms: Option<u64>) -> Replied {
         let session = &mut self.session;
-        match (max_loss_ms, &mut session.failover) {
-            (None, auto) => *auto = None,
-            (Some(_), _) if session.policy.is_none() => {
-                return Err(invalid("automatic failover needs a schedule of recovery points"));
-            }
-            (Some(max_loss_ms), Some(auto)) => auto.max_loss_ms = max_loss_ms,
-            (Some(max_loss_ms), auto) => {
-                let wait = if context.level >= FormatLevel::V0_27 { Wait::Usual } else { Wait::OfLease };
-                *auto = Some(AutoFailover {
-                    max_loss_ms,
-                    wait: wait.into(),
-                    term: None.into(),
-                    is_handed_over: false.into(),
-                    lease: None,
-                    changed: context.id,
-                    points_from: LogTime(0),
-                    happened: Vec::new(),
-                });
-            }
+        let Some(max_loss_ms) = max_loss_ms else {
+            session.failover = None;
+            return Ok(SessionReply::Done);
+        };
+        if session.policy.is_none() {
+            return Err(invalid("automatic failover needs a schedule of recovery points"));
+        }
+
+        if let Some(auto) = &mut session.failover {
+            auto.max_loss_ms = max_loss_ms;
+        } else {
+            let wait = if context.level >= FormatLevel::V0_27 { Wait::Usual } else { Wait::OfLease };
+            session.failover = Some(AutoFailover {
+                max_loss_ms,
+                wait: wait.into(),
+                term: None.into(),
+                is_handed_over: false.into(),
+                lease: None,
+                changed: context.id,
+                points_from: LogTime(0),
+                happened: Vec::new(),
+            });
         }
         Ok(SessionReply::Done)
     }
 
+    /// Binds the session to a node's lease epoch, or disarms it. Fails if that node is not the
+    /// home, or if the lease was changed after the log position `seen`, as by a failover's switch.
     pub(super) fn arm(
         &mut self,
         context: &Context<'_>,
@@ -209,8 +241,10 @@ impl Stored {
     ) -> Result<&mut AutoFailover, SessionError> {
         let home = home_of(context.operations.stateful(&self.session.name));
         let is_home = lease.is_none_or(|(node, _)| home == Ok(Some(node)));
-        let auto = self.session.failover.as_mut().filter(|auto| auto.changed == seen && is_home);
-        let auto = auto.ok_or(SessionError::Changed)?;
+        let auto = self.session.failover.as_mut().ok_or(SessionError::Changed)?;
+        if auto.changed != seen || !is_home {
+            return Err(SessionError::Changed);
+        }
         auto.set_lease(context, lease);
         Ok(auto)
     }
@@ -221,27 +255,32 @@ impl Stored {
                 if !WAIT_MS.contains(&wait_ms) {
                     return Err(invalid("the wait before a failover is 10 s to 1 hour"));
                 }
-                let auto = self.session.failover.as_mut();
-                *auto.ok_or_else(|| invalid("only automatic failover has a wait"))?.wait =
-                    Wait::Chosen(wait_ms);
+                let Some(auto) = &mut self.session.failover else {
+                    return Err(invalid("only automatic failover has a wait"));
+                };
+                *auto.wait = Wait::Chosen(wait_ms);
             }
             FailoverChange::Arm { seen, node, epoch, term } => {
-                // That failover counts on the times with which it has begun.
+                // A failover of this epoch counts on the times with which it has begun.
                 if self.session.job.as_ref().is_some_and(|job| job.task == Task::AutoFailover { epoch }) {
                     return Err(SessionError::Changed);
                 }
-                *self.arm(context, seen, Some((node, epoch)))?.term = Some(term);
+                let auto = self.arm(context, seen, Some((node, epoch)))?;
+                *auto.term = Some(term);
             }
             FailoverChange::HandOver { seen, node } => {
-                *self.arm(context, seen, Some((node, IDLE_EPOCHS + context.id.index)))?.is_handed_over = true;
+                let auto = self.arm(context, seen, Some((node, new_idle_epoch(context))))?;
+                *auto.is_handed_over = true;
             }
             FailoverChange::EndWait { epoch } => {
-                let has_epoch =
-                    |auto: &&mut AutoFailover| auto.lease.is_some_and(|(_, armed)| armed == epoch);
-                let auto = self.session.failover.as_mut().filter(has_epoch).ok_or(SessionError::Changed)?;
+                let auto = self.session.failover.as_mut().ok_or(SessionError::Changed)?;
+                let is_armed_with_epoch = auto.lease.is_some_and(|(_, armed)| armed == epoch);
+                if !is_armed_with_epoch {
+                    return Err(SessionError::Changed);
+                }
                 *auto.term = Some(Term::OVER);
             }
-            FailoverChange::Accept { until } => self.session.set_aside.retain(|it| it.switched > until),
+            FailoverChange::Accept { until } => self.session.set_aside.retain(|entry| entry.switched > until),
         }
         Ok(SessionReply::Done)
     }

@@ -7,7 +7,8 @@ use bincode::{Decode, Encode};
 
 use crate::added::Added;
 
-/// Times are those of wall clocks, since they are compared with the times of files.
+/// A mounted folder whose containers use a restored copy instead of the user's own folder. Times
+/// are those of wall clocks, since they are compared with the times of files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct DetachedFolder {
     /// When the containers left the user's folder.
@@ -15,6 +16,7 @@ pub struct DetachedFolder {
     /// The time of a point from before `detached_ms` that has filled the present generation. The
     /// next update names the files that were written between the two, and clears it.
     pub restored_to_ms: Added<Option<u64>, 2>,
+    /// The last deploy that has sent the user's changes to the copy.
     pub last_update: Option<FolderUpdate>,
     /// The name on the engine of the generation that has returned to the user's folder.
     pub returned: Option<String>,
@@ -42,7 +44,7 @@ pub fn returned_copy(on_engine: &str) -> String {
 }
 
 impl DetachedFolder {
-    /// The time after which the changes in a checkout are news to the project's host.
+    /// The time after which the project's host lacks the changes in the checkout `origin`.
     pub fn news_after_ms(&self, origin: [u8; 32]) -> u64 {
         match &self.last_update {
             Some(update) if update.origin == origin => update.scanned_ms.max(self.detached_ms),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use super::job::Step;
+use super::job::{Step, Task};
 use super::record::{Generation, Generations, Retained, RetainedGeneration, Session, Start};
 use crate::container::ContainerSpec;
 use crate::operations::RunPlan;
@@ -20,6 +20,7 @@ pub fn is_external(container: &ContainerSpec, volume: &str) -> bool {
     declared.any(|spec| spec.is_external && spec.name == volume)
 }
 
+/// The engine's names of the volumes that these runs use.
 pub(super) fn volumes_of(runs: &[RunPlan]) -> BTreeSet<&str> {
     runs.iter().flat_map(|run| run.spec.container.named_volumes()).collect()
 }
@@ -49,12 +50,13 @@ impl RetainedGeneration {
 }
 
 impl Generations {
-    /// Also one that has expired, since a job may have chosen it in time.
+    /// The retained generation with this number, even if it has expired: a job may have chosen it
+    /// in time.
     pub fn get(&self, number: u32) -> Option<&RetainedGeneration> {
         self.retained.iter().find(|generation| generation.number == number)
     }
 
-    /// Those that a job can begin with.
+    /// The retained generations that have not expired, so that a job can begin with them.
     pub fn available(&self, now: LogTime) -> impl Iterator<Item = &RetainedGeneration> {
         self.retained.iter().filter(move |generation| now < generation.until)
     }
@@ -64,6 +66,12 @@ impl Session {
     /// The number of the generation that is in use.
     pub fn generation(&self) -> u32 {
         self.generations.present.unwrap_or(self.switches + 1)
+    }
+
+    /// The number of the generation that the next switch creates. The first generation has the
+    /// number 1 and needs no switch.
+    pub(super) fn next_generation(&self) -> u32 {
+        self.switches + 2
     }
 
     /// Whether its group stores it: it has a record, or the volume names of a removed one.
@@ -98,9 +106,14 @@ impl Session {
     pub fn diverged_ms(&self, other: &RetainedGeneration) -> Option<u64> {
         let present = self.generation();
         let present_start = self.generations.start.as_ref();
-        let retained = self.generations.retained.iter().map(|it| (it.number, it.start.as_ref()));
-        let starts: BTreeMap<u32, Option<&Start>> = retained.chain([(present, present_start)]).collect();
+        let mut starts: BTreeMap<u32, Option<&Start>> = BTreeMap::new();
+        for listed in &self.generations.retained {
+            starts.insert(listed.number, listed.start.as_ref());
+        }
+        starts.insert(present, present_start);
 
+        // The two differ at least since `other` was replaced. Go back through all generations,
+        // newest first, to the last one whose writes both have.
         let mut since_ms = other.replaced_ms?;
         for (&number, start) in starts.iter().rev() {
             let Some(start) = start else { continue };
@@ -119,13 +132,21 @@ impl Session {
         Some(since_ms)
     }
 
-    /// Whether a job has begun to fill this volume, and has given it up. It then expires at once.
+    /// Whether a job has begun to fill this volume, and has given it up.
+    ///
+    /// Such a volume expires at the moment at which it is given up. So its expiry lies within the
+    /// time of a job that fills volumes.
     pub fn has_abandoned(&self, volume: &Retained) -> bool {
-        let running = self.job.iter().map(|job| (&job.task, job.began.0..=u64::MAX));
-        let ended =
-            self.ended.iter().map(|job| (&job.task, job.ended.0.saturating_sub(job.took_ms)..=job.ended.0));
-        let mut filling = running.chain(ended).filter(|(task, _)| task.steps().contains(&Step::Fill));
-        filling.any(|(_, times)| volume.until.is_some_and(|until| times.contains(&until.0)))
+        let Some(until) = volume.until else { return false };
+        let fills_volumes = |task: &Task| task.steps().contains(&Step::Fill);
+
+        let by_present_job =
+            self.job.as_ref().is_some_and(|job| fills_volumes(&job.task) && job.began <= until);
+        let by_ended_job = self.ended.iter().any(|job| {
+            let began = LogTime(job.ended.0.saturating_sub(job.took_ms));
+            fills_volumes(&job.task) && (began..=job.ended).contains(&until)
+        });
+        by_present_job || by_ended_job
     }
 
     /// Lets these volumes expire at `until`, or with the last generation that has them.
@@ -135,8 +156,8 @@ impl Session {
                 self.retained.push(Retained { node, volume, until: Some(LogTime(0)) });
                 continue;
             });
-            let sharing = self.generations.retained.iter().filter(|it| it.has(node, &volume));
-            let until = sharing.map(|it| it.until).fold(until, LogTime::max);
+            let sharing = self.generations.retained.iter().filter(|listed| listed.has(node, &volume));
+            let until = sharing.map(|listed| listed.until).fold(until, LogTime::max);
             self.retained.retain(|old| old.node != node || old.volume != volume);
             self.retained.push(Retained { node, volume, until: Some(until) });
         }

@@ -17,49 +17,44 @@ pub type JobId = OperationId;
 /// What a job is for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Task {
-    Point {
-        reason: PointReason,
-        label: Option<String>,
-        consistency: Consistency,
-    },
+    /// Takes a recovery point.
+    Point { reason: PointReason, label: Option<String>, consistency: Consistency },
     /// Gives holders a point that a client has sent to the target.
     Import,
     /// Replaces the session's volumes, runs and state by those of a point.
     Restore,
     /// Makes a new session from the point of another one.
     Copy,
-    /// The same without a way out, and removes it once it is healthy.
+    /// Like `Copy`, but the new session has no way out to the network, and is removed once it is
+    /// healthy.
     Test,
     /// Brings the session to another node, and loses nothing.
     Move,
     /// Restores a point on another node. `is_off`: an operator has confirmed that the home is off.
     /// Otherwise the home must confirm that it has stopped the containers.
-    Failover {
-        is_off: bool,
-    },
+    Failover { is_off: bool },
     /// Returns to a generation that a switch has replaced.
     Undo,
     /// A failover that switches once this epoch of the home's lease is closed. Since release
     /// 0.11.0.
-    AutoFailover {
-        epoch: u64,
-    },
+    AutoFailover { epoch: u64 },
     /// Imports a point from a target. Since release 0.21.0.
     Fetch(FetchedPoint),
     /// Imports a retained generation as a point. Since release 0.26.0.
     Save,
 }
 
-/// A point in a target.
+/// A point in a backup target, such as a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct FetchedPoint {
     pub target: String,
     pub unix_ms: u64,
-    /// What it was called in the fleet that has taken it.
+    /// The point's id in the fleet that has taken it.
     pub id: String,
 }
 
-/// A step of a job.
+/// A step of a job. The *home* is the node with the session's volumes, and the *target* is the node
+/// that gets the new ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Step {
     /// The home reads the volumes, and the holders store them.
@@ -100,28 +95,34 @@ pub struct DataJob {
     pub task: Task,
     pub step: Step,
     pub began: LogTime,
-    /// The stateful runs, their node, and the version of the state when the job began.
+    /// The stateful runs when the job began, or since its switch.
     pub runs: Vec<OperationId>,
+    /// The node of `runs`.
     pub home: Option<NodeId>,
+    /// The version of the session's state when the job began.
     pub version: u64,
+    /// The node that gets the data.
     pub target: NodeId,
-    /// See [`JobRequest::is_bounded`](super::JobRequest::is_bounded).
+    /// The job is a failover that no operator has asked for, so `--max-loss` applies.
     pub is_bounded: Added<bool, 2>,
     /// The fleet has chosen the target, and may choose another one.
     pub may_retarget: bool,
     /// The point that is restored. For a new point: the one whose packs it may share.
     pub source: Option<Point>,
-    /// Of a move: what was read while the containers ran. It is never listed.
+    /// What a move has read while the containers ran. It is never listed among the points.
     pub draft: Option<Point>,
-    /// Rises with every claim. Reports with another one are refused.
+    /// Identifies the present attempt. It rises with every claim and every step, so that late
+    /// reports of earlier attempts are refused.
     pub token: u32,
+    /// Failed attempts so far.
     pub failures: u32,
+    /// No node may claim the step before this time.
     pub not_before: LogTime,
     pub last_error: Option<String>,
     pub progress: JobProgress,
     /// The containers are stopped for this job: nothing starts or replaces them.
     pub holds_runs: bool,
-    /// The new volumes on the target, as [`Session::volumes`](super::Session::volumes).
+    /// The new volumes on the target: their names on the engine, by their given names.
     pub staged: BTreeMap<String, String>,
 }
 
@@ -153,11 +154,13 @@ impl Task {
         }
     }
 
-    /// A host that was off must not start its containers if it returns before the switch.
+    /// Whether the job keeps the containers stopped from its beginning. A host that was off must
+    /// not start its containers if it returns before the switch.
     pub(super) fn holds_throughout(&self) -> bool {
         matches!(self, Self::Failover { is_off: true } | Self::AutoFailover { .. })
     }
 
+    /// Whether nodes before release 0.21.0 cannot decode this task.
     pub(super) fn is_of_0_21(&self) -> bool {
         matches!(
             self,
@@ -171,7 +174,7 @@ impl Task {
         matches!(self, Self::Failover { .. } | Self::AutoFailover { .. })
     }
 
-    /// A word for people.
+    /// What messages call the task.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Point { .. } | Self::Save => "point",
@@ -194,7 +197,7 @@ impl DataJob {
         }
     }
 
-    /// Whether it only waits for the containers, and has left the runs to the planner.
+    /// Whether the job has switched, and only waits for the new containers to start.
     pub fn awaits_start(&self) -> bool {
         self.step == Step::Verify && !self.holds_runs
     }

@@ -18,24 +18,34 @@ use crate::operations::CopyState;
 const RETRY_PAUSES_MS: [u64; 2] = [2_000, 30_000];
 /// Ended jobs on record, for clients that follow them.
 const ENDED_MAX: usize = 8;
+/// Most bytes of an error, or of another text that a node puts into the record.
 const ERROR_BYTES_MAX: usize = 600;
 /// How long the record of a test stays after its end.
 const TEST_TTL_MS: u64 = 60_000;
 
+/// Cuts a node's text, so that the session's record stays small.
 pub(super) fn clipped(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
     text
 }
 
+/// Where a new job takes its data from, and which node gets it.
+struct Route {
+    /// The point to restore. For a new point: the one whose packs it may share.
+    source: Option<Point>,
+    target: NodeId,
+}
+
 impl Stored {
-    /// `generation`: the retained one that the request names.
+    /// Begins a job. `generation` is the retained generation that the request names, if any.
     pub(super) fn begin(
         &mut self,
         context: &Context<'_>,
         request: JobRequest,
         generation: Option<u32>,
     ) -> Replied {
-        let (session, now) = (&self.session, context.now);
+        let session = &self.session;
+        let now = context.now;
         let name = session.name.clone();
         let runs: Vec<_> = context.operations.stateful(&name).collect();
         let home = home_of(runs.iter().copied())?;
@@ -45,13 +55,19 @@ impl Stored {
         if request.checked.is_some_and(|checked| checked != (home, session.version)) {
             return Err(SessionError::Changed);
         }
-        limits::check_runs(&Vec::from_iter(runs.iter().map(|run| &run.spec.container)), context.level)?;
+        let containers = Vec::from_iter(runs.iter().map(|run| &run.spec.container));
+        limits::check_runs(&containers, context.level)?;
         session.check_epoch(&request.task, home)?;
+
         let version = session.version.max(1);
-        let chosen = self.choose(&request.task, generation, now);
-        let (source, target) = self.source_and_target(&request, home, chosen, context)?;
-        self.session.generations.chosen = chosen.map(|it| Chosen { number: it.number, switch: it.switch });
+        let chosen = self.choose_generation(&request.task, generation, now);
+        let Route { source, target } = self.route(&request, home, chosen, context)?;
+
+        // Nothing is refused from here on.
+        self.session.generations.chosen =
+            chosen.map(|listed| Chosen { number: listed.number, switch: listed.switch });
         if matches!(request.task, Task::Point { .. }) {
+            // The last error stays on record until a point succeeds.
             let error = self.session.last_attempt.take().and_then(|attempt| attempt.error);
             self.session.last_attempt = Some(PointAttempt { began: now, error });
         } else if request.task == Task::Test {
@@ -81,121 +97,170 @@ impl Stored {
         Ok(SessionReply::Begun(context.id))
     }
 
-    fn source_and_target(
+    /// Checks a request against its task, and finds the job's source and target. `chosen` is the
+    /// retained generation of an undo or a save.
+    fn route(
         &self,
         request: &JobRequest,
         home: Option<NodeId>,
         chosen: Option<&RetainedGeneration>,
-        &Context { now, level, .. }: &Context<'_>,
-    ) -> Result<(Option<Point>, NodeId), SessionError> {
-        // A project whose only data is in a cache has no runs that would tell its host.
-        let stand_in = request.target.filter(|_| level >= FormatLevel::V0_22 && home.is_none());
+        context: &Context<'_>,
+    ) -> Result<Route, SessionError> {
         let session = &self.session;
-        request.source.iter().try_for_each(check_point)?;
-        // An older point shares packs with a damaged one, which may be the damaged ones.
-        let newest =
-            || session.backup.draft.as_ref().or(session.own_points().next()).or(session.last_deploy());
-        let base = || newest().filter(|point| !point.is_damaged).cloned();
-        let given = || request.source.clone().ok_or_else(|| invalid("the job needs a point")).map(Some);
-        let (needed_home, target) = (home.ok_or(SessionError::NoVolumes), request.target);
-        let named = || target.ok_or_else(|| invalid("the job needs a node"));
-        let other = || Some(named()?).filter(|node| Some(*node) != home).ok_or(SessionError::Changed);
-        match &request.task {
+        if let Some(point) = &request.source {
+            check_point(point)?;
+        }
+        // A project whose only data is in a cache has no runs that would tell its host. The
+        // request's node then stands in for the home.
+        let may_stand_in = context.level >= FormatLevel::V0_22 && home.is_none();
+        let stand_in = if may_stand_in { request.target } else { None };
+
+        let route = match &request.task {
             Task::Point { label: Some(label), .. } if !is_label(label) => {
-                Err(invalid("the label of a point has 1 to 64 bytes and no control characters"))
+                return Err(invalid("the label of a point has 1 to 64 bytes and no control characters"));
             }
+            // The point of a deploy is only for a project without data.
             Task::Point { reason: PointReason::Deploy(_), .. } if home.is_some() => {
-                Err(SessionError::Changed)
+                return Err(SessionError::Changed);
             }
-            Task::Point { reason: PointReason::Deploy(_), .. } => Ok((base(), named()?)),
-            Task::Point { .. } => Ok((base(), stand_in.map_or(needed_home, Ok)?)),
+            Task::Point { reason: PointReason::Deploy(_), .. } => {
+                Route { source: session.base_of_next_point(), target: request.required_target()? }
+            }
+            Task::Point { .. } => {
+                let target = home.or(stand_in).ok_or(SessionError::NoVolumes)?;
+                Route { source: session.base_of_next_point(), target }
+            }
+
             Task::Fetch(point) if point.target.len() + point.id.len() > NAME_BYTES_MAX => {
-                Err(invalid("the name of the point is too long"))
+                return Err(invalid("the name of the point is too long"));
             }
-            Task::Fetch(_) => Ok((None, named()?)),
-            Task::Move => needed_home.and_then(|_| Ok((base(), other()?))),
+            Task::Fetch(_) => Route { source: None, target: request.required_target()? },
+
+            Task::Move => {
+                let home = home.ok_or(SessionError::NoVolumes)?;
+                Route { source: session.base_of_next_point(), target: request.target_other_than(home)? }
+            }
             Task::Failover { .. } | Task::AutoFailover { .. } => {
-                needed_home.and_then(|_| Ok((given()?, other()?)))
+                let home = home.ok_or(SessionError::NoVolumes)?;
+                Route { source: Some(request.required_source()?), target: request.target_other_than(home)? }
             }
-            Task::Copy | Task::Test if session.version > 0 || home.is_some() => Err(SessionError::Changed),
-            Task::Import | Task::Copy | Task::Test => Ok((given()?, named()?)),
-            Task::Restore => Ok((given()?, home.map_or_else(named, Ok)?)),
+
+            // A copy must not overwrite a session that exists.
+            Task::Copy | Task::Test if session.version > 0 || home.is_some() => {
+                return Err(SessionError::Changed);
+            }
+            Task::Import | Task::Copy | Task::Test => {
+                Route { source: Some(request.required_source()?), target: request.required_target()? }
+            }
+            Task::Restore => {
+                let source = Some(request.required_source()?);
+                let target = match home {
+                    Some(home) => home,
+                    None => request.required_target()?,
+                };
+                Route { source, target }
+            }
+
             Task::Save => {
-                let node = chosen.and_then(|generation| generation.home.or(stand_in));
-                Ok((None, node.ok_or(SessionError::NothingToUndo)?))
+                let generation = chosen.ok_or(SessionError::NothingToUndo)?;
+                Route {
+                    source: None,
+                    target: generation.home.or(stand_in).ok_or(SessionError::NothingToUndo)?,
+                }
             }
             Task::Undo => {
-                let previous = session.previous.as_ref().filter(|(_, until)| now < *until);
-                let former_home =
-                    chosen.map(|it| it.home).or(previous.map(|(generation, _)| generation.home));
-                let node = former_home.and_then(|node| node.or(stand_in));
-                Ok((None, node.ok_or(SessionError::NothingToUndo)?))
+                let former_home = match (chosen, &session.previous) {
+                    (Some(generation), _) => generation.home,
+                    // Before release 0.26.0, only the last generation is on record.
+                    (None, Some((generation, until))) if context.now < *until => generation.home,
+                    (None, _) => return Err(SessionError::NothingToUndo),
+                };
+                Route { source: None, target: former_home.or(stand_in).ok_or(SessionError::NothingToUndo)? }
             }
-        }
+        };
+        Ok(route)
     }
 
+    /// The session's job, unless the job with this id has ended.
     fn job(&mut self, id: JobId) -> Result<&mut DataJob, SessionError> {
         self.session.job.as_mut().filter(|job| job.id == id).ok_or(SessionError::Outdated)
     }
 
     pub(super) fn cancel(&mut self, context: &mut Context<'_>, id: JobId, why: String) -> Replied {
         self.job(id)?;
-        Ok(self.fail(context, why, false))
+        Ok(self.fail(context, why))
     }
 
+    /// Lets the job begin again on another target. The new token shuts out the old target.
     pub(super) fn retarget(&mut self, now: LogTime, id: JobId, node: NodeId) -> Replied {
         let job = self.job(id)?;
         if !job.can_retarget() || job.home == Some(node) {
             return Err(SessionError::Outdated);
         }
-        (job.target, job.step, job.not_before, job.token) = (node, Step::Validate, now, job.token + 1);
+        job.target = node;
+        job.step = Step::Validate;
+        job.not_before = now;
+        job.token += 1;
         Ok(SessionReply::Done)
     }
 
-    /// A node does one step of a session at a time. So a claim proves that its earlier attempt has
-    /// ended, and needs to wait for no lease.
+    /// Gives `node` a new token for the present step.
+    ///
+    /// A node does one step of a session at a time. So a claim proves that the node's earlier
+    /// attempt has ended, and needs to wait for no lease.
     pub(super) fn claim(&mut self, now: LogTime, node: NodeId) -> Replied {
-        let job = self.session.job.as_mut().filter(|job| job.node() == node && job.not_before <= now);
-        let job = job.ok_or(SessionError::Outdated)?;
+        let job = self.session.job.as_mut().ok_or(SessionError::Outdated)?;
+        if job.node() != node || now < job.not_before {
+            return Err(SessionError::Outdated);
+        }
         job.token += 1;
-        job.holds_runs &= job.step != Step::Capture;
+
+        // What an interrupted attempt has left behind: stopped containers, and a part of the state.
+        if job.step == Step::Capture {
+            job.holds_runs = false;
+        }
         self.staged.clear();
         Ok(SessionReply::Claimed { job: job.id, token: job.token })
     }
 
+    /// Applies a node's report on the present step, if the node has the present token.
     pub(super) fn report(
         &mut self,
         context: &mut Context<'_>,
-        (id, token): (JobId, u32),
+        id: JobId,
+        token: u32,
         report: Report,
     ) -> Replied {
-        let job = Some(self.job(id)?).filter(|job| job.token == token).ok_or(SessionError::Outdated)?;
+        let job = self.job(id)?;
+        if job.token != token {
+            return Err(SessionError::Outdated);
+        }
+
         let is_move = job.task == Task::Move;
         match (job.step, report) {
+            // Reports during a step.
             (_, Report::Progress(progress)) => {
                 job.progress = JobProgress { doing: clipped(progress.doing), ..progress }
             }
-            (_, Report::Failed { error, may_pass }) => return Ok(self.fail(context, error, may_pass)),
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
             (Step::Fill, Report::KeepNames(volumes)) => return self.session.keep_names(volumes),
-            (Step::Fill, Report::TakeWarm(at)) => return self.session.take_warm(context.now, at),
-            (Step::Capture, Report::GaveUp { error, draft }) => {
-                check_point(&draft)?;
-                self.session.backup.draft = Some(*draft);
-                return Ok(self.fail(context, error, false));
-            }
+            (Step::Fill, Report::TakeWarm(point)) => return self.session.take_warm(context.now, point),
             (Step::Switch, Report::Values(values)) => {
-                let staged = self.staged.clone().into_iter().chain(values).collect();
+                let mut staged = self.staged.clone();
+                staged.extend(values);
                 check_values(&staged)?;
                 self.staged = staged;
             }
+
+            // The step has succeeded. `Stop` counts only if the job holds the runs, so that nothing
+            // starts them again. A move ends it with a last point.
             (Step::Stop, Report::Done) if !is_move && job.holds_runs => self.advance(context),
-            (Step::Validate | Step::Fill | Step::Fence | Step::CatchUp | Step::Verify, Report::Done) => {
-                self.advance(context)
-            }
             (Step::Stop, Report::Captured(point)) if is_move && job.holds_runs => {
                 self.captured(context, *point)?
+            }
+            (Step::Validate | Step::Fill | Step::Fence | Step::CatchUp | Step::Verify, Report::Done) => {
+                self.advance(context)
             }
             (Step::Capture | Step::Spread, Report::Captured(point)) => self.captured(context, *point)?,
             (Step::Switch, Report::Switch(runs)) => {
@@ -203,6 +268,15 @@ impl Stored {
                 self.switch(context, runs)?;
                 self.session.detach_folders(context, &replaced);
                 self.advance(context);
+            }
+
+            // The step has failed, or its effect is taken back.
+            (_, Report::Failed { error, may_pass: true }) => return Ok(self.retry_or_fail(context, error)),
+            (_, Report::Failed { error, may_pass: false }) => return Ok(self.fail(context, error)),
+            (Step::Capture, Report::GaveUp { error, draft }) => {
+                check_point(&draft)?;
+                self.session.backup.draft = Some(*draft);
+                return Ok(self.fail(context, error));
             }
             (Step::Verify, Report::SwitchBack { error }) if job.holds_runs => {
                 self.switch_back(context)?;
@@ -217,36 +291,48 @@ impl Stored {
     pub(super) fn check_runs(&self, context: &Context<'_>) -> Result<(), SessionError> {
         let job = self.session.job.as_ref().ok_or(SessionError::Outdated)?;
         let runs = || context.operations.stateful(&self.session.name);
-        let is_same = runs().map(|run| run.run).eq(job.runs.iter().copied()) && home_of(runs())? == job.home;
-        is_same.then_some(()).ok_or(SessionError::Changed)
+        let are_same_runs = runs().map(|run| run.run).eq(job.runs.iter().copied());
+        if !are_same_runs || home_of(runs())? != job.home {
+            return Err(SessionError::Changed);
+        }
+        Ok(())
     }
 
+    /// Sets whether the job holds the runs. While it does, nothing starts or replaces their
+    /// containers.
     fn hold(&mut self, context: &Context<'_>, holds: bool) -> Result<(), SessionError> {
         if holds {
             self.check_runs(context)?;
-            // Its container could start after the others were stopped.
+            // A container that is being started could come up after the others were stopped.
             let mut copies = context.operations.stateful(&self.session.name).flat_map(|run| &run.copies);
             if copies.any(|copy| copy.state == CopyState::Starting) {
                 return Err(SessionError::Starting);
             }
         }
-        self.session.job.iter_mut().for_each(|job| job.holds_runs = holds);
+        if let Some(job) = &mut self.session.job {
+            job.holds_runs = holds;
+        }
         Ok(())
     }
 
+    /// Records a point that its holders have stored, and ends the step.
     fn captured(&mut self, context: &mut Context<'_>, mut point: Point) -> Result<(), SessionError> {
         check_point(&point)?;
         if point.reason != PointReason::Import {
             self.check_runs(context)?;
         }
         let session = &mut self.session;
+
         let job = session.job.as_mut().ok_or(SessionError::Outdated)?;
         point.id = PointId(job.id);
-        if (&job.task, job.step) == (&Task::Move, Step::Capture) {
+        // A move's first point only fills the target while the containers still run. It is never
+        // listed.
+        if job.task == Task::Move && job.step == Step::Capture {
             job.draft = Some(point);
             self.advance(context);
             return Ok(());
         }
+
         let DataJob { home, began, .. } = *job;
         let is_of_a_generation = job.task == Task::Save;
         session.add_point(context, point.clone())?;
@@ -256,7 +342,8 @@ impl Stored {
         if point.reason != PointReason::Import {
             session.home = home.or(session.home);
             session.backup.draft = None;
-            // A project's first data must not wait for the time that a point of its deploy has set.
+            // The schedule counts from the last attempt. The point of a deploy is none, so that it
+            // does not delay the first point of the project's data.
             session.last_attempt = point.reason.is_own().then_some(PointAttempt { began, error: None });
         }
         if let Some(job) = &mut session.job {
@@ -269,38 +356,48 @@ impl Stored {
     /// Goes on to the next step, or ends the job.
     fn advance(&mut self, context: &Context<'_>) {
         let Some(job) = &mut self.session.job else { return };
-        let later = job.task.steps().iter().skip_while(|step| **step != job.step).skip(1);
-        match later.copied().find(|step| !matches!(step, Step::Stop | Step::CatchUp) || job.needs_stop()) {
-            Some(next) => {
-                (job.step, job.token, job.last_error) = (next, job.token + 1, None);
-                job.progress = JobProgress::default();
-            }
-            None => self.end(context.now, None),
-        }
+        let mut later_steps = job.task.steps().iter().copied().skip_while(|step| *step != job.step).skip(1);
+        let is_needed = |step: &Step| !matches!(step, Step::Stop | Step::CatchUp) || job.needs_stop();
+        let Some(next) = later_steps.find(is_needed) else { return self.end(context.now, None) };
+
+        job.step = next;
+        job.token += 1;
+        job.last_error = None;
+        job.progress = JobProgress::default();
     }
 
-    /// The application is down from the end of the step that stops it. So later steps get no other
-    /// attempt: the old containers start again instead.
-    fn fail(&mut self, context: &mut Context<'_>, error: String, may_pass: bool) -> SessionReply {
+    /// Lets the step be tried again after a pause, or ends the job if it gets no further attempt.
+    fn retry_or_fail(&mut self, context: &mut Context<'_>, error: String) -> SessionReply {
         let Some(job) = &mut self.session.job else { return SessionReply::Done };
-        let is_early = !matches!(job.step, Step::CatchUp | Step::Switch | Step::Verify);
-        match RETRY_PAUSES_MS.get(job.failures as usize).filter(|_| may_pass && is_early) {
-            Some(pause_ms) => {
-                (job.failures, job.token, job.holds_runs) =
-                    (job.failures + 1, job.token + 1, job.task.holds_throughout());
-                (job.not_before, job.last_error) = (LogTime(context.now.0 + pause_ms), Some(clipped(error)));
-            }
-            None => {
-                if (&job.task, job.step) == (&Task::Test, Step::Verify) {
-                    // It only removes runs, which is never refused.
-                    let _ = self.switch_back(context);
-                }
-                self.end(context.now, Some(error));
-            }
+        // The application is down from the end of the step that stops it. So later steps get no
+        // other attempt, which would prolong the outage.
+        if matches!(job.step, Step::CatchUp | Step::Switch | Step::Verify) {
+            return self.fail(context, error);
         }
+        let Some(pause_ms) = RETRY_PAUSES_MS.get(job.failures as usize) else {
+            return self.fail(context, error);
+        };
+
+        job.failures += 1;
+        job.token += 1;
+        job.holds_runs = job.task.holds_throughout();
+        job.not_before = LogTime(context.now.0 + pause_ms);
+        job.last_error = Some(clipped(error));
         SessionReply::Done
     }
 
+    /// Ends the job with an error. Containers that it has stopped may start again.
+    fn fail(&mut self, context: &mut Context<'_>, error: String) -> SessionReply {
+        let Some(job) = &self.session.job else { return SessionReply::Done };
+        if job.task == Task::Test && job.step == Step::Verify {
+            // For a test, this only removes runs, which is never refused.
+            let _ = self.switch_back(context);
+        }
+        self.end(context.now, Some(error));
+        SessionReply::Done
+    }
+
+    /// Replaces the job by its result, and gives up what it has staged.
     fn end(&mut self, now: LogTime, error: Option<String>) {
         let session = &mut self.session;
         let Some(DataJob { id, task, step, target, began, .. }) = session.job.take() else { return };
@@ -308,11 +405,39 @@ impl Stored {
         if matches!(task, Task::Point { .. }) && error.is_some() {
             session.last_attempt = Some(PointAttempt { began, error: error.clone() });
         }
-        session.retained.iter_mut().for_each(|retained| retained.until = retained.until.or(Some(now)));
-        session.ended.drain(..session.ended.len().saturating_sub(ENDED_MAX - 1));
+
+        let surplus = session.ended.len().saturating_sub(ENDED_MAX - 1);
+        session.ended.drain(..surplus);
         session.ended.push(EndedJob { id, task, step, target, ended: now, took_ms: now.0 - began.0, error });
         session.changed = now;
+
+        session.expire_staged_volumes(now);
         self.staged.clear();
+    }
+}
+
+impl Session {
+    /// The point whose packs the next point may share.
+    fn base_of_next_point(&self) -> Option<Point> {
+        let newest = self.backup.draft.as_ref().or(self.own_points().next()).or(self.last_deploy())?;
+        // If it is damaged, no older point will do: that may share the damaged packs.
+        if newest.is_damaged { None } else { Some(newest.clone()) }
+    }
+}
+
+impl JobRequest {
+    fn required_source(&self) -> Result<Point, SessionError> {
+        self.source.clone().ok_or_else(|| invalid("the job needs a point"))
+    }
+
+    fn required_target(&self) -> Result<NodeId, SessionError> {
+        self.target.ok_or_else(|| invalid("the job needs a node"))
+    }
+
+    /// The target of a job that leaves `home`.
+    fn target_other_than(&self, home: NodeId) -> Result<NodeId, SessionError> {
+        let target = self.required_target()?;
+        if target == home { Err(SessionError::Changed) } else { Ok(target) }
     }
 }
 
@@ -321,7 +446,10 @@ fn is_label(label: &str) -> bool {
 }
 
 pub(super) fn check_point(point: &Point) -> Result<(), SessionError> {
-    let is_valid =
-        (1..=HOLDERS_MAX).contains(&point.holders.len()) && point.label.as_deref().is_none_or(is_label);
-    is_valid.then_some(()).ok_or_else(|| invalid("the point has no holder, or its label is invalid"))
+    let has_valid_holders = (1..=HOLDERS_MAX).contains(&point.holders.len());
+    let has_valid_label = point.label.as_deref().is_none_or(is_label);
+    if !has_valid_holders || !has_valid_label {
+        return Err(invalid("the point has no holder, or its label is invalid"));
+    }
+    Ok(())
 }

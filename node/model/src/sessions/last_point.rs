@@ -15,7 +15,9 @@ pub enum VolumeFate {
     Left,
     /// It has left, and another volume has come at the same time, as with a rename.
     Replaced,
+    /// The volume has shrunk to less than a tenth.
     Shrunk,
+    /// The volume has begun empty, although earlier points have data under its name.
     BeganAnew,
 }
 
@@ -24,7 +26,7 @@ pub enum VolumeFate {
 pub struct LastPoint {
     /// When the point was taken. Later roots contain this record, but no list of points.
     pub unix_ms: u64,
-    /// By the names that users gave them.
+    /// The volumes whose data later points lack, by the names that users gave them.
     pub volumes: BTreeMap<String, VolumeFate>,
     /// When a volume was last added.
     pub noted: LogTime,

@@ -13,8 +13,10 @@ const RETRY_MS: u64 = 15_000;
 /// Pause after a move for a drain has failed.
 const MOVE_RETRY_MS: u64 = 60_000;
 
-/// What the leader of a session's group knows besides the log. A forecast imagines it.
+/// What the leader of a session's group knows about the fleet besides the log. `what-if` implements
+/// it with an imagined fleet.
 pub trait FailoverView {
+    /// The state of this epoch of the node's lease.
     fn lease(&self, node: NodeId, epoch: u64) -> LeaseState;
     /// The latest time at which the containers on `home` can have written, if they fail over now.
     fn last_write(&self, session: &Session, home: NodeId, point: &Point, now: LogTime) -> LogTime;
@@ -27,10 +29,17 @@ pub trait FailoverView {
         home: NodeId,
     ) -> Vec<NodeId>;
     fn has_failed(&self, node: NodeId) -> bool;
-    /// Whether its node and its engine answer.
+    /// Whether the node and its engine answer.
     fn is_at_work(&self, node: NodeId) -> bool;
     fn name_of(&self, node: NodeId) -> String;
+    /// The format level that all nodes know.
     fn level(&self) -> FormatLevel;
+}
+
+/// The lease with which a session is armed, after the fleet has doubted or closed it.
+struct FailingLease {
+    epoch: u64,
+    state: LeaseState,
 }
 
 /// The node of all these runs, if they have one.
@@ -40,8 +49,10 @@ pub fn common_home(runs: &[&Kept]) -> Option<NodeId> {
 }
 
 impl Session {
+    /// The point that an automatic failover away from `home` would restore now.
+    ///
     /// # Errors
-    /// See [`Self::failover_point`].
+    /// Why the session must stay on `home`.
     pub fn failover_point_from(
         &self,
         fleet: &impl FailoverView,
@@ -49,15 +60,13 @@ impl Session {
         home: NodeId,
         now: LogTime,
     ) -> Result<&Point, Stays> {
-        self.failover_point(
-            runs,
-            now,
-            fleet.last_write(self, home, self.newest().ok_or(Stays::NoPoint)?, now),
-        )
+        let newest = self.newest().ok_or(Stays::NoPoint)?;
+        let last_write = fleet.last_write(self, home, newest, now);
+        self.failover_point(runs, now, last_write)
     }
 
-    /// Whether a drain moves it with these stateful runs. `moves_projects`: the drain is among
-    /// [`moving_drains`](crate::control::ControlState::moving_drains).
+    /// Whether a drain moves the session, whose stateful runs are `runs`. `moves_projects`: the
+    /// drain is among [`moving_drains`](crate::control::ControlState::moving_drains).
     pub fn moves_in_a_drain(&self, runs: &[&Kept], moves_projects: bool) -> bool {
         let is_project = runs.iter().any(|run| run.service().is_some());
         self.policy.is_some() || (is_project && moves_projects)
@@ -65,14 +74,19 @@ impl Session {
 
     /// The node to which it moves while its home is drained, if it [moves](Self::moves_in_a_drain).
     pub fn drain_target(&self, fleet: &impl FailoverView, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
-        let has_failed =
-            |it: &EndedJob| it.task == Task::Move && it.error.is_some() && now.0 < it.ended.0 + MOVE_RETRY_MS;
-        let home = common_home(runs).filter(|_| !self.ended.iter().any(has_failed))?;
+        let has_failed = |job: &EndedJob| {
+            job.task == Task::Move && job.error.is_some() && now.0 < job.ended.0 + MOVE_RETRY_MS
+        };
+        let home = common_home(runs)?;
+        if self.ended.iter().any(has_failed) {
+            return None;
+        }
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         fleet.targets_from(self, &runs, self.newest(), home).first().copied()
     }
 
-    /// What begins an automatic failover, makes way for it, or calls it off.
+    /// What the leader should propose now: to begin an automatic failover, to cancel a job that is
+    /// in its way, or to call the failover off.
     pub fn failover_change(
         &self,
         fleet: &impl FailoverView,
@@ -80,38 +94,52 @@ impl Session {
         now: LogTime,
     ) -> Option<SessionChange> {
         let home = common_home(runs);
-        let lease = home.and_then(|home| self.epoch_at(home).map(|epoch| (epoch, fleet.lease(home, epoch))));
-        let lease = lease.filter(|(_, state)| *state != LeaseState::Open);
+        let lease = home.and_then(|home| self.failing_lease(fleet, home));
         let awaits_newer_data = self.awaits_newer_data(fleet, home, now);
+
+        // A failover that has not switched yet is called off if the home is back, or if newer data
+        // is about to be saved.
         if let Some(job @ DataJob { task: Task::AutoFailover { epoch }, .. }) = &self.job
             && job.step != Step::Verify
         {
-            let is_needed = lease.is_some_and(|(armed, _)| armed == *epoch);
+            let is_needed = lease.is_some_and(|lease| lease.epoch == *epoch);
             let is_overtaken = awaits_newer_data && *job.is_bounded;
+            if is_needed && !is_overtaken {
+                return None;
+            }
             let why = if self.failover.is_some() { NOT_NEEDED } else { "automatic failover was turned off" };
-            let cancel = SessionChange::Cancel { job: job.id, why: why.to_owned() };
-            return (!is_needed || is_overtaken).then_some(cancel);
+            return Some(SessionChange::Cancel { job: job.id, why: why.to_owned() });
         }
 
         let home = home?;
-        let (epoch, state) = lease?;
-        let request = self.failover_request(fleet, runs, home, epoch, now)?;
+        let lease = lease?;
+        let request = self.failover_request(fleet, runs, home, lease.epoch, now)?;
         let Some(job) = &self.job else {
-            return (!awaits_newer_data).then(|| SessionChange::Begin(Box::new(request)));
+            return if awaits_newer_data { None } else { Some(SessionChange::Begin(Box::new(request))) };
         };
-        let has_ended = state == LeaseState::Closed && !self.awaits_last_point();
-        let is_stuck = job.node() == home && (has_ended || fleet.has_failed(home));
+
+        // A session has one job at a time, so a job that waits for the failed home must go first.
+        let lease_has_ended = lease.state == LeaseState::Closed && !self.awaits_last_point();
+        let is_stuck = job.node() == home && (lease_has_ended || fleet.has_failed(home));
         let why = format!("{} does not respond", fleet.name_of(home));
         is_stuck.then_some(SessionChange::Cancel { job: job.id, why })
+    }
+
+    /// `None`: the session is not armed on `home`, or its lease is open.
+    fn failing_lease(&self, fleet: &impl FailoverView, home: NodeId) -> Option<FailingLease> {
+        let epoch = self.epoch_at(home)?;
+        let state = fleet.lease(home, epoch);
+        if state == LeaseState::Open { None } else { Some(FailingLease { epoch, state }) }
     }
 
     /// Whether a host is about to save writes that the newest point lacks.
     fn awaits_newer_data(&self, fleet: &impl FailoverView, home: Option<NodeId>, now: LogTime) -> bool {
         let is_on_home = self.awaits_last_point() && home.is_some_and(|home| !fleet.has_failed(home));
-        is_on_home || self.unsaved(now).any(|it| self.continues_newest(it) && fleet.is_at_work(it.node))
+        is_on_home
+            || self.unsaved(now).any(|entry| self.continues_newest(entry) && fleet.is_at_work(entry.node))
     }
 
-    /// `None`: no failover may begin at present.
+    /// The request for an automatic failover away from `home`. `None`: none may begin at present.
     fn failover_request(
         &self,
         fleet: &impl FailoverView,
@@ -121,6 +149,7 @@ impl Session {
         now: LogTime,
     ) -> Option<JobRequest> {
         let newest = self.failover_point_from(fleet, runs, home, now).ok()?;
+        // Writes that an earlier failover has set aside may be newer than the newest point.
         let point = self.newest_saved().unwrap_or_else(|| newest.clone());
         let task = Task::AutoFailover { epoch };
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
@@ -128,11 +157,13 @@ impl Session {
         let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
         let failed: Vec<&EndedJob> = self.ended.iter().filter(has_failed).collect();
         let are_stopped = runs.iter().all(|run| run.stopped && !run.is_shelved());
-        if are_stopped || failed.iter().any(|last| now.0 < last.ended.0 + RETRY_MS) {
+        let must_pause = failed.iter().any(|job| now.0 < job.ended.0 + RETRY_MS);
+        if are_stopped || must_pause {
             return None;
         }
 
-        // The node that has not failed at it, or else the longest ago.
+        // Prefer a target on which this failover has not failed, or else has failed the longest
+        // ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
         let target = fleet.targets_from(self, &runs, Some(&point), home).into_iter().min_by_key(last_try)?;
         Some(JobRequest {

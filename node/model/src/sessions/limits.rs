@@ -18,7 +18,7 @@ pub const RUNS_BYTES_MAX: usize = COMMAND_BYTES_MAX - (124 << 10);
 const NAMES_BYTES_MAX: usize = PINS_MAX * 256;
 /// Most bytes of the list of retained volumes: about 10,000 with usual names.
 const RETAINED_BYTES_MAX: usize = 768 << 10;
-/// What a generation adds at most to each mention of a volume.
+/// Most bytes by which a volume's name grows when it gets the suffix of a generation.
 pub const RENAMING_BYTES: usize = 64;
 
 /// A limit that keeps a session from being restored. The texts are replies, and must never change.
@@ -55,6 +55,7 @@ impl Excess {
         if names.len() > PINS_MAX || names_bytes > NAMES_BYTES_MAX {
             return Some(Self::Volumes);
         }
+
         let retained_bytes = session.map_or(0, |session| codec::encoded_len(&session.retained));
         let added_bytes = names_bytes + names.len() * RENAMING_BYTES;
         (retained_bytes + added_bytes > RETAINED_BYTES_MAX).then_some(Self::Retained)
@@ -62,14 +63,21 @@ impl Excess {
 }
 
 // Below `V0_26`, each check must refuse what the replicas of earlier releases refuse.
+const OLD_RUNS_MAX: usize = 32;
+const OLD_RUNS_BYTES_MAX: usize = 256 << 10;
 const OLD_RUNS_REFUSAL: &str = "a session can have 32 runs with volumes, with 256 KiB of options";
+const OLD_VOLUMES_MAX: usize = 32;
+const OLD_NAME_BYTES_MAX: usize = 200;
+const OLD_RETAINED_MAX: usize = 512;
 
 /// Checks the runs with which a job begins.
 pub(super) fn check_runs(containers: &[&ContainerSpec], level: FormatLevel) -> Result<(), SessionError> {
     if level >= FormatLevel::V0_26 {
         return Excess::of_runs(containers).map_or(Ok(()), |excess| Err(excess.into()));
     }
-    if containers.iter().map(|container| container.text_bytes()).sum::<usize>() > 256 << 10 {
+
+    let options_bytes: usize = containers.iter().map(|container| container.text_bytes()).sum();
+    if options_bytes > OLD_RUNS_BYTES_MAX {
         return Err(invalid(OLD_RUNS_REFUSAL));
     }
     check_run_count(containers.len(), level)
@@ -77,7 +85,7 @@ pub(super) fn check_runs(containers: &[&ContainerSpec], level: FormatLevel) -> R
 
 /// Checks the runs of a switch. Its command limits their bytes.
 pub(super) fn check_run_count(count: usize, level: FormatLevel) -> Result<(), SessionError> {
-    if level < FormatLevel::V0_26 && count > 32 {
+    if level < FormatLevel::V0_26 && count > OLD_RUNS_MAX {
         return Err(invalid(OLD_RUNS_REFUSAL));
     }
     if count > RUNS_MAX { Err(Excess::Runs.into()) } else { Ok(()) }
@@ -92,10 +100,11 @@ pub(super) fn check_volumes(
     if level >= FormatLevel::V0_26 {
         return Excess::of_volumes(Some(session), names).map_or(Ok(()), |excess| Err(excess.into()));
     }
-    if names.len() > 32 || names.iter().any(|name| name.len() > 200) {
+
+    if names.len() > OLD_VOLUMES_MAX || names.iter().any(|name| name.len() > OLD_NAME_BYTES_MAX) {
         return Err(invalid("a session can have 32 volumes, with names of 200 bytes"));
     }
-    if session.retained.len() + names.len() > 512 {
+    if session.retained.len() + names.len() > OLD_RETAINED_MAX {
         return Err(invalid("the session has 512 retained volumes, its limit: wait until some expire"));
     }
     Ok(())

@@ -2,8 +2,15 @@
 //! point or bring volumes to another generation or node.
 //!
 //! A session's *stateful runs* are its kept runs with named volumes. They are on one node, its
-//! *home*. A job consists of steps, each done by one node under a token. No step before the switch
-//! changes the runs or their volumes, so a job can be given up at any time.
+//! *home*. Its *state* is a small map of keys and values that every point contains.
+//!
+//! A job consists of steps, each done by one node under a token. A restore, move or failover fills
+//! new volumes, a new *generation*. Its *switch* is the one log entry that makes the runs use them.
+//! No step before the switch changes the runs or their volumes, so a job can be given up at any
+//! time. The replaced volumes are *retained* for a while, so that users can return to them.
+//!
+//! Docker cannot rename volumes. So a volume has a *given name*, by which users know it, and a name
+//! *on the engine*, which differs in each generation.
 //!
 //! Invariants: a session has at most one job; a listed point was complete on its holders; a volume
 //! that a run uses is not among the retained ones.

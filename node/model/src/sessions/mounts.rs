@@ -1,5 +1,9 @@
-//! Changes the named volumes of a container, in all three ways to write them.
+//! Finds and changes the named volumes of a container.
+//!
+//! A volume can be written in three ways: as one of the parsed `mounts`, as the text of a
+//! `--volume` option, or as the text of a `--mount` option.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use crate::container::{ContainerSpec, MountSource, Spot, target_in};
@@ -10,7 +14,7 @@ fn is_source(field: &str, volume: &str) -> bool {
     ["source", "src"].iter().any(|known| name.eq_ignore_ascii_case(known)) && value == volume
 }
 
-/// The values of an option.
+/// The texts of all occurrences of an option, such as `volume` for `--volume`.
 fn values<'a>(spec: &'a mut ContainerSpec, option: &str) -> impl Iterator<Item = &'a mut String> + use<'a> {
     spec.more.options.get_mut(option).into_iter().flatten()
 }
@@ -21,17 +25,22 @@ pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
         MountSource::Volume(name) => Some(name),
         MountSource::Host(_) | MountSource::Anonymous => None,
     });
-    let stores = spec.service.iter_mut().flat_map(|it| &mut it.data.stores).map(|store| &mut store.volume);
-    mounted
-        .chain(&mut spec.more.volumes)
-        .chain(stores)
-        .filter(|name| *name == from)
-        .for_each(|name| to.clone_into(name));
+    let stores =
+        spec.service.iter_mut().flat_map(|setup| &mut setup.data.stores).map(|store| &mut store.volume);
+    for name in mounted.chain(&mut spec.more.volumes).chain(stores) {
+        if name.as_str() == from {
+            to.clone_into(name);
+        }
+    }
     for text in values(spec, "volume") {
-        if let Some((_, rest)) = text.split_once(':').filter(|(source, _)| *source == from) {
+        // `SOURCE:TARGET[:MODES]`
+        if let Some((source, rest)) = text.split_once(':')
+            && source == from
+        {
             *text = format!("{to}:{rest}");
         }
     }
+
     let source = format!("source={to}");
     for text in values(spec, "mount") {
         let fields = text.split(',').map(|field| if is_source(field, from) { &source } else { field });
@@ -39,43 +48,81 @@ pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
     }
 }
 
-/// The volume that has this path of a container, and the path in that volume.
+/// The volume that has this path of a container, and the path within that volume.
 pub fn volume_with<'a>(spec: &'a ContainerSpec, path: &str) -> Option<(&'a str, String)> {
-    // For each target: its volume, and the folder of it that is mounted. Later ones count.
-    let mut mounts: Vec<(&str, Option<(&str, &Path)>)> = Vec::new();
-    let whole = |volume: &'a str| Some((volume, Path::new("")));
+    let mut mounts = parsed_mounts(spec);
+    mounts.extend(mounts_of_options(spec));
+    mounts.extend(mounts_of_stores(spec));
+
+    // The innermost mount has the path. Of two with the same target, the later one counts.
+    let containing = mounts.iter().filter_map(|mount| {
+        let below_target = Path::new(path).strip_prefix(mount.target).ok()?;
+        Some((mount, below_target))
+    });
+    let (mount, below_target) = containing.max_by_key(|(_, below)| Reverse(below.components().count()))?;
+
+    let volume = mount.volume?;
+    let in_volume = mount.subfolder.join(below_target);
+    Some((volume, in_volume.to_string_lossy().trim_end_matches('/').to_owned()))
+}
+
+/// What a container has mounted at one path.
+struct Mounted<'a> {
+    target: &'a str,
+    /// `None`: it is no named volume, but it still hides what is below `target`.
+    volume: Option<&'a str>,
+    /// The folder of the volume that is mounted. Empty for the whole volume.
+    subfolder: &'a Path,
+}
+
+fn parsed_mounts(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
+    let mut mounts = Vec::new();
     for mount in &spec.mounts {
-        let volume = if let MountSource::Volume(name) = &mount.source { whole(name) } else { None };
-        mounts.push((&mount.target, volume));
+        let volume = match &mount.source {
+            MountSource::Volume(name) => Some(name.as_str()),
+            MountSource::Host(_) | MountSource::Anonymous => None,
+        };
+        mounts.push(Mounted { target: &mount.target, volume, subfolder: Path::new("") });
     }
+    mounts
+}
+
+/// The mounts that are written as the texts of options, such as `--volume` and `--mount`.
+fn mounts_of_options(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
+    let mut mounts = Vec::new();
     for (option, texts) in &spec.more.options {
-        for (text, target) in texts.iter().filter_map(|text| Some((text, target_in(option, text)?))) {
-            let is_its = |volume: &&String| {
-                text.split(':').next() == Some(volume) || text.split(',').any(|it| is_source(it, volume))
-            };
-            let folder =
+        for text in texts {
+            let Some(target) = target_in(option, text) else { continue };
+            let volume = spec.more.volumes.iter().map(String::as_str).find(|volume| {
+                text.split(':').next() == Some(*volume)
+                    || text.split(',').any(|field| is_source(field, volume))
+            });
+            let subfolder =
                 text.split(',').find_map(|field| field.trim_matches('"').strip_prefix("volume-subpath="));
-            let volume = spec.more.volumes.iter().find(is_its);
-            mounts.push((target, volume.map(|it| (it.as_str(), Path::new(folder.unwrap_or_default())))));
+            mounts.push(Mounted { target, volume, subfolder: Path::new(subfolder.unwrap_or_default()) });
         }
     }
-    for (setup, store) in
-        spec.service.iter().flat_map(|it| it.data.stores.iter().map(move |store| (it, store)))
-    {
+    mounts
+}
+
+/// The anonymous volumes and the folders of a service that hold data, and so have a volume's name.
+fn mounts_of_stores(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
+    let mut mounts = Vec::new();
+    let Some(setup) = &spec.service else { return mounts };
+    for store in &setup.data.stores {
+        let volume = Some(store.volume.as_str());
         match &store.spot {
-            Spot::Volume(target) => mounts.push((target, whole(&store.volume))),
-            Spot::Folder(top) => mounts.extend(setup.folders.iter().filter_map(|folder| {
-                let below = Path::new(&folder.path).strip_prefix(top).ok()?;
-                Some((folder.target.as_str(), Some((store.volume.as_str(), below))))
-            })),
+            Spot::Volume(target) => mounts.push(Mounted { target, volume, subfolder: Path::new("") }),
+            Spot::Folder(top) => {
+                for folder in &setup.folders {
+                    if let Ok(subfolder) = Path::new(&folder.path).strip_prefix(top) {
+                        mounts.push(Mounted { target: &folder.target, volume, subfolder });
+                    }
+                }
+            }
         }
     }
-    let above =
-        mounts.into_iter().filter_map(|(target, it)| Some((Path::new(path).strip_prefix(target).ok()?, it)));
-    let (rest, mount) = above.max_by_key(|(rest, _)| std::cmp::Reverse(rest.components().count()))?;
-    mount.map(|(volume, folder)| {
-        (volume, folder.join(rest).to_string_lossy().trim_end_matches('/').to_owned())
-    })
+    mounts
 }
 
 /// Keeps the engine from filling an empty volume with the files of the image.
@@ -91,6 +138,8 @@ pub fn without_copying(spec: &mut ContainerSpec, volume: &str) {
             text.push_str(",volume-nocopy");
         }
     }
+
+    // A parsed mount cannot say `nocopy`, so it becomes a `--volume` option.
     let source = MountSource::Volume(volume.to_owned());
     for mount in spec.mounts.extract_if(.., |mount| mount.source == source) {
         let access = if mount.read_only { "ro" } else { "rw" };

@@ -11,7 +11,8 @@ use super::record::{Retained, Session};
 use super::table::{Context, Replied};
 use crate::container::ContainerSpec;
 
-/// A volume's name is that of a folder, which has at most 255 bytes with the generation.
+/// Most bytes of a name before its generation suffix. A volume's name is also the name of a folder,
+/// which has at most 255 bytes.
 const STEM_BYTES_MAX: usize = 200;
 /// A longer name is cut, and ends with this many digits of its hash.
 const HASH_DIGITS: usize = 16;
@@ -26,24 +27,26 @@ pub(crate) fn generation_name(given: &str, generation: u32, id: JobId, level: Fo
     format!("{stem}.g{generation}-{}-{}-{}", id.partition.0, id.index, id.position)
 }
 
+/// The given name, shortened if the suffix of a generation would make its last part too long.
 fn stem_of(given: &str) -> String {
     let last_part = given.rfind('/').map_or(0, |slash| slash + 1);
     if given.len() - last_part <= STEM_BYTES_MAX {
         return given.to_owned();
     }
     let end = given.floor_char_boundary(last_part + STEM_BYTES_MAX - HASH_DIGITS - 1);
-    format!("{}-{}", &given[..end], &blake3::hash(given.as_bytes()).to_hex()[..HASH_DIGITS])
+    let hash = blake3::hash(given.as_bytes()).to_hex();
+    format!("{}-{}", &given[..end], &hash[..HASH_DIGITS])
 }
 
 /// The names on the engine for the next generation of these volumes.
-pub(super) fn generation_of(
+pub(super) fn next_generation_names(
     session: &Session,
     volumes: Vec<String>,
     context: &Context<'_>,
 ) -> Result<BTreeMap<String, String>, SessionError> {
     check_volumes(session, &volumes, context.level)?;
     let named = |given: String| {
-        let on_engine = generation_name(&given, session.switches + 2, context.id, context.level);
+        let on_engine = generation_name(&given, session.next_generation(), context.id, context.level);
         (given, on_engine)
     };
     Ok(volumes.into_iter().map(named).collect())
@@ -85,7 +88,8 @@ impl Session {
             return Err(SessionError::Changed);
         }
 
-        // The volumes that these replace stay on record until the job ends: a warm one exists.
+        // The generation's names that these replace stay among the retained volumes until the job
+        // ends: if they were taken from a warm standby, such volumes exist and must be removed.
         for name in names {
             job.staged.insert(name.clone(), name.clone());
             self.retained.push(Retained { node: job.target, volume: name, until: None });

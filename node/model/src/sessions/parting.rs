@@ -1,5 +1,5 @@
-//! What a session forgets when its project's data goes back to Compose, or is deleted. Since release
-//! 0.29.0.
+//! What a session forgets when its project's data goes back to Compose, or is deleted. Since
+//! release 0.29.0.
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
@@ -27,6 +27,7 @@ pub enum Parting {
 }
 
 impl Stored {
+    /// `id` is the command's place in the log.
     pub(super) fn give_up_data(&mut self, parting: &Parting, id: JobId, now: LogTime, level: FormatLevel) {
         self.adopt_previous();
         let tomorrow = LogTime(now.0 + RETAINED_MS);
@@ -38,12 +39,14 @@ impl Stored {
                 self.session.retain_volumes(*node, temporary.clone(), tomorrow);
             }
             Parting::HandedBack { node, volumes, originals } => {
+                // These volumes have their given names again.
                 let session = &mut self.session;
                 session.volumes.retain(|given, _| {
                     longshore_core::mutant!("keep-the-generation-after-a-hand-back" => return true);
                     !volumes.contains(given)
                 });
                 session.folders.retain(|given, _| !volumes.contains(given));
+
                 for (node, volume) in originals {
                     session.retain_volumes(*node, vec![volume.clone()], tomorrow);
                 }
@@ -52,19 +55,14 @@ impl Stored {
             Parting::Deleted { away, renamed, kept } => {
                 self.archive.clear();
                 let session = &mut self.session;
-                let keeps_folders = kept.iter().any(|given| volume_folder(given).is_some());
-                let stays = |old: &Retained| keeps_folders && volume_folder(&old.volume).is_some();
-                session.retained.retain(|old| away.contains(&old.node) || stays(old));
-                session.retained.iter_mut().filter(|old| !stays(old)).for_each(|old| old.until = Some(now));
+                session.drop_retained_after_deletion(away, kept, now);
+                session.forget_all_volumes_but(kept);
 
-                let generation = session.switches + 1;
-                let fresh = |given: &String| (given.clone(), generation_name(given, generation, id, level));
-                session.volumes.retain(|given, _| kept.contains(given));
-                session.volumes.extend(renamed.iter().map(fresh));
-                session.folders.retain(|given, _| kept.contains(given));
-                session.set_aside.clear();
-                **session.generations = Generations::default();
-                session.home.take_if(|_| kept.is_empty());
+                // New names, so that a later project cannot mount what an absent node still has.
+                for given in renamed {
+                    let on_engine = generation_name(given, session.switches + 1, id, level);
+                    session.volumes.insert(given.clone(), on_engine);
+                }
                 session.disown_points(now);
             }
         }
@@ -75,8 +73,34 @@ impl Stored {
 impl Session {
     /// The newest intact point of the data that `down --volumes` has deleted.
     pub fn last_before_deletion(&self) -> Option<&Point> {
-        let deleted = self.points.iter().filter(|it| it.reason == PointReason::Deleted && !it.is_damaged);
+        let deleted =
+            self.points.iter().filter(|point| point.reason == PointReason::Deleted && !point.is_damaged);
         deleted.max_by_key(|point| point.unix_ms)
+    }
+
+    /// Forgets the retained volumes that their nodes have deleted. Those on nodes that are `away`
+    /// expire at once. If any folder is `kept`, all retained folders stay as they are.
+    fn drop_retained_after_deletion(&mut self, away: &[NodeId], kept: &[String], now: LogTime) {
+        let keeps_folders = kept.iter().any(|given| volume_folder(given).is_some());
+        let stays = |old: &Retained| keeps_folders && volume_folder(&old.volume).is_some();
+        self.retained.retain(|old| away.contains(&old.node) || stays(old));
+        for old in &mut self.retained {
+            if !stays(old) {
+                old.until = Some(now);
+            }
+        }
+    }
+
+    /// Forgets all earlier generations, and the volumes and folders whose given names are not
+    /// `kept`.
+    fn forget_all_volumes_but(&mut self, kept: &[String]) {
+        self.volumes.retain(|given, _| kept.contains(given));
+        self.folders.retain(|given, _| kept.contains(given));
+        self.set_aside.clear();
+        **self.generations = Generations::default();
+        if kept.is_empty() {
+            self.home = None;
+        }
     }
 
     /// The points of deleted data are no backups of a later project. Like imports they can be
@@ -87,7 +111,9 @@ impl Session {
             point.label.get_or_insert_with(|| "before down --volumes".to_owned());
         }
         self.backup.last_points.clear();
-        self.failover.iter_mut().for_each(|auto| auto.points_from = now);
+        if let Some(auto) = &mut self.failover {
+            auto.points_from = now;
+        }
         self.last_attempt = None;
     }
 }

@@ -17,6 +17,10 @@ pub const POINTS_MAX: usize = 1_000;
 pub(super) const HOLDERS_MAX: usize = 4;
 /// Most bytes of a point's label.
 pub(super) const LABEL_BYTES_MAX: usize = 64;
+/// Volumes that shrink by more than this factor may have been emptied by mistake.
+const SHRINK_FACTOR: u64 = 10;
+/// Smaller volumes count as shrunk only if nothing is left of them.
+const COMPARED_BYTES_MIN: u64 = 1 << 20;
 
 /// The place in the log at which the job began that made the point. Written as
 /// `pt-<partition>-<index>`, and `-<position>` unless that is 0.
@@ -25,8 +29,12 @@ pub struct PointId(pub OperationId);
 
 impl fmt::Display for PointId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "pt-{}-{}", self.0.partition.0, self.0.index)?;
-        if self.0.position > 0 { write!(f, "-{}", self.0.position) } else { Ok(()) }
+        let Self(OperationId { partition: PartitionId(partition), index, position }) = self;
+        write!(f, "pt-{partition}-{index}")?;
+        if *position > 0 {
+            write!(f, "-{position}")?;
+        }
+        Ok(())
     }
 }
 
@@ -34,36 +42,48 @@ impl FromStr for PointId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = text.strip_prefix("pt-").and_then(|rest| {
-            let mut parts = rest.split('-');
-            let (partition, index) = (PartitionId(parts.next()?.parse().ok()?), parts.next()?.parse().ok()?);
-            let position = parts.next().map_or(Some(0), |position| position.parse().ok())?;
-            parts.next().is_none().then_some(Self(OperationId { index, position, partition }))
-        });
-        parsed.ok_or_else(|| format!("{text:?} is not the id of a recovery point, such as pt-171-4211"))
+        parse_id(text)
+            .ok_or_else(|| format!("{text:?} is not the id of a recovery point, such as pt-171-4211"))
     }
+}
+
+fn parse_id(text: &str) -> Option<PointId> {
+    let mut numbers = text.strip_prefix("pt-")?.split('-');
+    let partition = PartitionId(numbers.next()?.parse().ok()?);
+    let index = numbers.next()?.parse().ok()?;
+    let position = match numbers.next() {
+        Some(position) => position.parse().ok()?,
+        None => 0,
+    };
+    if numbers.next().is_some() {
+        return None;
+    }
+    Some(PointId(OperationId { index, position, partition }))
 }
 
 /// Why a point exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum PointReason {
+    /// The session's schedule has taken it.
     Policy,
     Manual,
     Move,
     Import,
-    /// It has a project without data, as of this revision. Since release 0.21.0.
+    /// It saves the definition of a project without data, as of this revision. Since release
+    /// 0.21.0.
     Deploy(u64),
     /// `down --volumes` has deleted the data that it shows. Since release 0.29.0.
     Deleted,
 }
 
 impl PointReason {
-    /// Otherwise only a rebuild has a use for it.
+    /// Whether the point has volumes. Only a rebuild of the fleet needs a point without them.
     pub fn has_data(self) -> bool {
         !matches!(self, Self::Deploy(_))
     }
 
-    /// Whether it shows the session's volumes at the time at which it entered the log.
+    /// Whether the point shows the session's own volumes, as of the time at which it entered the
+    /// log.
     pub fn is_own(self) -> bool {
         self.has_data() && !self.is_import()
     }
@@ -89,8 +109,8 @@ pub enum HolderState {
 pub struct Holder {
     pub node: NodeId,
     pub state: HolderState,
-    /// It has written or read every pack since then. A point inherits this from the one whose packs
-    /// it shares, so that old packs are read although each point is young.
+    /// The holder has written or read every pack since this time. A point inherits the time from
+    /// the point whose packs it shares, so that old packs are checked although each point is young.
     pub checked: LogTime,
     /// Packs that it has replaced at its last check.
     pub repaired: u32,
@@ -101,20 +121,23 @@ pub struct Holder {
 pub struct Point {
     pub id: PointId,
     pub taken: LogTime,
-    /// The same by the wall clock of its node.
+    /// When it was taken, by the wall clock of its node.
     pub unix_ms: u64,
+    /// The version of the session's state that it contains.
     pub state_version: u64,
-    /// Digest and length of its root.
+    /// Digest and length of its root, from which all its packs are found.
     pub root: ([u8; 32], u32),
-    /// Bytes of its volumes, and bytes that had to be stored for it.
+    /// Bytes of its volumes.
     pub bytes: u64,
+    /// Bytes that had to be stored for it, because it shares them with no earlier point.
     pub new_bytes: u64,
     /// How long its containers were paused or stopped.
     pub paused_ms: u32,
     pub holders: Vec<Holder>,
-    /// It has the images that the fleet had, as a target needs it. That of a deploy: all of them.
-    /// Since release 0.21.0.
+    /// It contains the images that the fleet had, which a copy in a backup target needs. The point
+    /// of a deploy then contains all of them. Since release 0.21.0.
     pub has_images: Added<bool, 2>,
+    /// A pinned point does not expire, and cannot be removed.
     pub is_pinned: bool,
     /// No holder has an intact copy of one of its packs.
     pub is_damaged: bool,
@@ -145,10 +168,11 @@ pub enum PointChange {
     },
 }
 
-/// Whether nothing is left, or less than a tenth of a MiB or more.
+/// Whether volumes have shrunk so much that they may have been emptied by mistake.
 pub fn is_far_smaller(bytes: u64, earlier_bytes: u64) -> bool {
     let is_emptied = bytes == 0 && earlier_bytes > 0;
-    is_emptied || (earlier_bytes >= 1 << 20 && bytes < earlier_bytes / 10)
+    let has_shrunk = earlier_bytes >= COMPARED_BYTES_MIN && bytes < earlier_bytes / SHRINK_FACTOR;
+    is_emptied || has_shrunk
 }
 
 impl Point {
@@ -161,26 +185,32 @@ impl Point {
         is_far_smaller(self.bytes, earlier.bytes)
     }
 
-    /// The holders that have all of it.
+    /// The holders that have all packs of the point.
     pub fn complete(&self) -> impl Iterator<Item = NodeId> {
         self.holders.iter().filter(|holder| holder.state != HolderState::Copying).map(|holder| holder.node)
     }
 
-    /// Whether it is lost with `leaver`, since no node that stays has it.
+    /// Whether the point would be lost with the node `leaver`, because no node that `stays` has it.
     pub fn is_only_on(&self, leaver: NodeId, stays: impl Fn(NodeId) -> bool) -> bool {
         let has_others = self.complete().any(|node| node != leaver && stays(node));
         !self.is_damaged && !has_others && self.complete().any(|node| node == leaver)
     }
 
+    fn holder_mut(&mut self, node: NodeId) -> Option<&mut Holder> {
+        self.holders.iter_mut().find(|holder| holder.node == node)
+    }
+
     /// Applies any change but the removal.
     pub(super) fn change(&mut self, change: PointChange, now: LogTime) {
-        let of = |holders: &[Holder], node| holders.iter().position(|holder| holder.node == node);
         match change {
             PointChange::Pin(is_pinned) => self.is_pinned = is_pinned,
             PointChange::Remove => {}
             PointChange::Check => {
-                let complete = self.holders.iter_mut().filter(|holder| holder.state == HolderState::Complete);
-                complete.for_each(|holder| holder.state = HolderState::Checking);
+                for holder in &mut self.holders {
+                    if holder.state == HolderState::Complete {
+                        holder.state = HolderState::Checking;
+                    }
+                }
             }
             PointChange::Recruit(node) => {
                 if self.holder(node).is_none() && self.holders.len() < HOLDERS_MAX {
@@ -197,14 +227,14 @@ impl Point {
                 self.is_damaged |= self.holders.is_empty();
             }
             PointChange::Intact { node, repaired } => {
-                if let Some(at) = of(&self.holders, node) {
-                    self.holders[at] = Holder { node, state: HolderState::Complete, checked: now, repaired };
+                if let Some(holder) = self.holder_mut(node) {
+                    *holder = Holder { node, state: HolderState::Complete, checked: now, repaired };
                     self.is_damaged = false;
                 }
             }
             PointChange::Incomplete { node, is_lost } => {
-                if let Some(at) = of(&self.holders, node) {
-                    self.holders[at].state = HolderState::Copying;
+                if let Some(holder) = self.holder_mut(node) {
+                    holder.state = HolderState::Copying;
                     self.is_damaged |= is_lost;
                 }
             }

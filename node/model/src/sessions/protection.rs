@@ -9,9 +9,10 @@ use super::command::{SessionError, SessionReply, SessionUpdate, invalid};
 use super::failover::FailoverChange;
 use super::point::{Point, PointReason};
 use super::record::{Consistency, PointPolicy, Session};
-use super::table::{Context, Replied, Stored};
+use super::table::{Context, Replied, Sessions, Stored};
 
-/// It leaves five minutes for taking a point, so that no data is older than a quarter of an hour.
+/// The fleet's default schedule. It leaves five minutes for taking a point, so that no data is
+/// older than a quarter of an hour.
 pub const DEFAULT_POLICY: PointPolicy =
     PointPolicy { every_ms: 10 * 60_000, keep_ms: 24 * 3_600_000, consistency: Consistency::Pause };
 /// The longest pause for a point of the default schedule.
@@ -20,7 +21,7 @@ pub const DEFAULT_PAUSE_MS: u64 = 1_000;
 const HISTORY_PART: u64 = 4;
 /// Begins the label of the point that a deploy takes before a newer image.
 pub const BEFORE_UPDATE: &str = "before-update-";
-/// Among [`Origins::file_keys`], it lengthens the pause of a default schedule.
+/// The key with which a compose file sets the pause, also for the default schedule.
 pub const PAUSE_KEY: &str = "backup.pause";
 /// Limits of [`Origins::file_keys`]. A file has about 25 keys.
 const FILE_KEYS_MAX: usize = 64;
@@ -51,18 +52,20 @@ pub struct Origins {
 pub struct Declaration {
     /// The file no longer declines backups.
     pub ends_decline: bool,
-    /// The rest needs a schedule, and the file names none.
+    /// The file's other settings need a schedule and the file names none, so the default applies.
     pub takes_default: bool,
     pub update: SessionUpdate,
-    /// As in [`SessionChange::Configure`](super::SessionChange::Configure).
+    /// The most that an automatic failover may lose. `Some(None)` turns it off, and `None` leaves
+    /// it as it is.
     pub failover: Option<Option<u64>>,
     pub settings: Vec<BackupSetting>,
     pub wait_ms: Option<u64>,
     pub file_keys: Vec<String>,
 }
 
-/// The most bytes of volumes whose default backup a holder takes. `room`: its free space, and
-/// `held`: what it has of them already. The other half stays free for a restore.
+/// The most bytes of volumes whose default backup a holder takes: half of its space, so that the
+/// other half stays free for a restore. `room` is its free space, and `held` is what it stores of
+/// these volumes already.
 pub fn default_budget(room: u64, held: u64) -> u64 {
     room.saturating_add(held) / 2
 }
@@ -96,7 +99,8 @@ impl Session {
         }
     }
 
-    /// Whether it has no schedule because nobody has said anything.
+    /// Whether the default schedule may apply: the session has none, and no user has declined
+    /// backups.
     pub fn is_open_to_default(&self) -> bool {
         longshore_core::mutant!("default-overrides-the-user" => return !self.has_default_schedule());
         self.policy.is_none() && !self.has_declined_backups()
@@ -117,10 +121,13 @@ impl Session {
 
     /// Whether the data of `home` has a copy that would outlast that host.
     pub fn has_copy_beside(&self, home: NodeId, is_member: impl Fn(NodeId) -> bool) -> bool {
+        // Otherwise the session's points are imports, which may be of another fleet.
+        let points_have_its_data = self.own_points().next().is_some() || self.generations.start.is_some();
+        if !points_have_its_data {
+            return false;
+        }
         let is_offsite = self.backup.copy.as_ref().is_some_and(|copy| copy.has_data);
-        // Other points may be of another fleet.
-        let stems_from_a_point = self.own_points().next().is_some() || self.generations.start.is_some();
-        stems_from_a_point && (is_offsite || self.point_on(|node| node != home && is_member(node)).is_some())
+        is_offsite || self.point_on(|node| node != home && is_member(node)).is_some()
     }
 
     /// The oldest point of a default schedule, if the older points take more than their share of a
@@ -132,12 +139,15 @@ impl Session {
         let newest = self.newest()?;
         let least_free = newest.complete().filter_map(free_bytes).min()?;
 
-        // What a point has added is about what only its predecessor has.
         let is_automatic = |point: &&Point| !point.is_by_hand() && !point.is_pinned;
-        let points = Vec::from_iter(self.own_points().filter(is_automatic));
-        let (oldest, later) = points.split_last()?;
+        let newest_first = Vec::from_iter(self.own_points().filter(is_automatic));
+        let (oldest, later) = newest_first.split_last()?;
+
+        // What a point has added is about what only its predecessor has. So the sum estimates the
+        // space that the history takes besides the newest point.
         let history_bytes: u64 = later.iter().map(|point| point.new_bytes).sum();
-        (oldest.id < newest.id && history_bytes > least_free / HISTORY_PART).then_some(*oldest)
+        let is_over_budget = history_bytes > least_free / HISTORY_PART;
+        if is_over_budget && oldest.id < newest.id { Some(*oldest) } else { None }
     }
 
     /// Notes that a user has set the schedule, or has ended it.
@@ -150,7 +160,8 @@ impl Session {
             if self.policy.is_some() { ScheduleOrigin::User } else { ScheduleOrigin::Declined };
     }
 
-    /// Fails if a user has decided otherwise since the leader has looked.
+    /// Turns the default schedule on or off. Fails if a user has decided otherwise since the leader
+    /// has proposed this.
     pub(super) fn follow_default(&mut self, context: &Context<'_>, is_on: bool) -> Replied {
         let applies = if is_on { self.is_open_to_default() } else { self.has_only_default() };
         if !applies {
@@ -164,12 +175,14 @@ impl Session {
 }
 
 impl Stored {
-    /// Leaves a part of the change behind if it fails. `others`: as for `update`.
-    pub(super) fn declare(&mut self, context: &Context<'_>, others: usize, new: Declaration) -> Replied {
+    /// Applies the settings of a compose file. A refusal leaves some of them applied, so call it on
+    /// a copy. `others` are the group's other sessions.
+    pub(super) fn declare(&mut self, context: &Context<'_>, others: &Sessions, new: Declaration) -> Replied {
         let Declaration { ends_decline, takes_default, update, failover, settings, wait_ms, file_keys } = new;
         if file_keys.len() > FILE_KEYS_MAX || file_keys.iter().any(|key| key.len() > FILE_KEY_BYTES_MAX) {
             return Err(invalid("the file has too many settings"));
         }
+
         if ends_decline && self.session.policy.is_none() {
             self.session.backup.settings.origins.schedule = ScheduleOrigin::Fleet;
         }
@@ -178,7 +191,7 @@ impl Stored {
         }
 
         if update.policy.is_some() || !settings.is_empty() {
-            // The file may have the line that the error has named.
+            // The new settings may cure the last error, so the next point is tried at once.
             self.session.last_attempt.take_if(|attempt| attempt.error.is_some());
         }
         self.update(update, others, context)?;

@@ -19,28 +19,30 @@ use crate::operations::{RunPlan, SessionId};
 
 /// Most sessions with a record in one group.
 pub const SESSIONS_MAX: usize = 256;
-/// Limits of a session's state, which every point contains: bytes of one value, bytes of all keys
-/// and values, and their number.
+/// Most bytes of one value in a session's state. Every point contains the whole state.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
+/// Most bytes of all keys and values in a session's state.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
+/// Most keys in a session's state.
 pub const STATE_KEYS_MAX: usize = 1_024;
 /// Most bytes of the states of all sessions in a group.
 pub const GROUP_STATE_BYTES_MAX: usize = 32 << 20;
 /// Most bytes of a key of the state, and of a label's name or value.
 pub const NAME_BYTES_MAX: usize = 128;
+/// Most labels of a session.
 pub const LABELS_MAX: usize = 64;
 /// Most points that a schedule keeps. The rest is for pinned points, and those taken by hand.
 pub(super) const SCHEDULED_MAX: u64 = POINTS_MAX as u64 * 9 / 10;
 /// Shortest time between two scheduled points.
 pub const EVERY_MIN_MS: u64 = 10_000;
-/// How long the volumes stay that a restore or a move has replaced; and those of a failover, which
-/// have writes that no point has.
+/// How long the volumes stay that a restore or a move has replaced.
 pub const RETAINED_MS: u64 = 24 * 3_600_000;
+/// The volumes that a failover has replaced stay longer: they have writes that no point has.
 pub const RETAINED_AFTER_FAILOVER_MS: u64 = 7 * RETAINED_MS;
 /// How often the group checks whether the volume names of a removed session are still needed.
 const REMOVED_TTL_MS: u64 = 60_000;
 
-/// A session's state.
+/// A session's state: keys and values that its points save together with the volumes.
 pub type Values = BTreeMap<String, Blob>;
 
 /// How the containers are kept from writing while a point is finished.
@@ -65,26 +67,31 @@ pub struct PointPolicy {
 }
 
 impl PointPolicy {
-    /// Whether `keep` has more points than a schedule may keep.
+    /// Whether `keep_ms` spans more points than a schedule may keep.
     pub(super) fn overflows(&self) -> bool {
         self.keep_ms / self.every_ms > SCHEDULED_MAX
     }
 
+    /// Checks the interval, and the number of points that the schedule would keep.
+    ///
     /// # Errors
     /// A sentence that says what is wrong.
     pub fn check(&self) -> Result<(), &'static str> {
-        match self.every_ms {
-            every if every < EVERY_MIN_MS => Err("points can be taken every 10 s at most"),
-            every if self.keep_ms < every => Err("`keep` must not be shorter than `every`"),
-            _ if self.overflows() => {
-                Err("that would keep more than 900 points; raise `every` or lower `keep`")
-            }
-            _ => Ok(()),
+        if self.every_ms < EVERY_MIN_MS {
+            return Err("points can be taken every 10 s at most");
         }
+        if self.keep_ms < self.every_ms {
+            return Err("`keep` must not be shorter than `every`");
+        }
+        if self.overflows() {
+            return Err("that would keep more than 900 points; raise `every` or lower `keep`");
+        }
+        Ok(())
     }
 }
 
-/// A volume that no run of the session uses.
+/// A volume that belongs to the session although no run uses it: a switch has replaced it, or a job
+/// is filling it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Retained {
     pub node: NodeId,
@@ -99,7 +106,7 @@ pub struct Retained {
 pub struct Generation {
     pub home: Option<NodeId>,
     pub runs: Vec<RunPlan>,
-    /// As [`Session::volumes`].
+    /// The names on the engine by the given names, like [`Session::volumes`].
     pub volumes: BTreeMap<String, String>,
 }
 
@@ -112,21 +119,23 @@ pub struct Start {
     pub point_ms: u64,
 }
 
-/// A generation that a switch has replaced.
+/// The volumes that a switch (a restore, move, failover or undo) has replaced. Until they expire,
+/// users can return to them.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct RetainedGeneration {
     /// From 1. A generation keeps its number when an undo returns to it.
     pub number: u32,
     /// [`Session::switches`] before the switch that has replaced it.
     pub switch: u32,
-    /// `None`: it has no volumes.
+    /// The node that has the volumes. `None`: the generation has no volumes.
     pub home: Option<NodeId>,
     /// For each volume: the name that users gave it, and its name on the engine.
     pub volumes: BTreeMap<String, String>,
-    /// `None`: it is the first one, or from before release 0.26.0.
+    /// The switch that has created it. `None`: it is the first one, or older than release 0.26.0.
     pub start: Option<Start>,
     /// The wall clock when it was replaced. `None`: before release 0.26.0.
     pub replaced_ms: Option<u64>,
+    /// When the generation expires.
     pub until: LogTime,
 }
 
@@ -140,15 +149,15 @@ pub struct Chosen {
 /// The generations of a session's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Generations {
-    /// Read it with [`Session::generation`].
+    /// The number of the generation in use. Read it with [`Session::generation`].
     pub(super) present: Option<u32>,
-    /// Of the present generation.
+    /// The switch that has created the present generation.
     pub start: Option<Start>,
     /// In the order in which they were replaced.
     pub retained: Vec<RetainedGeneration>,
-    /// Where an undo returns to unless it names a generation.
+    /// The generation to which an undo returns unless the user names one.
     pub undo: Option<u32>,
-    /// By the job that has begun last.
+    /// The retained generation that the latest job works on, if it is an undo or a save.
     pub chosen: Option<Chosen>,
 }
 
@@ -162,21 +171,23 @@ pub struct PointAttempt {
 /// The settings and the state of `--failover auto`.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct AutoFailover {
-    /// The newest point may be this old.
+    /// A failover may lose the writes of this much time, from the newest point to the last write.
     pub max_loss_ms: u64,
-    /// Since release 0.27.0, like the next two.
+    /// How long the session waits for a silent home. Since release 0.27.0, like the next two.
     pub wait: Added<Wait, 2>,
-    /// Belongs to `lease`. `None`: the containers end with the node's lease.
+    /// The times with which the session was armed for `lease`. `None`: the containers end with the
+    /// node's lease.
     pub term: Added<Option<Term>, 3>,
     /// The home has ended the containers, since it has no engine. Its next point has all writes.
     pub is_handed_over: Added<bool, 4>,
-    /// The node whose guard knows the containers, and the epoch to which they are bound.
+    /// The node whose guard knows the containers, and the epoch of its lease to which they are
+    /// bound. `None`: the session is not armed, so it cannot fail over by itself.
     pub lease: Option<(NodeId, u64)>,
     /// The place in the log at which `lease` was last set.
     pub changed: JobId,
-    /// Earlier points have data that a restore has discarded.
+    /// No failover may use an earlier point: a restore has discarded that data.
     pub points_from: LogTime,
-    /// The times of the last few.
+    /// The times of the last few automatic failovers, oldest first.
     pub happened: Vec<LogTime>,
 }
 
@@ -188,6 +199,7 @@ pub struct Session {
     /// was removed, and only tells which volumes have the data.
     pub version: u64,
     pub labels: BTreeMap<String, String>,
+    /// The schedule of its recovery points.
     pub policy: Option<PointPolicy>,
     /// Most bytes of its volumes, in a point that is taken or restored.
     pub quota_bytes: Option<u64>,
@@ -197,7 +209,7 @@ pub struct Session {
     pub changed: LogTime,
     /// Where its volumes were last. Its runs may have been removed since.
     pub home: Option<NodeId>,
-    /// Number of switches.
+    /// How often a job has replaced its runs and volumes.
     pub switches: u32,
     /// For each volume that was replaced: the name that users gave it, and its name on the engine.
     /// Docker cannot rename volumes.
@@ -206,21 +218,22 @@ pub struct Session {
     /// What the last switch has replaced, and until when it can be undone. From release 0.26.0 on,
     /// `generations` has that.
     pub previous: Option<(Generation, LogTime)>,
-    /// Oldest first.
+    /// Its recovery points, oldest first.
     pub points: Vec<Point>,
     /// For each volume of the newest point: since when all points have it. Since release 0.16.0.
     pub covered: Added<BTreeMap<String, LogTime>, 2>,
-    /// By the keys of `volumes`. Since release 0.26.0.
+    /// The mounted folders that a switch has replaced, by the keys of `volumes`. Since release
+    /// 0.26.0.
     pub folders: Added<BTreeMap<String, DetachedFolder>, 8>,
-    /// Since release 0.21.0.
+    /// Offsite copies, drills and the warm standby. Since release 0.21.0.
     pub backup: Added<Box<Backup>, 3>,
-    /// Since release 0.26.0.
+    /// The generations that switches have replaced. Since release 0.26.0.
     pub generations: Added<Box<Generations>, 11>,
-    /// Oldest first. Since release 0.27.0.
+    /// The writes that failovers have left on old hosts, oldest first. Since release 0.27.0.
     pub set_aside: Added<Vec<SetAside>, 12>,
     pub last_attempt: Option<PointAttempt>,
     pub job: Option<DataJob>,
-    /// The last few, oldest first.
+    /// The results of the last few jobs, oldest first.
     pub ended: Vec<EndedJob>,
     /// `None`: only an operator fails it over. Since release 0.11.0.
     pub failover: Option<AutoFailover>,
@@ -274,20 +287,31 @@ impl Session {
         self.own_points().find(|point| !point.is_damaged)
     }
 
-    /// The points that are not damaged, newest first, and after them the imports.
+    /// The points that are not damaged: first the session's own, then the imports, each newest
+    /// first.
     pub fn restorable(&self) -> impl Iterator<Item = &Point> {
         let mut imports: Vec<&Point> =
-            self.points.iter().filter(|it| it.reason == PointReason::Import).collect();
+            self.points.iter().filter(|point| point.reason == PointReason::Import).collect();
         imports.sort_by_key(|point| std::cmp::Reverse(point.unix_ms));
         self.own_points().chain(imports).filter(|point| !point.is_damaged)
     }
 
-    /// Notes that a new point has the volumes of the present runs.
+    /// Records that a new point has exactly the volumes of the present runs.
     pub(super) fn cover_with(&mut self, point: &Point, operations: &Operations) {
-        let used = operations.stateful(&self.name).flat_map(Kept::volumes).map(|name| self.given_name(name));
-        let since = |name: &str| (name.to_owned(), self.covered.get(name).copied().unwrap_or(point.taken));
-        let covered = used.map(since).collect();
+        let mut covered = BTreeMap::new();
+        for on_engine in operations.stateful(&self.name).flat_map(Kept::volumes) {
+            let given = self.given_name(on_engine);
+            let since = self.covered.get(given).copied().unwrap_or(point.taken);
+            covered.insert(given.to_owned(), since);
+        }
         *self.covered = covered;
+    }
+
+    /// Lets the volumes expire that a job was filling and has not switched to.
+    pub(super) fn expire_staged_volumes(&mut self, now: LogTime) {
+        for volume in &mut self.retained {
+            volume.until.get_or_insert(now);
+        }
     }
 
     /// A volume of these runs that a point lacks, as far as is known.
@@ -302,14 +326,15 @@ impl Session {
     }
 
     /// A pinned point, and the one after it that is far smaller. The volumes may have been emptied.
+    /// Points whose pin has a reason in [`Backup::last_points`] do not count.
     pub fn shrinkage(&self) -> Option<(&Point, &Point)> {
-        let mut pairs = self.own_points().skip(1).zip(self.own_points());
-        let lacks_reason =
+        let is_pinned_without_reason =
             |point: &Point| point.is_pinned && !self.backup.last_points.contains_key(&point.id);
-        pairs.find(|(before, after)| lacks_reason(before) && after.is_far_smaller_than(before))
+        let mut consecutive = self.own_points().skip(1).zip(self.own_points());
+        consecutive.find(|(older, newer)| is_pinned_without_reason(older) && newer.is_far_smaller_than(older))
     }
 
-    /// The name that users know a volume of the engine by.
+    /// The name by which users know the volume that the engine calls `on_engine`.
     pub fn given_name<'a>(&'a self, on_engine: &'a str) -> &'a str {
         self.volumes.iter().find(|(_, name)| *name == on_engine).map_or(on_engine, |(given, _)| given)
     }

@@ -16,10 +16,13 @@ use super::record::{PointPolicy, SCHEDULED_MAX, Session};
 use super::table::Context;
 use crate::operations::Kept;
 
-/// Limits of the reasons on record, which keep a session small. The pins stay beyond them.
+/// Most points with a recorded reason for their pin, which keeps a session small. Older points lose
+/// the reason and stay pinned.
 const LAST_POINTS_MAX: usize = 64;
+/// Most bytes of the volume names in one such reason.
 const NAMED_BYTES_MAX: usize = 2_048;
-/// An inbox or a cache shrinks again and again. Its pins must not use up the session's points.
+/// Most pins for one volume that has shrunk. An inbox or a cache shrinks again and again, and its
+/// pins must not use up the session's points.
 const SHRINKAGES_MAX: usize = 3;
 /// More than this many intervals between two points are an outage.
 const OUTAGE_INTERVALS: u64 = 2;
@@ -33,16 +36,18 @@ fn time_between(older: &Point, newer: &Point) -> u64 {
     }
 }
 
-/// The points that are older than `keep`, if `new` follows them.
+/// The points that are older than the schedule's `keep`, once the point `new` follows them.
 ///
-/// An outage counts as nothing when it ends, and later as one interval. If it never counted, points
-/// that always take longer than their interval would never expire.
+/// A point's age is the sum of the gaps up to `new`. An outage counts as nothing when `new` ends
+/// it, and later as one interval. If it never counted, points that always take longer than their
+/// interval would never expire.
 fn beyond_keep<'a>(points: &'a [Point], new: &Point, policy: PointPolicy) -> &'a [Point] {
     let mut age_ms: u64 = 0;
     let mut newer = new;
     for (at, older) in points.iter().enumerate().rev().filter(|(_, point)| point.reason.is_own()) {
         let gap_ms = time_between(older, newer);
-        if gap_ms <= policy.every_ms.saturating_mul(OUTAGE_INTERVALS) {
+        let is_outage = gap_ms > policy.every_ms.saturating_mul(OUTAGE_INTERVALS);
+        if !is_outage {
             age_ms = age_ms.saturating_add(gap_ms);
         } else if newer.id != new.id {
             age_ms = age_ms.saturating_add(policy.every_ms);
@@ -55,7 +60,7 @@ fn beyond_keep<'a>(points: &'a [Point], new: &Point, policy: PointPolicy) -> &'a
     &[]
 }
 
-/// Whether a fleet has the rules of release 0.26.0.
+/// Whether the fleet pins the last point with a volume's data, as it does since release 0.26.0.
 fn protects_last_points(context: &Context<'_>) -> bool {
     longshore_core::mutant!("expire-the-last-point-of-a-volume" => return false);
     context.level >= FormatLevel::V0_26
@@ -64,18 +69,20 @@ fn protects_last_points(context: &Context<'_>) -> bool {
 impl Session {
     /// Lists a complete point, and removes those that it expires.
     pub(super) fn add_point(&mut self, context: &Context<'_>, new: Point) -> Result<(), SessionError> {
-        let guards_volumes = new.reason.is_own() && context.level >= FormatLevel::V0_16;
-        if guards_volumes && let Some(previous) = self.points.iter_mut().rfind(|old| old.reason.is_own()) {
-            // Otherwise the schedule would replace every good point by one of emptied volumes.
+        let tracks_volumes = new.reason.is_own() && context.level >= FormatLevel::V0_16;
+        if tracks_volumes && let Some(previous) = self.points.iter_mut().rfind(|old| old.reason.is_own()) {
+            // Without this pin, the schedule would replace every good point by one of emptied
+            // volumes.
             previous.is_pinned |= new.is_far_smaller_than(previous);
         }
+
         // After `down`, a point has the volumes of the project, although no run does.
         let is_down = context.level >= FormatLevel::V0_29
             && new.reason == PointReason::Manual
             && !context.places.is_empty()
             && context.operations.of_project(&self.name).next().is_none();
         if protects_last_points(context) && new.reason != PointReason::Import && !is_down {
-            self.follow_volumes(context)?;
+            self.pin_for_departed_volumes(context)?;
         }
 
         let expired = self.expired_by(context, &new);
@@ -84,7 +91,7 @@ impl Session {
         }
         self.points.retain(|old| !expired.contains(&old.id));
 
-        if guards_volumes && !is_down {
+        if tracks_volumes && !is_down {
             self.cover_with(&new, context.operations);
             self.release_returned_volumes();
         }
@@ -92,46 +99,59 @@ impl Session {
         Ok(())
     }
 
-    /// The oldest points, if `keep` has more of them than fit beside a new one.
+    /// The oldest points, if the schedule's `keep` spans more of them than fit beside a new one.
     fn beyond_limit(&self, policy: PointPolicy) -> impl Iterator<Item = &Point> {
         let room = SCHEDULED_MAX.saturating_sub(self.backup.settings.retention.total() + 1);
-        self.own_points().skip(if policy.overflows() { room as usize } else { POINTS_MAX })
+        let staying = if policy.overflows() { room as usize } else { POINTS_MAX };
+        self.own_points().skip(staying)
     }
 
+    /// The points that the schedule no longer needs once `new` is listed.
+    fn too_old_for_schedule(&self, context: &Context<'_>, new: &Point) -> BTreeSet<PointId> {
+        let Some(policy) = self.policy else { return BTreeSet::new() };
+        if !new.reason.is_own() {
+            return BTreeSet::new();
+        }
+        if protects_last_points(context) {
+            let too_old = beyond_keep(&self.points, new, policy).iter().chain(self.beyond_limit(policy));
+            return too_old.map(|old| old.id).collect();
+        }
+        // Before release 0.26.0, outages count towards a point's age.
+        let is_too_old = |old: &&Point| new.taken.0 >= old.taken.0.saturating_add(policy.keep_ms);
+        self.points.iter().filter(is_too_old).map(|old| old.id).collect()
+    }
+
+    /// The points that go when `new` is listed.
     fn expired_by(&self, context: &Context<'_>, new: &Point) -> BTreeSet<PointId> {
-        let too_old: BTreeSet<PointId> = match self.policy {
-            Some(policy) if new.reason.is_own() && protects_last_points(context) => {
-                beyond_keep(&self.points, new, policy)
-                    .iter()
-                    .chain(self.beyond_limit(policy))
-                    .map(|old| old.id)
-                    .collect()
-            }
-            Some(policy) if new.reason.is_own() => {
-                let is_too_old = |old: &&Point| new.taken.0 >= old.taken.0.saturating_add(policy.keep_ms);
-                self.points.iter().filter(is_too_old).map(|old| old.id).collect()
-            }
-            _ => BTreeSet::new(),
-        };
+        let too_old = self.too_old_for_schedule(context, new);
+
+        // The times of the points that stay as the hourly, daily or monthly ones.
         let retention = self.backup.settings.retention;
         let times = self.own_points().chain([new]).map(|point| point.unix_ms);
-        let periodic =
+        let periodic_times =
             if retention.total() > 0 { retention.keep(times, new.unix_ms) } else { BTreeSet::new() };
-        let task = self.backup.task.as_ref().map(|task| task.kind);
+        let offsite_task = self.backup.task.as_ref().map(|task| task.kind);
 
-        let expires = |old: &&Point| match old.reason {
-            _ if old.is_pinned || task == Some(OffsiteTaskKind::Copy(old.id)) => false,
-            // Without a schedule it would stay, although no user has requested it.
-            _ if old.is_by_hand() && self.has_default_schedule() => false,
-            PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,
-            PointReason::Deploy(_) => new.reason != PointReason::Import,
-            reason if reason.is_own() && periodic.contains(&old.unix_ms) => false,
-            _ => too_old.contains(&old.id),
+        let expires = |old: &&Point| {
+            let is_being_copied = offsite_task == Some(OffsiteTaskKind::Copy(old.id));
+            // A schedule that no user has asked for must not remove a point that a user has taken.
+            let outlasts_default = old.is_by_hand() && self.has_default_schedule();
+            if old.is_pinned || is_being_copied || outlasts_default {
+                return false;
+            }
+            match old.reason {
+                PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,
+                // Any later point of the session has the project's definition too.
+                PointReason::Deploy(_) => new.reason != PointReason::Import,
+                reason if reason.is_own() && periodic_times.contains(&old.unix_ms) => false,
+                _ => too_old.contains(&old.id),
+            }
         };
         self.points.iter().filter(expires).map(|old| old.id).collect()
     }
 
-    /// A restore settles the notes before it: the user has chosen which data counts. The pins stay.
+    /// After a restore, forgets the earlier notes that a volume was replaced, shrank or began anew:
+    /// the user has chosen which data counts. The points stay pinned.
     pub(crate) fn settle_last_points(&mut self) {
         let Some(restored) = self.restore_since_newest() else { return };
         let only_left = |last: &LastPoint| last.volumes.values().all(|fate| *fate == VolumeFate::Left);
@@ -139,7 +159,7 @@ impl Session {
     }
 
     /// Pins the previous point for the volumes that the present runs no longer have.
-    fn follow_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
+    fn pin_for_departed_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
         let restored = self.restore_since_newest();
         self.settle_last_points();
 
@@ -147,14 +167,20 @@ impl Session {
         if !previous.is_some_and(|previous| previous.reason.has_data()) {
             return Ok(());
         }
+
         let used = context.operations.stateful(&self.name).flat_map(Kept::volumes);
         let used: BTreeSet<&str> = used.map(|volume| self.given_name(volume)).collect();
+        // If another volume has come at the same time, the user may have renamed the old one.
         let has_new_volume = used.iter().any(|volume| self.last_point_with(volume).is_none());
         let fate = if has_new_volume && restored.is_none() { VolumeFate::Replaced } else { VolumeFate::Left };
 
-        let left = self.covered.keys().filter(|volume| !used.contains(volume.as_str()));
-        let left = left.filter_map(|volume| Some((self.last_point_with(volume)?.id, volume.clone())));
-        for (point, volume) in Vec::from_iter(left) {
+        let mut departed = Vec::new();
+        for volume in self.covered.keys().filter(|volume| !used.contains(volume.as_str())) {
+            if let Some(point) = self.last_point_with(volume) {
+                departed.push((point.id, volume.clone()));
+            }
+        }
+        for (point, volume) in departed {
             self.keep_last(context, point, volume, fate)?;
         }
         Ok(())
@@ -163,11 +189,12 @@ impl Session {
     /// When a restore or an undo has replaced the data, if no point was taken since.
     fn restore_since_newest(&self) -> Option<LogTime> {
         let newest = self.own_points().next()?;
+        // Only a job that has reached `Verify` has switched.
         let mut switched = self.ended.iter().filter(|job| job.step == Step::Verify && job.id > newest.id.0);
         switched.rfind(|job| matches!(job.task, Task::Restore | Task::Undo)).map(|job| job.ended)
     }
 
-    /// A volume that is back in the points with its data needs no pin.
+    /// Unpins the points whose volumes are back in the newest point with their data.
     fn release_returned_volumes(&mut self) {
         for point in &mut self.points {
             let Some(last) = self.backup.last_points.get_mut(&point.id) else { continue };
@@ -188,6 +215,7 @@ impl Session {
         }
         match self.backup.last_points.iter().rfind(|(_, last)| last.volumes.contains_key(volume)) {
             Some((id, _)) => self.point(*id),
+            // Nothing is on record about the volumes, so any point may have this one.
             None if self.covered.is_empty() => self.restorable().next(),
             None => None,
         }
@@ -217,12 +245,14 @@ impl Session {
         });
         point.is_pinned = true;
         last.noted = context.now;
+
         let named_bytes: usize = last.volumes.keys().map(String::len).sum();
         if let Some(known) = last.volumes.get_mut(&volume) {
             *known = fate.max(*known);
         } else if named_bytes + volume.len() <= NAMED_BYTES_MAX {
             last.volumes.insert(volume, fate);
         } else {
+            // There is no room for the name, so nothing could tell when this volume is back.
             last.stays_pinned = true;
         }
         if records.len() > LAST_POINTS_MAX {
@@ -231,7 +261,8 @@ impl Session {
         Ok(())
     }
 
-    /// A user's pin outlasts the fleet's reasons, and unpinning ends them.
+    /// Notes that a user has pinned or unpinned a point. A user's pin outlasts the fleet's reasons
+    /// for a pin, and unpinning ends those reasons.
     pub(super) fn follow_pin(&mut self, id: PointId, is_pinned: bool) {
         if !is_pinned {
             self.backup.last_points.remove(&id);

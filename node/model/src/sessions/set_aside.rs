@@ -5,12 +5,12 @@ use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
 
-use super::job::{EndedJob, Task};
+use super::job::{DataJob, EndedJob, Task};
 use super::point::{Point, PointId};
 use super::record::Session;
 use super::table::Context;
 
-/// Older entries go. Their generations and points stay.
+/// Most entries of a session. Older entries go, but their generations and points stay.
 const SET_ASIDE_MAX: usize = 16;
 /// Pause after the writes could not be saved.
 const SAVE_RETRY_MS: u64 = 300_000;
@@ -18,63 +18,78 @@ const SAVE_RETRY_MS: u64 = 300_000;
 /// The writes between a recovery point and the failover to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct SetAside {
-    /// The retained generation that has them, and its host.
+    /// The retained generation that has the writes.
     pub generation: u32,
+    /// The host of that generation.
     pub node: NodeId,
-    /// The wall clocks at the point, and by when the old containers had stopped.
+    /// The wall clock at the point.
     pub from_ms: u64,
+    /// The wall clock by which the old containers had stopped.
     pub until_ms: u64,
+    /// When the failover has switched.
     pub switched: LogTime,
     /// The pinned point that was made of the generation.
     pub point: Option<PointId>,
 }
 
 impl Session {
-    /// Call it just before a switch. `returns_to`: the retained generation that comes back.
+    /// Updates the list for a switch that is about to happen. `returns_to` is the retained
+    /// generation that comes back, if the switch is an undo or a switch back.
     pub(super) fn note_set_aside(&mut self, context: &Context<'_>, returns_to: Option<u32>) {
         longshore_core::mutant!("set-writes-aside-in-silence" => return);
         if context.level < FormatLevel::V0_27 {
             return;
         }
         let Some(job) = &self.job else { return };
-
         let source = if returns_to.is_none() { job.source.as_ref() } else { None };
-        let is_newest = source.zip(self.newest()).is_some_and(|(source, newest)| source.id >= newest.id);
-        let has_unsaved_writes = job.task.is_failover() && !(is_newest && self.is_wholly_saved());
-        let left_home = if has_unsaved_writes { job.home } else { None };
-        let new = source.zip(left_home).map(|(point, node)| SetAside {
-            generation: self.generation(),
-            node,
-            from_ms: point.unix_ms,
-            until_ms: context.unix_ms.saturating_sub(self.frozen_before_the_switch_ms()).max(point.unix_ms),
-            switched: context.now,
-            point: None,
-        });
+        let restored_point = source.map(|point| point.id);
+        let new_entry = source.and_then(|point| self.writes_left_by(job, point, context));
 
-        let restored = source.map(|point| point.id);
-        let comes_back =
-            |it: &SetAside| Some(it.generation) == returns_to || it.point.is_some() && it.point == restored;
-        self.set_aside.retain(|it| !comes_back(it));
-        self.set_aside.extend(new);
+        // Writes that this switch brings back are no longer set aside.
+        self.set_aside.retain(|entry| {
+            let returns_as_generation = Some(entry.generation) == returns_to;
+            let returns_as_point = entry.point.is_some() && entry.point == restored_point;
+            !returns_as_generation && !returns_as_point
+        });
+        self.set_aside.extend(new_entry);
         let surplus = self.set_aside.len().saturating_sub(SET_ASIDE_MAX);
         self.set_aside.drain(..surplus);
+    }
+
+    /// The writes that stay on the old home if `job` switches to `point`. `None`: the job is no
+    /// failover, or the point has all writes.
+    fn writes_left_by(&self, job: &DataJob, point: &Point, context: &Context<'_>) -> Option<SetAside> {
+        let is_newest = self.newest().is_some_and(|newest| point.id >= newest.id);
+        if !job.task.is_failover() || (is_newest && self.is_wholly_saved()) {
+            return None;
+        }
+        let stopped_ms = context.unix_ms.saturating_sub(self.frozen_before_the_switch_ms());
+        Some(SetAside {
+            generation: self.generation(),
+            node: job.home?,
+            from_ms: point.unix_ms,
+            until_ms: stopped_ms.max(point.unix_ms),
+            switched: context.now,
+            point: None,
+        })
     }
 
     /// Notes the point that [`Task::Save`] has made.
     pub(super) fn note_saved(&mut self, point: PointId) {
         let saved = self.generations.chosen.map(|chosen| chosen.number);
-        for entry in self.set_aside.iter_mut().filter(|it| Some(it.generation) == saved) {
+        for entry in self.set_aside.iter_mut().filter(|entry| Some(entry.generation) == saved) {
             entry.point = Some(point);
         }
     }
 
     /// The entries whose writes can be saved as a point, if their hosts respond.
     pub fn unsaved(&self, now: LogTime) -> impl Iterator<Item = &SetAside> {
-        let has_just_failed =
-            |it: &EndedJob| it.task == Task::Save && it.error.is_some() && now.0 < it.ended.0 + SAVE_RETRY_MS;
+        let has_just_failed = |job: &EndedJob| {
+            job.task == Task::Save && job.error.is_some() && now.0 < job.ended.0 + SAVE_RETRY_MS
+        };
         let must_pause = self.ended.iter().any(has_just_failed);
         self.set_aside.iter().filter(move |entry| {
-            let exists = self.generations.available(now).any(|it| it.number == entry.generation);
+            let exists = self.generations.available(now).any(|listed| listed.number == entry.generation);
             exists && entry.point.is_none() && !must_pause
         })
     }
@@ -85,7 +100,8 @@ impl Session {
         !is_restored_since && self.newest().is_some_and(|point| point.unix_ms == entry.from_ms)
     }
 
-    /// The point of the last such entry, dated to the failover that has left its writes.
+    /// The last point that was made of set-aside writes and is newer than the session's newest
+    /// point. It is dated to the failover that has left those writes.
     pub(super) fn newest_saved(&self) -> Option<Point> {
         self.set_aside.iter().rev().filter(|entry| self.continues_newest(entry)).find_map(|entry| {
             let point = self.point(entry.point?).filter(|point| !point.is_damaged)?;

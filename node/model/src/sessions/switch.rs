@@ -1,7 +1,7 @@
 //! Generations of volumes: their names, the switch from one to the next, and how long the replaced
 //! ones stay.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, NodeId};
@@ -10,25 +10,49 @@ use super::command::*;
 use super::generations::volumes_of;
 use super::job::{DataJob, Task};
 use super::limits::check_run_count;
-use super::names::generation_of;
+use super::names::next_generation_names;
 use super::record::*;
 use super::table::{Archived, Context, Replied, Stored};
 use crate::operations::{Kept, RunPlan};
+
+impl Session {
+    /// Makes these volumes the job's new generation. Those of an earlier attempt expire.
+    pub(super) fn set_staged_volumes(&mut self, volumes: BTreeMap<String, String>, now: LogTime) -> Replied {
+        let job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+        job.staged = volumes.clone();
+        let node = job.target;
+
+        self.expire_staged_volumes(now);
+        // On record before they exist, so that they are removed if the job ends without a switch.
+        for volume in volumes.values() {
+            self.retained.push(Retained { node, volume: volume.clone(), until: None });
+        }
+        Ok(SessionReply::Staged(volumes))
+    }
+}
+
+/// Lets a new run begin stopped if the old run of that name was stopped.
+fn keep_stopped(new_runs: &mut [RunPlan], old_runs: &[RunPlan]) {
+    for new in new_runs {
+        new.stopped = old_runs.iter().any(|old| {
+            // A shelved run was stopped only for a hook. The hook is lost with its host, so a run
+            // from before the hook starts.
+            let was_stopped_for_hook = old.is_shelved() && !new.is_shelved();
+            old.stopped && old.spec.name == new.spec.name && !was_stopped_for_hook
+        });
+    }
+}
 
 impl Stored {
     /// Names new volumes. Each attempt gets names of its own, so that it never has to remove a
     /// volume, and no late request of an earlier one can hit its volumes.
     pub(super) fn stage(&mut self, context: &Context<'_>, volumes: Vec<String>) -> Replied {
-        let (staged, session) = (generation_of(&self.session, volumes, context)?, &mut self.session);
-        let job = session.job.as_mut().ok_or(SessionError::Outdated)?;
-        job.staged = staged;
-        session.retained.iter_mut().for_each(|earlier| earlier.until = earlier.until.or(Some(context.now)));
-        let retained = |volume: &String| Retained { node: job.target, volume: volume.clone(), until: None };
-        session.retained.extend(job.staged.values().map(retained));
-        Ok(SessionReply::Staged(job.staged.clone()))
+        let names = next_generation_names(&self.session, volumes, context)?;
+        self.session.set_staged_volumes(names, context.now)
     }
 
-    /// Replaces runs, volumes and state at once.
+    /// Replaces runs, volumes and state at once, unless the session has changed since the job
+    /// began.
     pub(super) fn switch(
         &mut self,
         context: &mut Context<'_>,
@@ -37,30 +61,25 @@ impl Stored {
         self.check_runs(context)?;
         let session = &self.session;
         let job = session.job.as_ref().ok_or(SessionError::Outdated)?;
+        // A move keeps the state. Any other switch would overwrite a change of it.
         if job.task != Task::Move && job.version != session.version {
             return Err(SessionError::Changed);
         }
         session.check_epoch(&job.task, job.home)?;
 
-        let retained = if job.task == Task::Undo { Some(self.undo_target()) } else { None };
-        let mut new = match retained {
-            Some(number) => self.earlier(number, context)?,
+        let returns_to = if job.task == Task::Undo { Some(self.undo_target()) } else { None };
+        let mut new = match returns_to {
+            Some(number) => self.earlier_generation(number, context)?,
             None => self.staged_generation(job, runs, context)?,
         };
         let is_failover = job.task.is_failover();
         if is_failover || job.task == Task::Move {
-            let stopped =
-                context.operations.stateful(&session.name).map(RunPlan::of).filter(|run| run.stopped);
-            let stopped: Vec<RunPlan> = stopped.collect();
-            for run in &mut new.generation.runs {
-                // The hook is lost with its host, so a run from before it starts.
-                let stays =
-                    |old: &RunPlan| old.spec.name == run.spec.name && (!old.is_shelved() || run.is_shelved());
-                run.stopped = stopped.iter().any(stays);
-            }
+            let old_runs = Vec::from_iter(context.operations.stateful(&session.name).map(RunPlan::of));
+            keep_stopped(&mut new.generation.runs, &old_runs);
         }
+
         let retained_ms = if is_failover { RETAINED_AFTER_FAILOVER_MS } else { RETAINED_MS };
-        self.swap(context, new, retained, retained_ms)
+        self.swap(context, new, returns_to, retained_ms)
     }
 
     /// The volumes that the job has filled, with these runs.
@@ -79,17 +98,22 @@ impl Stored {
             return Err(invalid("the runs do not use the new volumes"));
         }
 
-        // Volumes that no run uses at present stay on their node.
-        let stays = self.session.home == Some(job.target);
-        let present = context.operations.stateful(&self.session.name).flat_map(Kept::volumes);
-        let present = BTreeSet::from_iter(present);
+        // If the session changes its node, it forgets its old volumes. But a project's volume that
+        // no run uses at present stays on its node, and keeps its name there.
         let mut volumes = self.session.volumes.clone();
-        volumes.retain(|given, on_engine| {
-            let is_left_behind = context.places.contains_key(given) && !present.contains(on_engine.as_str());
-            stays || is_left_behind && level >= FormatLevel::V0_26
-        });
+        if self.session.home != Some(job.target) {
+            let in_use =
+                BTreeSet::from_iter(context.operations.stateful(&self.session.name).flat_map(Kept::volumes));
+            volumes.retain(|given, on_engine| {
+                let is_left_behind =
+                    context.places.contains_key(given) && !in_use.contains(on_engine.as_str());
+                is_left_behind && level >= FormatLevel::V0_26
+            });
+        }
         volumes.extend(job.staged.clone());
-        let values = (job.task != Task::Move).then(|| self.staged.clone());
+
+        // A move keeps the present state.
+        let values = if job.task == Task::Move { None } else { Some(self.staged.clone()) };
         Ok(Archived { generation: Generation { home: Some(job.target), runs, volumes }, values })
     }
 
@@ -99,7 +123,7 @@ impl Stored {
     }
 
     /// A generation that a switch has replaced. Before release 0.26.0, there is only the last one.
-    fn earlier(&self, number: u32, context: &Context<'_>) -> Result<Archived, SessionError> {
+    fn earlier_generation(&self, number: u32, context: &Context<'_>) -> Result<Archived, SessionError> {
         match self.session.previous.clone() {
             Some((generation, _)) => Ok(Archived { generation, values: self.previous.clone() }),
             None => self.archived(number, context.operations),
@@ -111,8 +135,9 @@ impl Stored {
     pub(super) fn switch_back(&mut self, context: &mut Context<'_>) -> Result<(), SessionError> {
         let is_test = self.session.job.as_ref().is_some_and(|job| job.task == Task::Test);
         let number = self.session.generations.undo.unwrap_or(self.session.switches);
-        let previous = self.earlier(number, context)?;
-        self.swap(context, previous, Some(number), if is_test { 0 } else { RETAINED_MS })?;
+        let previous = self.earlier_generation(number, context)?;
+        let retained_ms = if is_test { 0 } else { RETAINED_MS };
+        self.swap(context, previous, Some(number), retained_ms)?;
 
         // The job has had no effect that an undo could take back.
         self.session.generations.undo = None;
@@ -121,51 +146,74 @@ impl Stored {
         Ok(())
     }
 
-    /// `retained`: the number of the new generation, if it has been in use before.
+    /// Puts a generation into use, and retains the present one for `retained_ms`. `returns_to` is
+    /// the number of the new generation if it has been in use before.
     fn swap(
         &mut self,
         context: &mut Context<'_>,
-        Archived { generation: new, values }: Archived,
-        retained: Option<u32>,
+        Archived { generation: new, values: new_values }: Archived,
+        returns_to: Option<u32>,
         retained_ms: u64,
     ) -> Result<(), SessionError> {
-        let (session, operations) = (&mut self.session, &mut *context.operations);
-        let home = home_of(operations.stateful(&session.name))?;
-        let runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
+        let session = &mut self.session;
+        let operations = &mut *context.operations;
+        let old_home = home_of(operations.stateful(&session.name))?;
+        let old_runs: Vec<RunPlan> = operations.stateful(&session.name).map(RunPlan::of).collect();
+
+        // The runs come first, since nothing after them can be refused.
         check_run_count(new.runs.len(), context.level)?;
         let placed = new.home.map(|node| (node, &new.runs[..]));
         let replaced =
             operations.replace_runs(&session.name, placed, context.id, (context.now, context.unix_ms));
         replaced.map_err(|error| SessionError::Invalid(error.to_string()))?;
+        session.note_set_aside(context, returns_to);
 
-        session.note_set_aside(context, retained);
-        session.version += u64::from(values.as_ref().is_some_and(|values| *values != self.values));
+        // The state. A move brings none, and keeps the present one.
+        if new_values.as_ref().is_some_and(|values| *values != self.values) {
+            session.version += 1;
+        }
+        let old_values = new_values.map(|values| std::mem::replace(&mut self.values, values));
+
+        // The old generation stays for an undo.
         let old = Archived {
-            generation: Generation { home, runs, volumes: session.volumes.clone() },
-            values: values.map(|values| std::mem::replace(&mut self.values, values)),
+            generation: Generation { home: old_home, runs: old_runs, volumes: session.volumes.clone() },
+            values: old_values,
         };
         let until = LogTime(context.now.0 + retained_ms);
-        let mut in_use = volumes_of(&new.runs);
         if context.level >= FormatLevel::V0_26 {
             self.adopt_previous();
-            self.set_aside(context, old, &new, until);
-            self.take_up(context, retained);
-            in_use.extend(new.volumes.values().map(String::as_str));
+            self.retain_generation(context, old, &new, until);
+            self.note_present_generation(context, returns_to);
         } else {
             self.keep_as_previous(old, until);
         }
 
+        self.use_volumes_of(context, new);
+        self.session.disarm_after_switch(context);
+        Ok(())
+    }
+
+    /// Gives the session the home and the volumes of the `new` generation, and counts the switch.
+    fn use_volumes_of(&mut self, context: &Context<'_>, new: Generation) {
         let session = &mut self.session;
+
+        // A volume that is in use must not expire.
+        let mut in_use = volumes_of(&new.runs);
+        if context.level >= FormatLevel::V0_26 {
+            in_use.extend(new.volumes.values().map(String::as_str));
+        }
         session.retained.retain(|old| Some(old.node) != new.home || !in_use.contains(&*old.volume));
+
         session.volumes = new.volumes;
         session.home = new.home;
         session.switches += 1;
+
+        // From here on the job is about the new runs, which may start.
         if let Some(job) = &mut session.job {
             job.runs = context.operations.stateful(&session.name).map(|run| run.run).collect();
-            (job.home, job.holds_runs) = (new.home, false);
+            job.home = new.home;
+            job.holds_runs = false;
         }
-        session.disarm_after_switch(context);
-        Ok(())
     }
 
     /// What a switch does with the old generation before release 0.26.0.
@@ -178,13 +226,15 @@ impl Stored {
         self.previous = values;
     }
 
+    /// Forgets a retained volume, and each generation that needs it: no undo can return to those.
     pub(super) fn forget(&mut self, node: NodeId, volume: &str) -> SessionReply {
         let session = &mut self.session;
-        session.retained.retain(|retained| (retained.node, &*retained.volume) != (node, volume));
-        let needs_it = |(previous, _): &mut (Generation, LogTime)| {
+        session.retained.retain(|retained| retained.node != node || retained.volume != volume);
+
+        let needs_volume = |(previous, _): &mut (Generation, LogTime)| {
             previous.home == Some(node) && volumes_of(&previous.runs).contains(volume)
         };
-        if session.previous.take_if(needs_it).is_some() {
+        if session.previous.take_if(needs_volume).is_some() {
             self.previous = None;
         }
         self.unlist(|generation| generation.has(node, volume));

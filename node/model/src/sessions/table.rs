@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use longshore_core::FormatLevel;
 use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::ring::PartitionRange;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::backup::Backup;
 use super::command::*;
@@ -21,7 +21,8 @@ use crate::operations::{Kept, Operations, SessionId};
 /// Most bytes of an answer with several sessions.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// A session with its states.
+/// A session's record, with the data that is too large for the record: its state, and the runs and
+/// states of its earlier generations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) session: Session,
@@ -30,7 +31,7 @@ pub(super) struct Stored {
     pub(super) staged: Values,
     /// The state that the last switch has replaced. `None`: it has left the state alone.
     pub(super) previous: Option<Values>,
-    /// By the number of their generation.
+    /// What a return to each retained generation brings back, by the generation's number.
     pub(super) archive: BTreeMap<u32, Archived>,
 }
 
@@ -48,6 +49,7 @@ pub(super) struct Context<'a> {
     pub(super) id: JobId,
     pub(super) now: LogTime,
     pub(super) level: FormatLevel,
+    /// The wall clock of the proposing node.
     pub(super) unix_ms: u64,
     pub(super) operations: &'a mut Operations,
     pub(super) places: &'a VolumePlaces,
@@ -57,7 +59,17 @@ pub(super) type Replied = Result<SessionReply, SessionError>;
 
 /// The records of a group's sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sessions(BTreeMap<SessionId, Stored>);
+pub struct Sessions {
+    by_name: BTreeMap<SessionId, Stored>,
+}
+
+/// What an accepted command leaves of a session's record.
+enum Outcome {
+    Kept(SessionReply),
+    Removed,
+    /// The session is removed, but its containers still need the names of its volumes.
+    OnlyNamesStay,
+}
 
 pub(super) fn bytes_of(values: &Values) -> usize {
     values.iter().map(|(key, value)| key.len() + value.len()).sum()
@@ -67,16 +79,40 @@ pub(super) fn check_values(values: &Values) -> Result<(), SessionError> {
     if values.iter().any(|(key, value)| !is_name(key) || value.len() > VALUE_BYTES_MAX) {
         return Err(invalid("a key has 1 to 128 bytes and no control characters, a value at most 64 KiB"));
     }
-    match values.len() <= STATE_KEYS_MAX && bytes_of(values) <= STATE_BYTES_MAX {
-        true => Ok(()),
-        false => Err(invalid("the state of a session has at most 1,024 keys and 1 MiB")),
+    if values.len() > STATE_KEYS_MAX || bytes_of(values) > STATE_BYTES_MAX {
+        return Err(invalid("the state of a session has at most 1,024 keys and 1 MiB"));
     }
+    Ok(())
+}
+
+fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), SessionError> {
+    let are_valid = labels.iter().all(|(name, value)| is_name(name) && (value.is_empty() || is_name(value)));
+    if labels.len() > LABELS_MAX || !are_valid {
+        return Err(invalid("a session has at most 64 labels, with names and values of 128 bytes"));
+    }
+    Ok(())
+}
+
+/// Checks a schedule that replaces the `old` one.
+fn check_policy(
+    mut new: PointPolicy,
+    old: Option<PointPolicy>,
+    level: FormatLevel,
+) -> Result<(), SessionError> {
+    // More frequent points must not force a shorter `keep`. So if `keep` stays, the number of
+    // points is not checked here. Retention then limits that number.
+    let has_same_keep = old.is_some_and(|old| old.keep_ms == new.keep_ms);
+    if has_same_keep && level >= FormatLevel::V0_26 {
+        new.keep_ms = new.keep_ms.min(new.every_ms);
+    }
+    new.check().map_err(invalid)
 }
 
 fn is_name(text: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
 }
 
+/// A copy of `map` with these edits. An edit without a value removes its key.
 fn edited<V: Clone>(map: &BTreeMap<String, V>, edits: Vec<(String, Option<V>)>) -> BTreeMap<String, V> {
     let mut map = map.clone();
     for (key, value) in edits {
@@ -89,7 +125,7 @@ fn edited<V: Clone>(map: &BTreeMap<String, V>, edits: Vec<(String, Option<V>)>) 
 }
 
 impl Sessions {
-    /// `id`: the command's place in the log.
+    /// Applies a command to its session. `id` is the command's place in the log.
     ///
     /// # Errors
     /// If the command is refused.
@@ -105,174 +141,122 @@ impl Sessions {
         if !name.is_valid() || name.partition() != id.partition {
             return Err(invalid("the session belongs to another partition"));
         }
-        let may_create = matches!(
-            change,
-            SessionChange::Update(_)
-                | SessionChange::UpdateWithFailover { .. }
-                | SessionChange::Configure { .. }
-                | SessionChange::FollowDefault { .. }
-                | SessionChange::Declare(_)
-                | SessionChange::Begin(_)
-        );
-        let mut stored = match self.0.remove(&name) {
+
+        // The session leaves the table while it changes, and is put back below unless it is
+        // removed.
+        let mut stored = match self.by_name.remove(&name) {
             Some(stored) => stored,
-            None if !may_create => return Err(SessionError::Unknown),
-            None if self.0.len() >= SESSIONS_MAX => {
+            None if !change.may_create_record() => return Err(SessionError::Unknown),
+            None if self.by_name.len() >= SESSIONS_MAX => {
                 return Err(invalid("the session's group has 256 sessions, its limit: choose another name"));
             }
             None => Stored::new(name.clone()),
         };
-        let others = || self.0.values().map(|other| bytes_of(&other.values)).sum::<usize>();
-        let context = &mut Context { id, now, level, unix_ms, operations, places };
-        // An undo that has begun before the upgrade has chosen no generation.
+        // Not during a job: an undo that has begun before the upgrade has chosen no generation.
         if level >= FormatLevel::V0_26 && stored.session.job.is_none() {
             stored.adopt_previous();
         }
-        let replied = match change {
-            SessionChange::Update(update) => stored.update(update, others(), context),
-            SessionChange::Remove { .. } if stored.session.job.is_some() => Err(SessionError::Busy),
-            SessionChange::Remove { force: false } if !stored.session.points.is_empty() => {
-                Err(SessionError::HasPoints)
-            }
-            SessionChange::Remove { .. } if stored.names_are_needed(context) => {
-                self.0.insert(name, stored.into_names(now));
+
+        let context = &mut Context { id, now, level, unix_ms, operations, places };
+        let replied = match stored.apply(context, change, self) {
+            Ok(Outcome::Removed) => return Ok(SessionReply::Done),
+            Ok(Outcome::OnlyNamesStay) => {
+                self.by_name.insert(name, stored.into_names(now));
                 return Ok(SessionReply::Done);
             }
-            SessionChange::Remove { .. } => return Ok(SessionReply::Done),
-            SessionChange::Expire => {
-                let has_runs = context.operations.kept().any(|run| run.session == name);
-                if stored.session.has_expired(now) && !has_runs && !stored.names_are_needed(context) {
-                    return Ok(SessionReply::Done);
-                }
-                stored.session.changed = now;
-                Err(SessionError::Changed)
+            Ok(Outcome::Kept(reply)) => {
+                // Version 0 would mean that the session has no record.
+                stored.session.version = stored.session.version.max(1);
+                Ok(reply)
             }
-            SessionChange::Begin(request) => stored.begin(context, *request, None),
-            SessionChange::BeginWith { generation, request } => {
-                stored.begin(context, *request, Some(generation))
-            }
-            SessionChange::Cancel { job, why } => stored.cancel(context, job, why),
-            SessionChange::Retarget { job, node } => stored.retarget(now, job, node),
-            SessionChange::Claim { node } => stored.claim(now, node),
-            SessionChange::Report { job, token, report } => stored.report(context, (job, token), report),
-            SessionChange::Points { points, change } => stored.change_points(now, &points, change),
-            SessionChange::Forget { node, volume } => Ok(stored.forget(node, &volume)),
-            SessionChange::SetFailover { max_loss_ms } => stored.set_failover(context, max_loss_ms),
-            SessionChange::Arm { seen, lease } => {
-                stored.arm(context, seen, lease).map(|_| SessionReply::Done)
-            }
-            SessionChange::Failover(change) => stored.change_failover(context, change),
-            SessionChange::UpdateWithFailover { update, max_loss_ms } => {
-                let mut changed = stored.clone();
-                let replied = changed
-                    .update(update, others(), context)
-                    .and_then(|_| changed.set_failover(context, max_loss_ms));
-                replied.inspect(|_| stored = changed)
-            }
-            SessionChange::Configure { update, failover, settings } => {
-                let mut changed = stored.clone();
-                let replied = changed
-                    .update(update, others(), context)
-                    .and_then(|done| failover.map_or(Ok(done), |it| changed.set_failover(context, it)))
-                    .and_then(|_| changed.session.configure(settings));
-                replied.inspect(|_| stored = changed)
-            }
-            SessionChange::FollowDefault { is_on } => stored.session.follow_default(context, is_on),
-            SessionChange::Declare(declaration) => {
-                let mut changed = stored.clone();
-                changed.declare(context, others(), *declaration).inspect(|_| stored = changed)
-            }
-            SessionChange::Folder { on_engine, change } => {
-                stored.session.change_folder(context, on_engine, change)
-            }
-            SessionChange::Backup(change) => stored.session.change_backup(context, change),
+            Err(refusal) => Err(refusal),
         };
-        if replied.is_ok() {
-            stored.session.version = stored.session.version.max(1);
-        }
         if stored.session.is_stored() {
-            self.0.insert(name, stored);
+            self.by_name.insert(name, stored);
         }
         replied
     }
 
+    /// Bytes of the states of all sessions in the table.
+    fn state_bytes(&self) -> usize {
+        self.by_name.values().map(|stored| bytes_of(&stored.values)).sum()
+    }
+
     /// Whether a job keeps the container of a run stopped.
     pub fn holds(&self, run: &Kept) -> bool {
-        let job = self.0.get(&run.session).and_then(|stored| stored.session.job.as_ref());
+        let job = self.by_name.get(&run.session).and_then(|stored| stored.session.job.as_ref());
         job.is_some_and(|job| job.holds_runs && job.runs.contains(&run.run))
     }
 
     /// The sessions with a record, by name.
     pub fn all(&self) -> impl Iterator<Item = &Session> {
-        self.0.values().map(|stored| &stored.session)
+        self.by_name.values().map(|stored| &stored.session)
     }
 
     pub fn get(&self, name: &SessionId) -> Option<&Session> {
-        self.0.get(name).map(|stored| &stored.session)
+        self.by_name.get(name).map(|stored| &stored.session)
     }
 
     pub(crate) fn get_mut(&mut self, name: &SessionId) -> Option<&mut Session> {
-        self.0.get_mut(name).map(|stored| &mut stored.session)
+        self.by_name.get_mut(name).map(|stored| &mut stored.session)
     }
 
-    /// Follows a project that has given up its data. `id`: the command's place in the log.
+    /// Updates the session of a removed project whose data was handed back to Compose or deleted.
+    /// `id` is the command's place in the log.
     pub(crate) fn give_up_data(&mut self, name: &SessionId, parting: &Parting, id: JobId, at: ApplyContext) {
-        let mut stored = match self.0.remove(name) {
+        let mut stored = match self.by_name.remove(name) {
             Some(stored) => stored,
             // Without a record, the volumes that should expire stay.
-            None if self.0.len() >= SESSIONS_MAX => return,
+            None if self.by_name.len() >= SESSIONS_MAX => return,
             None => Stored::new(name.clone()),
         };
+
         stored.give_up_data(parting, id, at.time, at.level);
         if !stored.session.retained.is_empty() {
             stored.session.version = stored.session.version.max(1);
         }
         if stored.session.is_stored() {
-            self.0.insert(name.clone(), stored);
+            self.by_name.insert(name.clone(), stored);
         }
     }
 
     /// Adds a session that the group has lost, if there is room.
     pub(crate) fn revive(&mut self, session: Session) {
-        if self.0.len() < SESSIONS_MAX {
+        if self.by_name.len() < SESSIONS_MAX {
             let name = session.name.clone();
-            self.0.entry(name.clone()).or_insert(Stored { session, ..Stored::new(name) });
+            self.by_name.entry(name.clone()).or_insert(Stored { session, ..Stored::new(name) });
         }
     }
 
-    /// Gives a session the settings and the volumes that a point has seen. It keeps its imports.
+    /// Gives a session the settings and the volume names that a point has `saved`. Of its points,
+    /// only those stay that are intact and do not show its own volumes, such as imports.
     pub(crate) fn rebuild(&mut self, saved: Session, now: LogTime) {
-        let name = saved.name.clone();
-        let stored = self.0.entry(name.clone()).or_insert_with(|| Stored::new(name.clone()));
-        let Session {
-            labels,
-            policy,
-            quota_bytes,
-            ttl_ms,
-            home,
-            switches,
-            volumes,
-            backup,
-            mut failover,
-            ..
-        } = saved;
+        let name = saved.name;
+        let stored = self.by_name.entry(name.clone()).or_insert_with(|| Stored::new(name.clone()));
+
+        // The saved lease is void, and no failover may use a point from before the rebuild.
+        let mut failover = saved.failover;
         if let Some(auto) = &mut failover {
-            (auto.lease, auto.happened, auto.points_from) = (None, Vec::new(), LogTime(now.0 + 1));
+            auto.lease = None;
+            auto.happened = Vec::new();
+            auto.points_from = LogTime(now.0 + 1);
         }
         let mut points = std::mem::take(&mut stored.session.points);
         points.retain(|point| !point.is_damaged && !point.reason.is_own());
+        let backup = Backup { settings: saved.backup.settings.clone(), ..Backup::default() };
+
         stored.session = Session {
             version: stored.session.version.max(1),
             changed: now,
-            backup: Box::new(Backup { settings: backup.0.settings, ..Backup::default() }).into(),
+            backup: Box::new(backup).into(),
             ended: std::mem::take(&mut stored.session.ended),
-            labels,
-            policy,
-            quota_bytes,
-            ttl_ms,
-            home,
-            switches,
-            volumes,
+            labels: saved.labels,
+            policy: saved.policy,
+            quota_bytes: saved.quota_bytes,
+            ttl_ms: saved.ttl_ms,
+            home: saved.home,
+            switches: saved.switches,
+            volumes: saved.volumes,
             points,
             failover,
             ..Session::named(name)
@@ -281,78 +265,103 @@ impl Sessions {
         stored.archive.clear();
     }
 
-    /// Sessions that have stateful runs and no record are answered too.
+    /// Answers a read. A session that has stateful runs is found even if it has no record.
     pub fn answer(&self, now: LogTime, operations: &Operations, read: SessionRead) -> SessionAnswer {
-        let info = |name: &SessionId, with_values: bool| {
-            let (stored, runs) = (self.0.get(name), operations.stateful(name).cloned().collect::<Vec<_>>());
-            (stored.is_some() || !runs.is_empty()).then(|| SessionInfo {
-                session: stored.map_or_else(|| Session::named(name.clone()), |stored| stored.session.clone()),
-                values: stored
-                    .filter(|_| with_values)
-                    .map(|stored| stored.values.clone())
-                    .unwrap_or_default(),
-                runs,
-                now,
-            })
-        };
-        match read {
-            SessionRead::One { name, with_values } => info(&name, with_values).into_iter().collect(),
+        let found = match read {
+            SessionRead::One { name, with_values } => {
+                let mut found = self.info(&name, operations, now);
+                if with_values && let (Some(info), Some(stored)) = (&mut found, self.by_name.get(&name)) {
+                    info.values = stored.values.clone();
+                }
+                found
+            }
             SessionRead::OfPoint(id) => {
-                let found = self.all().find(|session| session.point(id).is_some());
-                found.and_then(|session| info(&session.name, false)).into_iter().collect()
+                let owner = self.all().find(|session| session.point(id).is_some());
+                owner.and_then(|session| self.info(&session.name, operations, now))
             }
             SessionRead::OfRun(id) => {
                 let run = operations.kept_run(id).filter(|run| !run.volumes().is_empty());
-                run.and_then(|run| info(&run.session, false)).into_iter().collect()
+                run.and_then(|run| self.info(&run.session, operations, now))
             }
             SessionRead::Generation { name, number } => {
-                Vec::from_iter(self.0.get(&name).and_then(|stored| stored.info_of(number, operations, now)))
+                self.by_name.get(&name).and_then(|stored| stored.info_of(number, operations, now))
             }
-            SessionRead::Page { after, concerning } => {
-                let recorded =
-                    self.all().filter(|session| concerning.is_none_or(|node| session.concerns(node)));
-                let others =
-                    operations.kept().filter(|run| concerning.is_none() && !run.volumes().is_empty());
-                let names: BTreeSet<&SessionId> =
-                    recorded.map(|session| &session.name).chain(others.map(|run| &run.session)).collect();
-                let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-                let (rest, mut bytes) = (names.range::<&SessionId, _>((from, Bound::Unbounded)), 0);
-                let fits = |info: &SessionInfo| {
-                    let is_first = bytes == 0;
-                    bytes += codec::encoded_len(info);
-                    is_first || bytes <= PAGE_BYTES
-                };
-                rest.filter_map(|name| info(name, false)).take_while(fits).collect()
-            }
+            SessionRead::Page { after, concerning } => return self.page(after, concerning, operations, now),
+        };
+        Vec::from_iter(found)
+    }
+
+    /// A session with its stateful runs, without its state. `None`: it has neither runs nor a
+    /// record.
+    fn info(&self, name: &SessionId, operations: &Operations, now: LogTime) -> Option<SessionInfo> {
+        let runs: Vec<Kept> = operations.stateful(name).cloned().collect();
+        let session = match self.get(name) {
+            Some(session) => session.clone(),
+            None if runs.is_empty() => return None,
+            None => Session::named(name.clone()),
+        };
+        Some(SessionInfo { session, runs, values: Values::new(), now })
+    }
+
+    /// Answers [`SessionRead::Page`].
+    fn page(
+        &self,
+        after: Option<SessionId>,
+        concerning: Option<NodeId>,
+        operations: &Operations,
+        now: LogTime,
+    ) -> SessionAnswer {
+        let recorded = self.all().filter(|session| concerning.is_none_or(|node| session.concerns(node)));
+        let mut names: BTreeSet<&SessionId> = recorded.map(|session| &session.name).collect();
+        if concerning.is_none() {
+            let stateful_runs = operations.kept().filter(|run| !run.volumes().is_empty());
+            names.extend(stateful_runs.map(|run| &run.session));
         }
+
+        let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        for name in names.range::<&SessionId, _>((from, Bound::Unbounded)) {
+            let Some(info) = self.info(name, operations, now) else { continue };
+            bytes += codec::encoded_len(&info);
+            // The first session is sent whatever its size, or the reader would never get past it.
+            if bytes > PAGE_BYTES && !page.is_empty() {
+                break;
+            }
+            page.push(info);
+        }
+        page
     }
 
     /// The sessions of these partitions.
     pub(crate) fn part(&self, range: PartitionRange) -> Self {
-        let here = self.0.iter().filter(|(name, _)| range.contains(name.partition()));
-        Self(here.map(|(name, stored)| (name.clone(), stored.clone())).collect())
+        let here = self.by_name.iter().filter(|(name, _)| range.contains(name.partition()));
+        Self { by_name: here.map(|(name, stored)| (name.clone(), stored.clone())).collect() }
     }
 
+    /// Writes the sessions into a snapshot.
     pub(crate) fn write(&self, out: &mut BlockWriter) {
-        out.record(&(self.0.len() as u32));
-        for Stored { session, values, staged, previous, archive } in self.0.values() {
-            // Each can have half of what a record holds.
+        out.record(&(self.by_name.len() as u32));
+        for Stored { session, values, staged, previous, archive } in self.by_name.values() {
+            // Separate records, since each of these can take half of a record's limit.
             out.record(session);
             out.record(values);
             out.record(staged);
             out.record(previous);
             for listed in &session.generations.retained {
                 let archived = archive.get(&listed.number);
-                out.record(&archived.map(|it| &it.generation));
-                out.record(&archived.and_then(|it| it.values.as_ref()));
+                out.record(&archived.map(|archived| &archived.generation));
+                out.record(&archived.and_then(|archived| archived.values.as_ref()));
             }
         }
     }
 
+    /// Reads what [`Self::write`] has written. All sessions must be in `range`.
     pub(crate) fn read(range: PartitionRange, from: &mut BlockReader<'_>) -> Result<Self, BlockError> {
         fn next<T: bincode::Decode<()>>(from: &mut BlockReader<'_>) -> Result<T, BlockError> {
             from.record()?.ok_or_else(|| BlockError::Invalid("the sessions are truncated".to_owned()))
         }
+
         let mut all = BTreeMap::new();
         for _ in 0..next::<u32>(from)? {
             let mut stored = Stored {
@@ -365,16 +374,17 @@ impl Sessions {
             for listed in &stored.session.generations.retained {
                 let generation: Option<Generation> = next(from)?;
                 let values = next(from)?;
-                stored
-                    .archive
-                    .extend(generation.map(|generation| (listed.number, Archived { generation, values })));
+                if let Some(generation) = generation {
+                    stored.archive.insert(listed.number, Archived { generation, values });
+                }
             }
+
             let name = stored.session.name.clone();
             if !range.contains(name.partition()) || all.insert(name.clone(), stored).is_some() {
                 return Err(BlockError::Invalid(format!("session {name} is in the wrong group, or twice")));
             }
         }
-        Ok(Self(all))
+        Ok(Self { by_name: all })
     }
 }
 
@@ -389,69 +399,171 @@ impl Stored {
         }
     }
 
-    /// `others`: bytes of the states of the group's other sessions.
-    pub(super) fn update(&mut self, update: SessionUpdate, others: usize, context: &Context<'_>) -> Replied {
+    /// Applies a change to this session. `others` are the group's other sessions.
+    fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        change: SessionChange,
+        others: &Sessions,
+    ) -> Result<Outcome, SessionError> {
         let now = context.now;
+        let replied = match change {
+            SessionChange::Remove { force } => return self.remove(context, force),
+            SessionChange::Expire => return self.expire(context),
+
+            // Settings.
+            SessionChange::Update(update) => self.update(update, others, context),
+            SessionChange::UpdateWithFailover { update, max_loss_ms } => self.all_or_nothing(|stored| {
+                stored.update(update, others, context)?;
+                stored.set_failover(context, max_loss_ms)
+            }),
+            SessionChange::Configure { update, failover, settings } => self.all_or_nothing(|stored| {
+                stored.update(update, others, context)?;
+                if let Some(max_loss_ms) = failover {
+                    stored.set_failover(context, max_loss_ms)?;
+                }
+                stored.session.configure(settings)
+            }),
+            SessionChange::Declare(declaration) => {
+                self.all_or_nothing(|stored| stored.declare(context, others, *declaration))
+            }
+            SessionChange::FollowDefault { is_on } => self.session.follow_default(context, is_on),
+
+            // Jobs.
+            SessionChange::Begin(request) => self.begin(context, *request, None),
+            SessionChange::BeginWith { generation, request } => {
+                self.begin(context, *request, Some(generation))
+            }
+            SessionChange::Cancel { job, why } => self.cancel(context, job, why),
+            SessionChange::Retarget { job, node } => self.retarget(now, job, node),
+            SessionChange::Claim { node } => self.claim(now, node),
+            SessionChange::Report { job, token, report } => self.report(context, job, token, report),
+
+            // Automatic failover.
+            SessionChange::SetFailover { max_loss_ms } => self.set_failover(context, max_loss_ms),
+            SessionChange::Arm { seen, lease } => self.arm(context, seen, lease).map(|_| SessionReply::Done),
+            SessionChange::Failover(change) => self.change_failover(context, change),
+
+            // Points and volumes.
+            SessionChange::Points { points, change } => self.change_points(now, &points, change),
+            SessionChange::Forget { node, volume } => Ok(self.forget(node, &volume)),
+            SessionChange::Folder { on_engine, change } => {
+                self.session.change_folder(context, on_engine, change)
+            }
+            SessionChange::Backup(change) => self.session.change_backup(context, change),
+        };
+        replied.map(Outcome::Kept)
+    }
+
+    /// Makes a change of several parts on a copy, so that a refusal of one part changes nothing.
+    fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Replied) -> Replied {
+        let mut copy = self.clone();
+        let reply = change(&mut copy)?;
+        *self = copy;
+        Ok(reply)
+    }
+
+    /// Decides a user's request to remove the record. `force`: also if the session has points.
+    fn remove(&self, context: &Context<'_>, force: bool) -> Result<Outcome, SessionError> {
+        if self.session.job.is_some() {
+            return Err(SessionError::Busy);
+        }
+        if !force && !self.session.points.is_empty() {
+            return Err(SessionError::HasPoints);
+        }
+        Ok(if self.names_are_needed(context) { Outcome::OnlyNamesStay } else { Outcome::Removed })
+    }
+
+    /// Decides the leader's proposal to remove a record whose time to live has passed.
+    fn expire(&mut self, context: &Context<'_>) -> Result<Outcome, SessionError> {
+        let has_runs = context.operations.kept().any(|run| run.session == self.session.name);
+        if self.session.has_expired(context.now) && !has_runs && !self.names_are_needed(context) {
+            return Ok(Outcome::Removed);
+        }
+        // The time to live begins again, so that the leader does not repeat its proposal at once.
+        self.session.changed = context.now;
+        Err(SessionError::Changed)
+    }
+
+    /// Changes the state, the labels and the settings. The state shares its limit with the states
+    /// of `others`, the group's other sessions.
+    pub(super) fn update(
+        &mut self,
+        update: SessionUpdate,
+        others: &Sessions,
+        context: &Context<'_>,
+    ) -> Replied {
         let session = &mut self.session;
         if update.if_version.is_some_and(|version| version != session.version) {
             return Err(SessionError::Changed);
         }
-        let (values, labels) = (edited(&self.values, update.values), edited(&session.labels, update.labels));
+
+        let values = edited(&self.values, update.values);
         check_values(&values)?;
-        if others + bytes_of(&values) > GROUP_STATE_BYTES_MAX && bytes_of(&values) > bytes_of(&self.values) {
+        let grows = bytes_of(&values) > bytes_of(&self.values);
+        if grows && others.state_bytes() + bytes_of(&values) > GROUP_STATE_BYTES_MAX {
             return Err(invalid("the sessions of this group have 32 MiB of state, their limit"));
         }
-        let is_label =
-            |(name, value): (&String, &String)| is_name(name) && (value.is_empty() || is_name(value));
-        if labels.len() > LABELS_MAX || !labels.iter().all(is_label) {
-            return Err(invalid("a session has at most 64 labels, with names and values of 128 bytes"));
+        let labels = edited(&session.labels, update.labels);
+        check_labels(&labels)?;
+        if let Some(policy) = update.policy.flatten() {
+            check_policy(policy, session.policy, context.level)?;
         }
-        if let Some(mut checked) = update.policy.flatten() {
-            // More frequent points must not force a shorter `keep`. Retention then limits their
-            // number.
-            let has_same_keep = session.policy.is_some_and(|old| old.keep_ms == checked.keep_ms);
-            if has_same_keep && context.level >= FormatLevel::V0_26 {
-                checked.keep_ms = checked.keep_ms.min(checked.every_ms);
-            }
-            checked.check().map_err(invalid)?;
+
+        // Nothing is refused from here on.
+        if values != self.values {
+            session.version += 1;
         }
-        session.version += u64::from(values != self.values);
-        (self.values, session.labels, session.changed) = (values, labels, now);
-        if !(update.keeps_policy && session.policy.is_some()) {
-            session.policy = update.policy.unwrap_or(session.policy);
-            if update.policy.is_some() && context.level >= FormatLevel::V0_29 {
+        self.values = values;
+        session.labels = labels;
+        session.changed = context.now;
+        session.quota_bytes = update.quota_bytes.unwrap_or(session.quota_bytes);
+        session.ttl_ms = update.ttl_ms.unwrap_or(session.ttl_ms);
+
+        let keeps_policy = update.keeps_policy && session.policy.is_some();
+        if !keeps_policy && let Some(policy) = update.policy {
+            session.policy = policy;
+            if context.level >= FormatLevel::V0_29 {
                 session.note_users_choice();
             }
         }
-        session.failover.take_if(|_| session.policy.is_none());
-        session.backup.settings.is_warm &= session.policy.is_some();
-        session.quota_bytes = update.quota_bytes.unwrap_or(session.quota_bytes);
-        session.ttl_ms = update.ttl_ms.unwrap_or(session.ttl_ms);
+        // Automatic failover and a warm standby both need scheduled points.
+        if session.policy.is_none() {
+            session.failover = None;
+            session.backup.settings.is_warm = false;
+        }
         Ok(SessionReply::Done)
     }
 
-    /// Changes by users fail if a point is missing. Those of nodes skip it.
+    /// Changes all of these points, or none. A user's change fails if a point is missing, and a
+    /// node's change skips that point.
     fn change_points(&mut self, now: LogTime, ids: &[PointId], change: PointChange) -> Replied {
         let session = &mut self.session;
-        let used = session.job.as_ref().and_then(|job| job.source.as_ref()).map(|point| point.id);
+        let used_by_job = session.job.as_ref().and_then(|job| job.source.as_ref()).map(|point| point.id);
         for id in ids {
             match (session.point(*id), change) {
                 (None, PointChange::Pin(_) | PointChange::Remove | PointChange::Check) => {
                     return Err(SessionError::NoPoint(*id));
                 }
-                (Some(point), PointChange::Remove) if point.is_pinned || used == Some(*id) => {
+                (Some(point), PointChange::Remove) if point.is_pinned || used_by_job == Some(*id) => {
                     return Err(SessionError::PointInUse(*id));
                 }
                 _ => {}
             }
         }
+
         if let PointChange::Pin(is_pinned) = change {
-            ids.iter().for_each(|id| session.follow_pin(*id, is_pinned));
+            for id in ids {
+                session.follow_pin(*id, is_pinned);
+            }
         }
         let ids: BTreeSet<&PointId> = ids.iter().collect();
-        session.points.retain(|point| change != PointChange::Remove || !ids.contains(&point.id));
-        let changed = session.points.iter_mut().filter(|point| ids.contains(&point.id));
-        changed.for_each(|point| point.change(change, now));
+        if change == PointChange::Remove {
+            session.points.retain(|point| !ids.contains(&point.id));
+        }
+        for point in session.points.iter_mut().filter(|point| ids.contains(&point.id)) {
+            point.change(change, now);
+        }
         Ok(SessionReply::Done)
     }
 }

@@ -1,7 +1,9 @@
 //! How long a session waits for its silent host, and how long its containers run meanwhile. Since
 //! release 0.27.0.
 //!
-//! Stopping a writer can be undone, and discarding its data cannot. So the two have separate times.
+//! Stopping a writer can be undone, and discarding its data cannot. So the two have separate times:
+//! after the *lease*, the host's guard freezes the containers; after the *wait*, another host may
+//! take over.
 
 use std::ops::RangeInclusive;
 
@@ -14,9 +16,10 @@ use crate::control::{closing_ms, longest_lease_ms};
 
 /// The waits that a user can choose.
 pub const WAIT_MS: RangeInclusive<u64> = 10_000..=3_600_000;
-/// It outlasts a reboot, and any other trouble of a minute.
+/// The default wait. It outlasts a reboot, and any other trouble of a minute.
 pub const WAIT_USUAL_MS: u64 = 90_000;
-/// From a host's silence to the doubt, and from the close of a lease until a target has seen that.
+/// How long the leader needs to doubt the lease of a silent host, and how long a failover's target
+/// needs to see that the lease is closed.
 pub const NOTICED_WITHIN_MS: u64 = 1_000;
 /// The part of `--max-loss` that is left for taking a point.
 const POINT_MS: u64 = 10_000;
@@ -29,6 +32,7 @@ pub enum Wait {
     OfLease,
     /// [`WAIT_USUAL_MS`], unless the home's `failover.node_lease` is explicit.
     Usual,
+    /// The user has chosen this many ms.
     Chosen(u64),
 }
 
@@ -45,7 +49,7 @@ pub struct Term {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostTiming {
     pub node_lease_ms: u64,
-    /// The lease is also the wait of those that have chosen none.
+    /// The operator has set the lease. It is then also the wait of sessions that have chosen none.
     pub is_explicit: bool,
 }
 
@@ -53,12 +57,13 @@ impl Term {
     /// An operator has said that the home is off.
     pub const OVER: Self = Self { lease_ms: 0, wait_ms: 0 };
 
-    /// The wait ends with the lease.
+    /// A term whose wait ends as soon as the lease has certainly ended.
     pub fn of_lease(lease_ms: u64) -> Self {
         Self { lease_ms, wait_ms: closing_ms(lease_ms) + NOTICED_WITHIN_MS }
     }
 
-    /// The containers run for as much of the wait as `--max-loss` has room for.
+    /// A term whose containers run for as much of the wait as possible. `room_ms` is how long
+    /// `--max-loss` lets them write after the home has fallen silent.
     fn of_wait(wait_ms: u64, room_ms: u64) -> Self {
         let running_ms = wait_ms.min(room_ms).max(*WAIT_MS.start());
         Self { lease_ms: longest_lease_ms(running_ms - NOTICED_WITHIN_MS), wait_ms }
@@ -82,6 +87,7 @@ impl Session {
             return Self::fresh_term(host);
         };
         longshore_core::mutant!("fail-over-without-a-wait" => return Term::of_lease(host.node_lease_ms));
+        // When the home falls silent, its newest point can be a whole interval old already.
         let room_ms = auto.max_loss_ms.saturating_sub(policy.every_ms + POINT_MS);
         match *auto.wait {
             Wait::Chosen(wait_ms) => Term::of_wait(wait_ms, room_ms),
@@ -98,15 +104,17 @@ impl Session {
             return 0;
         }
         let Some(armed) = *auto.term else { return 0 };
-        let wait_ms = if let Wait::Chosen(chosen_ms) = *auto.wait {
-            chosen_ms.min(armed.wait_ms)
-        } else {
-            armed.wait_ms
+
+        // The user may have shortened the wait since the session was armed.
+        let wait_ms = match *auto.wait {
+            Wait::Chosen(chosen_ms) => chosen_ms.min(armed.wait_ms),
+            Wait::Usual | Wait::OfLease => armed.wait_ms,
         };
         wait_ms.saturating_sub(armed.stop_ms())
     }
 
-    /// What a session gets that turns automatic failover on, with a generous `--max-loss`.
+    /// The term that a session would get if it turned automatic failover on, with a generous
+    /// `--max-loss`.
     fn fresh_term(host: HostTiming) -> Term {
         if host.is_explicit {
             Term::of_lease(host.node_lease_ms)
@@ -122,6 +130,7 @@ impl Session {
         let Some(auto) = self.failover.as_ref().filter(is_armed) else {
             return self.wanted_term(host);
         };
+
         let armed = auto.term.unwrap_or(Term::of_lease(host.node_lease_ms));
         match *auto.wait {
             Wait::Chosen(wait_ms) if armed != Term::OVER => {
