@@ -19,18 +19,20 @@ pub(super) const LOG_COPIES_MAX: usize = 8;
 /// Most paths of one [`Call::MissingSubfolders`].
 pub(crate) const SUBFOLDERS_MAX: usize = 1_000;
 
-/// A request. The names of the replies follow.
+/// A request to a node. Each variant's comment begins with the type of its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Call {
-    /// `Option<Seen>`; none if the engine does not answer.
+    /// `Option<Seen>`: the project's containers on the host, and what is prepared for this
+    /// revision. `None` if the engine does not answer.
     Look { project: String, revision: u64 },
-    /// `()`, when the host is prepared or after a moment. Later looks tell how far it is.
+    /// `()`, when the host has the containers' images and files, or after a moment. A later
+    /// [`Self::Look`] tells how far it is.
     Prepare { revision: u64, containers: Vec<ContainerSpec> },
     /// `String`: the last output of the container with this id.
     Output(String),
-    /// `bool`: the receiver has stored them.
+    /// `bool`: the receiver has stored these routes for its proxy.
     Routes(GroupRoutes),
-    /// `ProxyState`.
+    /// `ProxyState`: how the receiver's proxy is doing.
     Proxy,
     /// [`Resolved`]. `asks_registry`: otherwise the digest is that of the engine's image.
     Resolve { image: ImageReference, asks_registry: bool },
@@ -38,15 +40,16 @@ pub(crate) enum Call {
     Failing(String),
     /// `Vec<VolumeSpec>`: those of these volumes that exist. Since release 0.15.0.
     Volumes(Vec<String>),
-    /// `bool`: the project's record has all writes so far. `stops`: the project is about to leave
-    /// the host, so containers that may write when they end are stopped first. Since release 0.15.0,
-    /// like those that follow.
+    /// `bool`: the host has reported all writes so far to the project's record. `stops`: the
+    /// project is about to leave the host, so containers that may write when they end are stopped
+    /// first. Since release 0.15.0, like those that follow.
     Tend { project: String, stops: bool },
     /// `Result<Survey, String>`. `compares`: the files of the user with those of the host.
     Survey { project: String, containers: Vec<ContainerSpec>, compares: bool },
     /// `Option<Located>`, for the folder with this name.
     Locate(String),
-    /// `()`, at once. Later looks tell how far the take-over of this project is.
+    /// `()`, at once. The host stops the containers that Compose runs for this project, or starts
+    /// them again. A later [`Self::Look`] tells how far it is.
     HandOver(String),
     /// `()`, at once. The container restarts if it has run for longer than this.
     Restart { container: String, older_than_ms: u64 },
@@ -54,28 +57,32 @@ pub(crate) enum Call {
     ServicesDown,
     /// `bool`: the receiver has stored these lines. Since release 0.18.0, like the next one.
     LogCopies(Vec<ContainerLog>),
-    /// `Vec<ContainerLog>`.
+    /// `Vec<ContainerLog>`: the output of the containers that match.
     Logs(LogFilter),
     /// `Option<FrontState>`. Since release 0.19.0, like those that follow.
     Front { name: String, thumbprint: String },
-    /// [`LastMinute`].
+    /// `Vec<NameTraffic>`: the last minute of each host name that has had requests.
     Traffic,
-    /// `Vec<OldRequest>`.
+    /// `Vec<OldRequest>`: the project's last HTTP requests, in the format before
+    /// [`Self::Requests`].
     AccessLog { project: String, count: u16 },
     /// `Option<Vec<Found>>`, in the order of these volumes. Since release 0.26.0, like the next
     /// two.
     FindVolumes(Vec<String>),
     /// `Result<Vec<String>, String>`: those of the paths that a folder lacks.
     MissingSubfolders { volume: String, paths: Vec<String> },
-    /// `Result<Vec<String>, String>`: the files that a container has changed too.
+    /// `Result<Vec<String>, String>`. The host adds the user's files to its copy of a folder, and
+    /// replies with the files that a container has changed too.
     AddFiles { volume: String, archive: BuildContext, detached_ms: u64 },
-    /// `Option<BTreeMap<String, PathContent>>`. Since release 0.26.0, like the next one.
+    /// `Option<BTreeMap<String, PathContent>>`: what the host has at these absolute paths. Since
+    /// release 0.26.0, like the next one.
     Paths(Vec<String>),
     /// `Option<BTreeSet<String>>`; none if the engine does not answer.
     ForeignVolumes { project: String, networks: Vec<String> },
     /// As for [`Self::AddFiles`], but the receiver writes nothing. Since release 0.26.0.
     CompareFiles { volume: String, archive: BuildContext, detached_ms: u64 },
-    /// `Vec<LoggedRequest>`. Since release 0.28.0, like the next one.
+    /// `Vec<LoggedRequest>`: the last HTTP requests that match. Since release 0.28.0, like the next
+    /// one.
     Requests(RequestFilter),
     /// `bool`: both digests are one image for the receiver's platform.
     IsSameImage { old: ImageReference, new: ImageReference },
@@ -84,8 +91,9 @@ pub(crate) enum Call {
 }
 
 impl Call {
-    /// Whether a user's command fails, or has another result, without its answer. Loops send the
-    /// others again anyway, and a failover should not wait for them.
+    /// Whether a user's command fails, or has another result, without an answer. Such a call is
+    /// repeated until its timeout. Loops send the other calls again anyway, and a failover should
+    /// not wait for them.
     pub(super) fn decides_a_command(&self) -> bool {
         matches!(
             self,
@@ -107,13 +115,20 @@ impl Call {
     }
 }
 
-/// For each name with requests: their number, their errors, and their microseconds together.
-pub(crate) type LastMinute = Vec<(String, u32, u32, u64)>;
+/// The HTTP requests for one host name that a proxy has answered in the last minute.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct NameTraffic {
+    pub(crate) name: String,
+    pub(crate) requests: u32,
+    pub(crate) errors: u32,
+    /// The durations of all these requests together.
+    pub(crate) micros: u64,
+}
 
 /// The containers whose last health check has failed, with the ms for which they are unhealthy.
 pub(super) type Failing = BTreeMap<SubOperationId, u64>;
 
-/// What a tag stands for.
+/// The image that a tag stands for, in the registry and on one engine.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Resolved {
     /// The digest in the registry, or why it is unknown.
@@ -125,7 +140,7 @@ pub(crate) struct Resolved {
 }
 
 impl Resolved {
-    /// Without an image on the engine.
+    /// The answer for a tag that the engine has no image for.
     pub(crate) fn of(digest: Result<String, String>) -> Self {
         Self { digest, is_denied: Added(false), local_id: None }
     }

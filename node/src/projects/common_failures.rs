@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use longshore_core::NodeId;
 use longshore_model::operations::{CopyState, Origin, SubOperationId};
 
 use super::Projects;
@@ -16,6 +15,7 @@ const PATIENCE_MS: u64 = 600_000;
 /// Most other containers whose hosts are asked.
 const ASKED_MAX: usize = 8;
 
+/// Whether all `others` fail like the container `own`, and that one should not be restarted yet.
 fn is_common(own: SubOperationId, others: &[SubOperationId], failing: &Failing) -> bool {
     !others.is_empty()
         && others.iter().all(|part| failing.contains_key(part))
@@ -26,18 +26,26 @@ impl Projects {
     /// Whether the last health checks of the service's other containers have failed too, so that a
     /// restart would not help. False if the group or a living host does not answer.
     pub(crate) async fn do_all_fail(self: Arc<Self>, project: String, origin: Origin) -> bool {
-        let (core, Ok(name)) = (&self.parts.core, project.parse()) else { return false };
+        let core = &self.parts.core;
+        let Ok(name) = project.parse() else { return false };
         let Ok(Some(info)) = self.router.project(&name).await else { return false };
-        let runs = info.runs.iter().filter(|run| origin.kept.is_some_and(|copy| copy.run == run.run));
-        let others = runs.flat_map(|run| &run.copies).filter(|copy| {
+
+        // The other running containers of the same run, and their hosts.
+        let own_run = info.runs.iter().filter(|run| origin.kept.is_some_and(|copy| copy.run == run.run));
+        let siblings = own_run.flat_map(|run| &run.copies).filter(|copy| {
             copy.part != origin.sub && matches!(copy.state, CopyState::Up { .. }) && core.is_alive(copy.node)
         });
-        let (others, mut nodes): (Vec<_>, BTreeSet<NodeId>) =
-            others.take(ASKED_MAX).map(|copy| (copy.part, copy.node)).unzip();
-        nodes.insert(core.me);
+        let mut others = Vec::new();
+        let mut nodes = BTreeSet::from([core.me]);
+        for copy in siblings.take(ASKED_MAX) {
+            others.push(copy.part);
+            nodes.insert(copy.node);
+        }
+
         let ask = |node| self.failing(node, project.clone());
         let answers = join_all(nodes.into_iter().map(ask)).await;
-        is_common(origin.sub, &others, &answers.into_iter().flatten().flatten().collect())
+        let failing: Failing = answers.into_iter().flatten().flatten().collect();
+        is_common(origin.sub, &others, &failing)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Runs on the leader of each group: takes the steps of the plans of its projects.
 //!
-//! Level-triggered. The log refuses steps that were planned for an older record, so a leader that
-//! was deposed or paused does no harm.
+//! The controller makes *passes* over the projects, and starts a task for each one that may have a
+//! step. The task plans, proposes the steps, and ends. The log refuses steps that were planned for
+//! an older record, so a leader that was deposed or paused does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,53 +12,84 @@ use futures_util::future::{Either, join};
 use futures_util::{StreamExt, stream};
 use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, GroupId, Instant, NodeId, Runtime};
-use longshore_model::operations::{CopyId, CopyState, Kept, SessionId};
+use longshore_model::operations::{CopyState, SessionId};
 use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
 use super::pacing::{Pacing, led_work, until_new_work};
 use super::publisher::Publisher;
-use super::{LOOKS_AT_ONCE, Outages, Projects};
+use super::{LOOKS_AT_ONCE, Outages, Projects, node_of_copy};
 use crate::containers::operations::{Offer, Pool};
 use crate::core::credentials::keep_sealed;
 use crate::fleet::presence::NodeOutage;
 use crate::fleet::ring::PartitionReplica;
 
-/// Intervals of the passes: while this node holds no project, while all run, and otherwise.
+/// Time between two passes while this node holds no project.
 const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two passes while all projects run as they should.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two passes while a project has work, or a silent host is not given up yet.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
-/// Pauses of a project that waits for its containers, and of one whose steps were refused.
+/// Pause of a project that waits for its containers.
 const WAITING_PAUSE: Duration = Duration::from_millis(50);
+/// Pause of a project whose steps the log has refused.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// A project that waits for a time of day looks at the clock this often, since that may be set.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
-/// A majority that answers later may have been away when the plan was made.
+/// A majority must confirm a leader within this time. One that answers later may have been away
+/// when the plan was made.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
 /// What plans depend on outside their groups.
 #[derive(Default, PartialEq, Eq)]
-struct Around {
+struct FleetView {
     control_version: u64,
     outages: Outages,
     silent: Vec<NodeId>,
     neighbours: Arc<Neighbourhood>,
 }
 
-/// What a plan was made from: its group's state, and [`Memory::changes`].
-type Basis = (WorkVersion, u64);
-type Bases = Vec<(GroupId, Basis)>;
+/// What a plan was made from. While this stays the same, a new plan would be the same.
+#[derive(Clone, Copy, PartialEq)]
+struct Basis {
+    /// The state of the project's group.
+    work: WorkVersion,
+    /// [`Memory::fleet_changes`].
+    fleet_changes: u64,
+}
 
-/// `None`: a task works on the project. Otherwise it has nothing to do while this holds, and
-/// until that time.
-type Attention = Arc<Mutex<BTreeMap<SessionId, Option<(Basis, Option<Instant>)>>>>;
+/// A group with projects that this node leads.
+struct LedGroup {
+    id: GroupId,
+    replica: PartitionReplica,
+    basis: Basis,
+}
+
+/// What the controller knows about a project. A project without an entry needs a new plan.
+enum Activity {
+    /// A task works on the project.
+    Running,
+    /// The project has nothing to do while `basis` stays the same, and before `until`.
+    Idle { basis: Basis, until: Option<Instant> },
+}
+
+type Activities = Arc<Mutex<BTreeMap<SessionId, Activity>>>;
+
+/// No project has anything to do while the led groups and their bases stay the same, and before
+/// `until`. A pass then need not look at each project.
+struct AllIdle {
+    bases: BTreeMap<GroupId, Basis>,
+    until: Option<Instant>,
+}
 
 /// Where a project stands after its task.
 enum Progress {
-    /// Perhaps only until some time.
-    Idle(Option<Instant>),
+    /// It has nothing to do until something changes, or until this time.
+    Idle { until: Option<Instant> },
+    /// It needs a new plan in the next regular pass.
     Waits,
+    /// It needs a new plan at once.
     CanGoOn,
 }
 
@@ -65,261 +97,323 @@ enum Progress {
 #[derive(Default)]
 struct Memory {
     publishers: BTreeMap<GroupId, Publisher>,
-    attention: Attention,
+    activities: Activities,
     pacing: Pacing,
-    around: Arc<Around>,
-    /// Counts the changes of `around`.
-    changes: u64,
-    /// No project has anything to do while these are the led groups, and until that time.
-    rest: Option<(Bases, Option<Instant>)>,
+    fleet: Arc<FleetView>,
+    /// Counts the changes of `fleet`.
+    fleet_changes: u64,
+    all_idle: Option<AllIdle>,
 }
 
-fn holds<T: PartialEq>((known, until): &(T, Option<Instant>), now: &T) -> bool {
-    known == now && until.is_none_or(|it| Instant::now() < it)
+impl Activity {
+    fn is_idle_at(&self, present: Basis) -> bool {
+        matches!(self, Self::Idle { basis, until } if *basis == present && is_before(*until))
+    }
+
+    fn idle_until(&self) -> Option<Instant> {
+        match self {
+            Self::Running => None,
+            Self::Idle { until, .. } => *until,
+        }
+    }
+}
+
+impl AllIdle {
+    fn still_holds(&self, groups: &[LedGroup]) -> bool {
+        self.bases == bases_of(groups) && is_before(self.until)
+    }
+}
+
+fn bases_of(groups: &[LedGroup]) -> BTreeMap<GroupId, Basis> {
+    groups.iter().map(|group| (group.id, group.basis)).collect()
+}
+
+/// Whether a deadline has not come yet. `None` never comes.
+fn is_before(deadline: Option<Instant>) -> bool {
+    deadline.is_none_or(|deadline| Instant::now() < deadline)
+}
+
+fn has_had_projects(replica: &PartitionReplica) -> bool {
+    replica.with_state(|state| state.projects().was_used())
 }
 
 impl Projects {
-    /// Never returns.
+    /// Makes one pass after another. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut memory, replicas) = (Memory::default(), &self.parts.replicas);
+        let replicas = &self.parts.replicas;
+        let mut memory = Memory::default();
         Runtime::sleep(UNUSED_INTERVAL).await;
         loop {
             let work = led_work(replicas);
+            // Only regular readings notice a jump of the wall clock.
             self.clock.lock().read();
-            let is_used =
-                |replica: &PartitionReplica| replica.with_state(|state| state.projects().was_used());
-            let interval = match replicas.all().iter().any(|(_, replica)| is_used(replica)) {
-                // Followers watch the hosts too, since the leader may die with one.
-                true if self.pass(&mut memory) => BUSY_INTERVAL,
-                true => IDLE_INTERVAL,
-                false => UNUSED_INTERVAL,
-            };
-            // The steps of a busy project change its group before their task has ended.
-            let new_work = match interval {
-                BUSY_INTERVAL => Either::Left(std::future::pending()),
-                _ => Either::Right(until_new_work(replicas, &work)),
+
+            // Followers make passes too. They must watch the hosts, since the leader may die with
+            // one.
+            let holds_projects = replicas.all().iter().any(|(_, replica)| has_had_projects(replica));
+            let interval = if holds_projects { self.pass(&mut memory) } else { UNUSED_INTERVAL };
+
+            // A busy project changes its group with its own steps, before its task has ended. Those
+            // changes must not bring the next pass forward.
+            let new_work = if interval == BUSY_INTERVAL {
+                Either::Left(std::future::pending())
+            } else {
+                Either::Right(until_new_work(replicas, &work))
             };
             memory.pacing.until_due(interval, new_work).await;
         }
     }
 
-    /// Returns whether the next pass should come soon.
-    fn pass(self: &Arc<Self>, memory: &mut Memory) -> bool {
+    /// Watches the hosts, publishes routes, and starts tasks for projects. Returns the time until
+    /// the next pass.
+    fn pass(self: &Arc<Self>, memory: &mut Memory) -> Duration {
         let core = &self.parts.core;
-        let (outages, control_version) = (self.find_outages(), core.group.version());
-
-        let members: Vec<NodeId> =
-            core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+        let outages = self.find_outages();
+        let control_version = core.group.version();
         let (mut alive, silent): (Vec<_>, Vec<_>) =
-            members.into_iter().partition(|it| core.peer_state(*it) == PeerState::Alive);
+            self.member_ids().into_iter().partition(|node| core.peer_state(*node) == PeerState::Alive);
         alive.sort_unstable();
         self.ask_proxies(&silent);
-        let is_undecided = silent.iter().any(|node| outages.get(node) < Some(&NodeOutage::Gone));
-        let around = Arc::new(Around { control_version, outages, silent, neighbours: self.neighbours() });
-        memory.changes += u64::from(around != memory.around);
-        memory.around = around;
-        let (mut led, mut bases) = (self.parts.replicas.led(), Bases::new());
-        led.retain(|(_, replica)| replica.with_state(|state| state.projects().was_used()));
-        memory.publishers.retain(|group, _| led.iter().any(|(other, _)| other == group));
-        for (group, replica) in &led {
-            memory.publishers.entry(*group).or_default().publish(self, *group, replica, &alive);
-            bases.push((*group, (replica.with_state(PartitionState::work_version), memory.changes)));
+        let may_lose_a_host = silent.iter().any(|node| outages.get(node) != Some(&NodeOutage::Gone));
+
+        let fleet = Arc::new(FleetView { control_version, outages, silent, neighbours: self.neighbours() });
+        if fleet != memory.fleet {
+            memory.fleet_changes += 1;
         }
-        if !memory.rest.as_ref().is_some_and(|rest| holds(rest, &bases)) {
-            let groups = led.iter().zip(&bases).map(|((_, replica), (_, basis))| (replica, *basis));
-            memory.rest = self.attend(groups, memory).map(|until| (bases, until));
+        memory.fleet = fleet;
+
+        let mut led = self.parts.replicas.led();
+        led.retain(|(_, replica)| has_had_projects(replica));
+        memory.publishers.retain(|group, _| led.iter().any(|(id, _)| id == group));
+        let mut groups = Vec::new();
+        for (id, replica) in led {
+            memory.publishers.entry(id).or_default().publish(self, id, &replica, &alive);
+            let work = replica.with_state(PartitionState::work_version);
+            groups.push(LedGroup { id, replica, basis: Basis { work, fleet_changes: memory.fleet_changes } });
         }
-        is_undecided || memory.rest.is_none()
+
+        let is_still_idle = memory.all_idle.as_ref().is_some_and(|idle| idle.still_holds(&groups));
+        if !is_still_idle {
+            memory.all_idle = self.start_tasks(&groups, memory);
+        }
+        if may_lose_a_host || memory.all_idle.is_none() { BUSY_INTERVAL } else { IDLE_INTERVAL }
     }
 
-    /// Starts a task for each project that may have a step. `Some`: all are idle, perhaps only
-    /// until some time.
-    fn attend<'a>(
-        self: &Arc<Self>,
-        groups: impl Iterator<Item = (&'a PartitionReplica, Basis)>,
-        Memory { attention, around, pacing, .. }: &Memory,
-    ) -> Option<Option<Instant>> {
-        let (mut hosts, mut names, mut is_busy) = (None, BTreeSet::new(), false);
-        for (replica, basis) in groups {
-            let mut own =
-                replica.with_state(|state| Vec::from_iter(state.projects().all().map(|it| it.name.clone())));
-            self.parts.core.group.with_state(|state| own.retain(|name| !state.targets.holds(name)));
-            names.extend(own.clone());
-            own.retain(
-                |name| !matches!(attention.lock().get(name), Some(Some(known)) if holds(known, &basis)),
-            );
-            is_busy |= !own.is_empty();
-            for name in own {
-                if attention.lock().insert(name.clone(), None) == Some(None) {
+    /// Starts a task for each project that may have a step and has no task. `Some`: all are idle.
+    fn start_tasks(self: &Arc<Self>, groups: &[LedGroup], memory: &Memory) -> Option<AllIdle> {
+        let activities = &memory.activities;
+        let mut all_names = BTreeSet::new();
+        let mut is_busy = false;
+        // Gathered for the first task, and shared by the others.
+        let mut hosts = None;
+
+        for group in groups {
+            let mut names = self.projects_to_drive(&group.replica);
+            all_names.extend(names.clone());
+            names.retain(|name| {
+                !activities.lock().get(name).is_some_and(|known| known.is_idle_at(group.basis))
+            });
+            is_busy |= !names.is_empty();
+
+            for name in names {
+                let before = activities.lock().insert(name.clone(), Activity::Running);
+                if matches!(before, Some(Activity::Running)) {
                     continue;
                 }
-                let hosts =
-                    Arc::clone(hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&around.outages))));
-                let (this, replica, attention, around) =
-                    (Arc::clone(self), replica.clone(), Arc::clone(attention), Arc::clone(around));
-                let hurry = Arc::clone(&pacing.hurry);
-                Runtime::run_task("advance a project", async move {
-                    let progress = Box::pin(this.advance(&replica, &name, (&hosts, &around.outages))).await;
-                    match progress {
-                        Progress::Idle(until) => attention.lock().insert(name, Some((basis, until))),
-                        Progress::Waits | Progress::CanGoOn => attention.lock().remove(&name),
-                    };
-                    if matches!(progress, Progress::CanGoOn) {
-                        hurry.notify_one();
-                    }
-                });
+                let hosts = hosts.get_or_insert_with(|| Arc::new(self.hosts_with(&memory.fleet.outages)));
+                self.start_task(name, group, Arc::clone(hosts), memory);
             }
         }
-        let mut attention = attention.lock();
-        attention.retain(|name, known| known.is_none() || names.contains(name));
-        (!is_busy).then(|| attention.values().flatten().filter_map(|(_, until)| *until).min())
+
+        // A running task keeps its entry even if its project is gone, so that no second one starts.
+        let mut activities = activities.lock();
+        activities.retain(|name, activity| matches!(activity, Activity::Running) || all_names.contains(name));
+        if is_busy {
+            return None;
+        }
+        let until = activities.values().filter_map(Activity::idle_until).min();
+        Some(AllIdle { bases: bases_of(groups), until })
     }
 
-    /// Takes the next steps of a project.
+    /// The projects of a group, except those that a rebuild of the fleet keeps from starting.
+    fn projects_to_drive(&self, replica: &PartitionReplica) -> Vec<SessionId> {
+        let mut names: Vec<SessionId> =
+            replica.with_state(|state| state.projects().all().map(|project| project.name.clone()).collect());
+        self.parts.core.group.with_state(|state| names.retain(|name| !state.targets.holds(name)));
+        names
+    }
+
+    /// Advances a project in a task of its own, which then updates the project's [`Activity`].
+    fn start_task(self: &Arc<Self>, name: SessionId, group: &LedGroup, hosts: Arc<Hosts>, memory: &Memory) {
+        let this = Arc::clone(self);
+        let replica = group.replica.clone();
+        let basis = group.basis;
+        let activities = Arc::clone(&memory.activities);
+        let fleet = Arc::clone(&memory.fleet);
+        let hurry = Arc::clone(&memory.pacing.hurry);
+
+        Runtime::run_task("advance a project", async move {
+            let progress = Box::pin(this.advance(&replica, &name, &hosts, &fleet.outages)).await;
+            match progress {
+                Progress::Idle { until } => activities.lock().insert(name, Activity::Idle { basis, until }),
+                Progress::Waits | Progress::CanGoOn => activities.lock().remove(&name),
+            };
+            if matches!(progress, Progress::CanGoOn) {
+                hurry.notify_one();
+            }
+        });
+    }
+
+    /// Plans a project, and takes the next steps.
     async fn advance(
         &self,
         replica: &PartitionReplica,
         name: &SessionId,
-        (hosts, outages): (&Hosts, &Outages),
+        hosts: &Hosts,
+        outages: &Outages,
     ) -> Progress {
-        let Some(info) = read(replica, name) else { return Progress::Idle(None) };
-        let began = Instant::now();
-        let plan = self.plan((&info, hosts), &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
-        let prepare = |(node, names): (NodeId, BTreeSet<String>)| {
-            let services = names.iter().filter_map(|name| info.project.service(name));
+        let Some(info) = read_project(replica, name) else { return Progress::Idle { until: None } };
+        let planned_at = Instant::now();
+        let plan = self.plan(&info, hosts, &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
+
+        // Hosts fetch images and files while the rest of the plan is carried out.
+        let mut requests = Vec::new();
+        for (node, service_names) in &plan.prepare {
+            let services = service_names.iter().filter_map(|name| info.project.service(name));
             let containers = services.map(|service| service.container.clone()).collect();
-            self.prepare(node, info.project.revision, containers)
-        };
-        let requests = Vec::from_iter(plan.prepare.clone().into_iter().map(prepare));
-        let prepared = stream::iter(requests).buffer_unordered(LOOKS_AT_ONCE).count();
-        join(prepared, self.carry_out(replica, (&info, plan, began), (hosts, outages))).await.1
+            requests.push(self.prepare(*node, info.project.revision, containers));
+        }
+        let preparing = stream::iter(requests).buffer_unordered(LOOKS_AT_ONCE).count();
+        let (_, progress) =
+            join(preparing, self.carry_out(replica, &info, plan, planned_at, hosts, outages)).await;
+        progress
     }
 
-    /// Does all that a plan asks for, except its preparations. `began`: when it was made.
+    /// Does all that a plan asks for, except its preparations. `hosts` and `outages` are those with
+    /// which the plan was made.
     async fn carry_out(
         &self,
         replica: &PartitionReplica,
-        (info, mut plan, began): (&ProjectInfo, Plan, Instant),
-        (hosts, outages): (&Hosts, &Outages),
+        info: &ProjectInfo,
+        mut plan: Plan,
+        planned_at: Instant,
+        hosts: &Hosts,
+        outages: &Outages,
     ) -> Progress {
-        let name = &info.project.name;
         if let Some(node) = plan.hand_over {
-            self.hand_over(node, name).await;
+            self.hand_over(node, &info.project.name).await;
         }
         for renewal in std::mem::take(&mut plan.restarts) {
             self.restart(renewal).await;
         }
-        let is_outdated = !plan.steps.is_empty() && !self.still_sees(replica, outages).await;
-        if is_outdated || !self.are_tended(info, hosts, &plan.steps).await {
+
+        // Steps must not rest on a wrong view of the hosts, or on a record that lacks their last
+        // writes.
+        let has_steps = !plan.steps.is_empty();
+        let is_outdated = has_steps && !self.confirms_outages(replica, outages).await;
+        if is_outdated || !self.have_reported_writes(info, hosts, &plan.steps).await {
             Runtime::sleep(IDLE_INTERVAL).await;
             return Progress::Waits;
         }
-        let change = match (plan.steps.is_empty(), self.new_secrets(&info.project)) {
-            (false, _) => {
-                ProjectChange::Steps { edits: info.project.edits, steps: self.with_output(&plan).await }
-            }
-            (true, Some(deployment)) => ProjectChange::Deploy(Box::new(deployment)),
-            (true, None) if plan.is_idle => {
-                return Progress::Idle(
-                    plan.wake_in_ms.map(|ms| began + Duration::from_millis(ms).min(SLEEP_MAX)),
-                );
-            }
-            (true, None) if !plan.prepare.is_empty() => return Progress::CanGoOn,
-            (true, None) => {
-                Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
-                return Progress::Waits;
-            }
+
+        let with_new_secrets = self.deploy_for_new_secrets(&info.project);
+        let change = if has_steps {
+            ProjectChange::Steps { edits: info.project.edits, steps: self.steps_with_output(&plan).await }
+        } else if let Some(deployment) = with_new_secrets {
+            ProjectChange::Deploy(Box::new(deployment))
+        } else {
+            return progress_without_steps(&plan, planned_at).await;
         };
+        self.propose(replica, info, change, &plan.steps).await
+    }
+
+    /// Proposes a change of a project, and tells the hosts that its `steps` concern.
+    async fn propose(
+        &self,
+        replica: &PartitionReplica,
+        info: &ProjectInfo,
+        change: ProjectChange,
+        steps: &[Step],
+    ) -> Progress {
+        let name = &info.project.name;
         let replied = self.router.change_project(name, change, self.parts.core.me.into()).await;
-        self.announce(info, &plan.steps, read(replica, name).as_ref());
+        // Whatever the reply is: without one, the change may still be in the log.
+        self.announce(info, steps, read_project(replica, name).as_ref());
         match replied {
             Ok(Ok(_)) => {
-                log(&info.project, &plan.steps);
-                return Progress::CanGoOn;
+                log_steps(&info.project, steps);
+                Progress::CanGoOn
             }
-            Ok(Err(ProjectError::Outdated)) | Err(_) => {}
+            // The record has changed since the plan, or the group has not answered.
+            Ok(Err(ProjectError::Outdated)) | Err(_) => Progress::Waits,
             Ok(Err(error)) => {
                 tracing::warn!(project = %name, %error, "cannot take the next step of a project; retrying");
                 Runtime::sleep(REFUSED_PAUSE).await;
+                Progress::Waits
             }
         }
-        Progress::Waits
     }
 
     /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a
-    /// leader that is cut off all seem gone, and its steps would reach its successor later.
-    async fn still_sees(&self, replica: &PartitionReplica, outages: &Outages) -> bool {
-        let core = &self.parts.core;
-        let is_member = |node| {
-            core.group.with_state(|it| it.membership.get(node).is_some_and(|it| it.standing.is_member()))
-        };
+    /// leader that is cut off, all hosts seem gone, and its steps would reach its successor later.
+    async fn confirms_outages(&self, replica: &PartitionReplica, outages: &Outages) -> bool {
         let mut gone = outages.clone();
-        gone.retain(|node, how| *how >= NodeOutage::Silent && is_member(*node));
+        gone.retain(|node, outage| *outage >= NodeOutage::Silent && self.is_member(*node));
         if gone.is_empty() {
             return true;
         }
+
         let asked = Instant::now();
         let is_confirmed = replica.read_barrier().await.is_ok() && asked.elapsed() < CONFIRMATION_MAX;
-        let (is_connected, now) = (core.hears_a_majority(&replica.status()), self.find_outages());
-        is_confirmed && is_connected && gone.iter().all(|(node, how)| now.get(node) >= Some(how))
+        let is_connected = self.parts.core.hears_a_majority(&replica.status());
+        let present_outages = self.find_outages();
+        let are_still_gone = gone.iter().all(|(node, outage)| present_outages.get(node) >= Some(outage));
+        is_confirmed && is_connected && are_still_gone
     }
 
     /// A deploy of the same services, if one of their secrets has a new value.
-    fn new_secrets(&self, project: &Project) -> Option<Deployment> {
-        self.parts.core.group.with_state(|state| {
-            let (mut services, secrets_revision) =
-                (project.with_new_secrets(&state.secrets)?, state.secrets.revision());
+    fn deploy_for_new_secrets(&self, project: &Project) -> Option<Deployment> {
+        let core = &self.parts.core;
+        core.group.with_state(|state| {
+            let mut services = project.with_new_secrets(&state.secrets)?;
             keep_sealed(state, &mut services, project);
             set_versions(&mut services);
-            let (after, origin) = (project.revision, project.origin.clone());
-            let from = Provenance { cause: Cause::Secret, ..Provenance::default() };
-            let provenance = (self.parts.core.formats.agreed() >= FormatLevel::V0_18).then_some(from).into();
+
+            let knows_provenance = core.formats.agreed() >= FormatLevel::V0_18;
+            let provenance = Provenance { cause: Cause::Secret, ..Provenance::default() };
             Some(Deployment {
-                after,
-                provenance,
-                origin,
+                after: project.revision,
+                provenance: knows_provenance.then_some(provenance).into(),
+                origin: project.origin.clone(),
                 services,
-                secrets_revision,
+                secrets_revision: state.secrets.revision(),
                 ..Deployment::default()
             })
         })
     }
 
     /// The steps of a plan. A failure gets the output of its container, which is about to go.
-    async fn with_output(&self, plan: &Plan) -> Vec<Step> {
+    async fn steps_with_output(&self, plan: &Plan) -> Vec<Step> {
         let mut steps = plan.steps.clone();
-        if let (Some(Step::Fail { failure, .. }), Some((node, id))) = (steps.last_mut(), plan.failed.clone())
+        if let Some(Step::Fail { failure, .. }) = steps.last_mut()
+            && let Some((node, container)) = plan.failed.clone()
         {
-            failure.output = self.last_output(node, id).await;
+            failure.output = self.last_output(node, container).await;
         }
         steps
     }
 
-    /// Lets nodes begin at once. Otherwise they would learn it within seconds.
+    /// Tells the hosts about steps, so that they begin at once. Otherwise they would learn of the
+    /// steps within seconds. `before` and `after` show the project around the proposal.
     fn announce(&self, before: &ProjectInfo, steps: &[Step], after: Option<&ProjectInfo>) {
         let super::ProjectParts { core, offers, expected, transport, .. } = &self.parts;
-        let node_of = |id: &CopyId| {
-            Some(before.runs.iter().find(|run| run.run == id.run)?.copies.get(id.copy as usize)?.node)
-        };
-        let left = steps.iter().filter_map(|step| match step {
-            Step::Release(copy)
-            | Step::OneOff(OneOffStep::Shelve(copy))
-            | Step::Replace { copy, .. }
-            | Step::Relocate { copy, .. } => node_of(copy),
-            Step::OneOff(OneOffStep::End { number, .. }) => {
-                Some(before.project.daily.one_offs.get(*number)?.launch?.node)
+        for node in nodes_that_lose_containers(before, steps) {
+            // A copy that has no node yet has the id 0.
+            if node != NodeId(0) && core.is_alive(node) {
+                expected.tell(transport, core.me, node, Vec::new());
             }
-            _ => None,
-        });
-        let is_stopped =
-            |run: &&Kept| steps.iter().any(|step| matches!(step, Step::Stop(name) if run.is_of(name)));
-        let left = left
-            .chain(before.runs.iter().filter(is_stopped).flat_map(|run| &run.copies).map(|copy| copy.node));
-        for node in
-            left.collect::<BTreeSet<_>>().into_iter().filter(|node| node.0 > 0 && core.is_alive(*node))
-        {
-            expected.tell(transport, core.me, node, Vec::new());
         }
+
         let copies = after.iter().flat_map(|info| info.all_runs()).flat_map(|run| &run.copies);
         for copy in copies.filter(|copy| copy.state == CopyState::Starting) {
             offers.send(transport, copy.node, vec![Offer { sub: copy.part, wait_ms: 0, pool: Pool::Short }]);
@@ -327,13 +421,51 @@ impl Projects {
     }
 }
 
-fn read(replica: &PartitionReplica, name: &SessionId) -> Option<ProjectInfo> {
+/// Where a project stands whose plan has no steps. Pauses first if the project has to wait.
+async fn progress_without_steps(plan: &Plan, planned_at: Instant) -> Progress {
+    if plan.is_idle {
+        let until = plan.wake_in_ms.map(|ms| planned_at + Duration::from_millis(ms).min(SLEEP_MAX));
+        return Progress::Idle { until };
+    }
+    if !plan.prepare.is_empty() {
+        // The requests to prepare take a moment themselves, so no pause is needed.
+        return Progress::CanGoOn;
+    }
+    Runtime::sleep(if plan.is_blocked { IDLE_INTERVAL } else { WAITING_PAUSE }).await;
+    Progress::Waits
+}
+
+/// The nodes on which these steps stop or remove a container.
+fn nodes_that_lose_containers(info: &ProjectInfo, steps: &[Step]) -> BTreeSet<NodeId> {
+    let mut nodes = BTreeSet::new();
+    for step in steps {
+        match step {
+            Step::Release(copy)
+            | Step::OneOff(OneOffStep::Shelve(copy))
+            | Step::Replace { copy, .. }
+            | Step::Relocate { copy, .. } => nodes.extend(node_of_copy(info, copy)),
+            Step::OneOff(OneOffStep::End { number, .. }) => {
+                let launch = info.project.daily.one_offs.get(*number).and_then(|one_off| one_off.launch);
+                nodes.extend(launch.map(|launch| launch.node));
+            }
+            Step::Stop(service) => {
+                let runs = info.runs.iter().filter(|run| run.is_of(service));
+                nodes.extend(runs.flat_map(|run| &run.copies).map(|copy| copy.node));
+            }
+            _ => {}
+        }
+    }
+    nodes
+}
+
+fn read_project(replica: &PartitionReplica, name: &SessionId) -> Option<ProjectInfo> {
     let now = replica.log_time();
     replica.with_state(|state| state.project(now, &ProjectRead::One(name.clone())))
 }
 
-fn log(project: &Project, steps: &[Step]) {
-    let (name, revision) = (&project.name, project.revision);
+fn log_steps(project: &Project, steps: &[Step]) {
+    let name = &project.name;
+    let revision = project.revision;
     for step in steps {
         match step {
             Step::Move(node) => tracing::info!(project = %name, %node, "a project has a new host"),

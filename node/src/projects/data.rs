@@ -1,76 +1,104 @@
-//! Asks the hosts of a project about its data, before a step could part a container from it.
+//! Lets the hosts of a project report their containers' writes, before a step could part a
+//! container from its data.
+//!
+//! The planner knows only the data that is on record. A container may have begun to write to an
+//! anonymous volume or a folder since its host last reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
 use longshore_core::{NodeId, Runtime};
-use longshore_model::operations::CopyId;
 use longshore_model::projects::{HostState, Hosts, OneOffStep, ProjectInfo, Step};
 
-use super::Projects;
+use super::{Projects, node_of_copy};
 use crate::docker::EngineError;
 
-/// The hosts whose latest writes could make these steps wrong, and whether the project leaves them.
-fn concerned(info: &ProjectInfo, steps: &[Step]) -> (BTreeSet<NodeId>, bool) {
+/// Whether the steps take a project away from its host because it has no data on record.
+fn leaves_its_host(info: &ProjectInfo, steps: &[Step]) -> bool {
+    info.project.pins().is_empty() && matches!(steps.first(), Some(Step::Move(_)))
+}
+
+/// The hosts whose latest writes could make these steps wrong.
+fn concerned_hosts(info: &ProjectInfo, steps: &[Step]) -> BTreeSet<NodeId> {
     let project = &info.project;
-    let node_of = |id: &CopyId| {
-        Some(info.runs.iter().find(|run| run.run == id.run)?.copies.get(id.copy as usize)?.node)
-    };
-    let leaves = project.pins().is_empty() && matches!(steps.first(), Some(Step::Move(_)));
-    let of_step = |step: &Step| match step {
-        Step::Move(_) => project.home.filter(|_| leaves),
+    let leaves = leaves_its_host(info, steps);
+    let changes_services = project.phase.is_rolling() || project.services.is_empty();
+    let host_of = |step: &Step| match step {
+        Step::Move(_) if leaves => project.home,
         Step::OneOff(OneOffStep::End { number, .. }) => {
             Some(project.daily.one_offs.get(*number)?.launch?.node)
         }
-        _ if !project.phase.is_rolling() && !project.services.is_empty() => None,
+        // The other steps matter only during a deploy or a removal.
+        _ if !changes_services => None,
         Step::Add { node, .. } => Some(*node),
         Step::Release(copy)
         | Step::OneOff(OneOffStep::Shelve(copy))
         | Step::Admit(copy)
-        | Step::Open(copy) => node_of(copy),
+        | Step::Open(copy) => node_of_copy(info, copy),
         Step::Finish => project.home,
         _ => None,
     };
     let has_containers =
-        |node: &NodeId| info.all_runs().flat_map(|run| run.wanted()).any(|(_, it)| it.node == *node);
-    (steps.iter().filter_map(of_step).filter(has_containers).collect(), leaves)
+        |node: &NodeId| info.all_runs().flat_map(|run| run.wanted()).any(|(_, copy)| copy.node == *node);
+    steps.iter().filter_map(host_of).filter(has_containers).collect()
 }
 
 impl Projects {
-    /// Whether steps may be proposed. A write that a host reports here changes the record, so the
-    /// log then refuses them.
-    pub(super) async fn are_tended(&self, info: &ProjectInfo, hosts: &Hosts, steps: &[Step]) -> bool {
-        let (mut nodes, leaves) = concerned(info, steps);
+    /// Lets the hosts that the steps concern report their writes, and returns whether all have. A
+    /// new write changes the project's record, so the log then refuses the steps.
+    pub(super) async fn have_reported_writes(
+        &self,
+        info: &ProjectInfo,
+        hosts: &Hosts,
+        steps: &[Step],
+    ) -> bool {
+        let mut nodes = concerned_hosts(info, steps);
         nodes.retain(|node| {
             hosts.know_0_15 && !matches!(hosts.state(*node), HostState::Lost | HostState::Silent)
         });
-        let tended = nodes.into_iter().map(|node| self.tend(node, &info.project.name, leaves));
-        join_all(tended).await.into_iter().all(|is_done| is_done)
+
+        let stops = leaves_its_host(info, steps);
+        let reports = nodes.into_iter().map(|node| self.tend(node, &info.project.name, stops));
+        join_all(reports).await.into_iter().all(|has_reported| has_reported)
     }
 
+    /// Reports the writes of a project's containers on this host. With `stops`, it also stops the
+    /// containers that may write only when they end, and reports those writes.
     pub(super) async fn tend_here(&self, project: &str, stops: bool) -> Result<(), EngineError> {
-        let (hosting, expected) = (&self.parts.hosting, &self.parts.expected);
+        let hosting = &self.parts.hosting;
         hosting.tend(project).await?;
-        let (Some(engine), true) = (&self.parts.core.engine, stops) else { return Ok(()) };
-        let stop = |id: String| {
-            let (engine, expected, hosting) = (Arc::clone(engine), Arc::clone(expected), Arc::clone(hosting));
-            let (project, (done, result)) = (project.to_owned(), tokio::sync::oneshot::channel());
-            // It may outlast the request. If the project stays, the reconciler starts the container.
+        if !stops {
+            return Ok(());
+        }
+        let Some(engine) = &self.parts.core.engine else { return Ok(()) };
+
+        let stop_and_report = |container: String| {
+            let engine = Arc::clone(engine);
+            let expected = Arc::clone(&self.parts.expected);
+            let hosting = Arc::clone(hosting);
+            let project = project.to_owned();
+            let (sender, receiver) = tokio::sync::oneshot::channel();
+
+            // A task of its own, since the stop may outlast the request. If the project then stays
+            // on this host, the reconciler starts the container again.
             Runtime::run_task("let a container write its data", async move {
-                let Some(_reserved) = expected.reserve(&id) else { return };
-                let stopped = engine.stop(&id, None).await;
-                expected.was_stopped(&id);
-                let _ = done.send(stopped.and(hosting.tend(&project).await));
+                let Some(_reserved) = expected.reserve(&container) else { return };
+                let stopped = engine.stop(&container, None).await;
+                expected.was_stopped(&container);
+                let reported = hosting.tend(&project).await;
+                let _ = sender.send(stopped.and(reported));
                 expected.look();
             });
             async {
-                result
+                // The task sends nothing if other work has reserved the container.
+                receiver
                     .await
                     .map_err(|_| EngineError::Undecided { detail: "about a busy container".into() })?
             }
         };
-        try_join_all(hosting.awaiting_data(project).await?.into_iter().map(stop)).await.map(drop)
+        let containers = hosting.awaiting_data(project).await?;
+        try_join_all(containers.into_iter().map(stop_and_report)).await.map(drop)
     }
 
     /// Whether a client's folder is on this node's host.

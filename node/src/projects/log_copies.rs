@@ -1,4 +1,5 @@
-//! Sends the new output of this host's containers to another host, which tells it if this one dies.
+//! Sends the new output of this host's containers to another host, so that users can still read it
+//! if this host dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,21 +17,32 @@ const INTERVAL: Duration = Duration::from_secs(6);
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// By container: the host with its copy, and the time of the last line there.
-type Sent = BTreeMap<String, (NodeId, u64)>;
+/// How much of a container's output another host has.
+struct LogCopy {
+    holder: NodeId,
+    /// The time of the last line there.
+    last_line_ns: u64,
+}
+
+/// By the id of the container.
+type Sent = BTreeMap<String, LogCopy>;
 
 impl Projects {
-    /// Never returns.
+    /// Copies new output in rounds, and lets the copies of other hosts expire. Never returns.
     pub(crate) async fn copy_logs(self: Arc<Self>) {
-        let (mut sent, mut began, mut expired) = (Sent::new(), Instant::now(), Instant::now());
+        let mut sent = Sent::new();
+        let mut began = Instant::now();
+        let mut expired = Instant::now();
         loop {
             Runtime::sleep(INTERVAL.saturating_sub(began.elapsed()).max(PAUSE_MIN)).await;
             began = Instant::now();
             if self.parts.core.formats.agreed() >= FormatLevel::V0_18 {
                 self.copy_new_lines(&mut sent).await;
             }
+
             if expired.elapsed() > EXPIRY_INTERVAL {
                 expired = began;
+                // Storing no logs still removes the old ones.
                 self.parts.hosting.take_log_copies(Vec::new()).await;
             }
         }
@@ -38,38 +50,49 @@ impl Projects {
 
     async fn copy_new_lines(&self, sent: &mut Sent) {
         let core = &self.parts.core;
-        let mut others =
-            core.group.with_state(|state| BTreeSet::from_iter(state.membership.members().map(|it| it.id)));
+        let mut others = BTreeSet::from_iter(self.member_ids());
         others.retain(|node| *node != core.me && core.peer_state(*node) == PeerState::Alive);
-        let Some(&next) = others.range(core.me..).next().or(others.first()) else { return };
-        sent.retain(|_, (holder, _)| others.contains(holder));
-        let times = sent.iter().map(|(id, (_, unix_ns))| (id.clone(), *unix_ns)).collect();
-        let mut logs = self.parts.hosting.unsent_logs(&times).await;
-        let ids = BTreeSet::from_iter(logs.iter().map(|log| &log.id));
-        sent.retain(|id, _| ids.contains(id));
+        // The member with the next higher id, or the first one.
+        let Some(&successor) = others.range(core.me..).next().or(others.first()) else { return };
+
+        // If a holder is away, another host gets the container's output from the beginning.
+        sent.retain(|_, copy| others.contains(&copy.holder));
+        let last_lines = sent.iter().map(|(id, copy)| (id.clone(), copy.last_line_ns)).collect();
+        let mut logs = self.parts.hosting.unsent_logs(&last_lines).await;
+        let containers = BTreeSet::from_iter(logs.iter().map(|log| &log.id));
+        sent.retain(|id, _| containers.contains(id));
         logs.retain(|log| !log.lines.is_empty());
+
+        // A container keeps its holder. A new one gets its project's standby host, if that is
+        // alive.
         let mut by_holder: BTreeMap<NodeId, Vec<ContainerLog>> = BTreeMap::new();
         for log in logs {
-            let standby = || {
-                self.neighbours()
-                    .all()
-                    .iter()
-                    .find(|it| it.name == log.project)?
-                    .standby
-                    .filter(|it| others.contains(it))
+            let holder = match sent.get(&log.id) {
+                Some(copy) => copy.holder,
+                None => self.standby_of(&log).filter(|standby| others.contains(standby)).unwrap_or(successor),
             };
-            let holder = sent.get(&log.id).map(|(holder, _)| *holder).or_else(standby).unwrap_or(next);
             by_holder.entry(holder).or_default().push(log);
         }
+
         for (holder, logs) in by_holder {
-            for some in logs.chunks(LOG_COPIES_MAX) {
-                if self.send_logs(holder, some.to_vec()).await {
-                    sent.extend(
-                        some.iter()
-                            .filter_map(|log| Some((log.id.clone(), (holder, log.lines.last()?.unix_ns)))),
-                    );
+            for batch in logs.chunks(LOG_COPIES_MAX) {
+                let is_stored = self.send_logs(holder, batch.to_vec()).await;
+                if !is_stored {
+                    continue;
+                }
+                for log in batch {
+                    if let Some(last_line) = log.lines.last() {
+                        sent.insert(log.id.clone(), LogCopy { holder, last_line_ns: last_line.unix_ns });
+                    }
                 }
             }
         }
+    }
+
+    /// The standby host of the project that a log belongs to.
+    fn standby_of(&self, log: &ContainerLog) -> Option<NodeId> {
+        let neighbours = self.neighbours();
+        let project = neighbours.all().iter().find(|project| project.name == log.project)?;
+        project.standby
     }
 }

@@ -12,6 +12,7 @@
 //! | [`returns`] | all nodes | what is down on hosts that have just returned |
 //! | [`clock`] | nodes with a replica | the time by which jobs are due |
 //! | [`log_copies`] | hosts with containers | sends their new output to another host |
+//! | [`registries`] | all nodes | what the tags of images stand for |
 //! | [`peers`] | all nodes | the requests between them |
 //!
 //! Must never: write to a log, or ask a host, while all projects run as they should. Only
@@ -38,15 +39,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use longshore_core::detector::PeerState;
 use longshore_core::membership::NodeRecord;
 use longshore_core::{FormatLevel, GroupId, NodeId};
+use longshore_model::operations::CopyId;
 use longshore_model::operations::placement::{Candidate, Ineligible};
 use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::{HostState, Hosts, Neighbourhood, Plan, ProjectInfo, Seen, plan};
 use longshore_raft::transport::TransportRef;
 use parking_lot::Mutex;
 
-pub(crate) use self::calls::{Resolved, SUBFOLDERS_MAX};
+pub(crate) use self::calls::{NameTraffic, Resolved, SUBFOLDERS_MAX};
 pub(crate) use self::registries::DOCKER_HUB;
 use crate::containers::engines::ExpectedContainers;
 use crate::containers::operations::{Offers, candidate, open_parts, unable};
@@ -60,7 +63,7 @@ use crate::host::usage::Tally;
 
 /// Hosts that are asked at a time.
 const LOOKS_AT_ONCE: usize = 32;
-/// The answers of some hosts can let a plan ask others.
+/// Most rounds of questions for one plan. The answers of some hosts can let the plan ask others.
 const ROUNDS_MAX: usize = 3;
 
 /// The parts of the node that projects use.
@@ -75,7 +78,8 @@ pub(crate) struct ProjectParts {
     pub(crate) usage: Arc<Mutex<Tally>>,
 }
 
-/// See the module's docs. One per node.
+/// Drives the projects of the groups that this node leads, and asks and answers other nodes about
+/// projects. One per node.
 pub(crate) struct Projects {
     parts: ProjectParts,
     router: PartitionRouter,
@@ -83,38 +87,62 @@ pub(crate) struct Projects {
     asked_proxies: Mutex<BTreeSet<NodeId>>,
     absences: Mutex<returns::Absences>,
     clock: Mutex<clock::ClockWatch>,
-    /// See [`Self::short_services`]. They also depend on the hosts that are down.
-    short: DerivedByGroup<(WorkVersion, BTreeSet<NodeId>), Vec<String>>,
+    /// Caches [`Self::short_services`].
+    short: DerivedByGroup<ShortServicesKey, Vec<String>>,
     recent_answers: registries::RecentAnswers,
 }
 
+/// What [`Projects::short_services`] depends on.
+#[derive(Clone, PartialEq)]
+struct ShortServicesKey {
+    work: WorkVersion,
+    down: BTreeSet<NodeId>,
+}
+
+/// The hosts that have been unable to work for so long that their projects may move.
 type Outages = BTreeMap<NodeId, NodeOutage>;
+
+/// The node of a project's container.
+fn node_of_copy(info: &ProjectInfo, id: &CopyId) -> Option<NodeId> {
+    let run = info.runs.iter().find(|run| run.run == id.run)?;
+    Some(run.copies.get(id.copy as usize)?.node)
+}
 
 impl Projects {
     pub(crate) fn new(parts: ProjectParts) -> Arc<Self> {
         let router = PartitionRouter::new(Arc::clone(&parts.core), Arc::clone(&parts.replicas));
-        let (asked_proxies, absences, clock, short, recent_answers) = Default::default();
-        Arc::new(Self { parts, router, asked_proxies, absences, clock, short, recent_answers })
+        Arc::new(Self {
+            parts,
+            router,
+            asked_proxies: Mutex::default(),
+            absences: Mutex::default(),
+            clock: Mutex::default(),
+            short: Default::default(),
+            recent_answers: registries::RecentAnswers::default(),
+        })
     }
 
     fn find_outages(&self) -> Outages {
         self.parts.presence.outages(PROJECTS_MOVE_AFTER)
     }
 
-    /// The services of a group that lack containers, as `project/service`.
+    /// The services of a group that lack containers or have outdated ones, as `project/service`.
     pub(crate) fn short_services(&self, group: GroupId, state: &PartitionState) -> Arc<Vec<String>> {
+        let operations = state.operations();
         let mut down =
-            BTreeSet::from_iter(state.operations().kept().flat_map(|run| &run.copies).map(|copy| copy.node));
+            BTreeSet::from_iter(operations.kept().flat_map(|run| &run.copies).map(|copy| copy.node));
         down.retain(|node| !self.parts.core.is_alive(*node));
-        self.short.of(group).get((state.work_version(), down.clone()), || {
+
+        let key = ShortServicesKey { work: state.work_version(), down: down.clone() };
+        self.short.of(group).get(key, || {
             let mut names = Vec::new();
-            for project in state.projects().all().filter(|it| !it.is_test()) {
-                let short = project.short_services(state.operations(), |node| !down.contains(&node));
-                let outdated =
-                    project.outdated_services(&Vec::from_iter(state.operations().of_project(&project.name)));
-                names.extend(
-                    short.iter().chain(&outdated).map(|service| format!("{}/{service}", project.name)),
-                );
+            for project in state.projects().all().filter(|project| !project.is_test()) {
+                let runs = Vec::from_iter(operations.of_project(&project.name));
+                let short = project.short_services(operations, |node| !down.contains(&node));
+                let outdated = project.outdated_services(&runs);
+                for service in short.iter().chain(&outdated) {
+                    names.push(format!("{}/{service}", project.name));
+                }
             }
             names
         })
@@ -144,36 +172,55 @@ impl Projects {
         self.hosts_with(&self.find_outages())
     }
 
+    /// All that the planner needs to know about the hosts, if they have these outages.
     fn hosts_with(&self, outages: &Outages) -> Hosts {
-        let (core, mut hosts) = (&self.parts.core, Hosts::default());
-        hosts.know_0_15 = core.formats.agreed() >= FormatLevel::V0_15;
-        hosts.know_0_26 = core.formats.agreed() >= FormatLevel::V0_26;
+        let core = &self.parts.core;
+        let mut hosts = Hosts {
+            know_0_15: core.formats.agreed() >= FormatLevel::V0_15,
+            know_0_26: core.formats.agreed() >= FormatLevel::V0_26,
+            unix_ms: self.fleet_unix_ms(),
+            ..Hosts::default()
+        };
 
-        hosts.unix_ms = self.fleet_unix_ms();
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
             for node in control.membership.members() {
                 let state = self.state_of(node, outages);
-                let away =
-                    || (state != HostState::Ready).then(|| Ineligible::Away("does not respond".to_owned()));
-                let unable = unable(core.peer_state(node.id), node, false).or_else(away);
+                let mut unable = unable(core.peer_state(node.id), node, false);
+                if unable.is_none() && state != HostState::Ready {
+                    unable = Some(Ineligible::Away("does not respond".to_owned()));
+                }
                 hosts.states.insert(node.id, state);
                 hosts.candidates.push(Candidate { unable, ..candidate(core, node, &open, &[]) });
             }
             let former = control.membership.all().filter(|node| !node.standing.is_member());
             hosts.former = former.map(|node| (node.id, node.profile.name.clone())).collect();
         });
+
         hosts.lack_a_quorum = !outages.is_empty() && self.router.lacks_a_quorum();
-        let lost = hosts.states.iter().filter(|(_, it)| **it == HostState::Lost);
-        let away_ms =
-            |node: NodeId| self.parts.presence.away_for(node).unwrap_or_default().as_millis() as u64;
-        hosts.away_ms = lost.map(|(node, _)| (*node, away_ms(*node))).collect();
+        for (node, state) in &hosts.states {
+            if *state == HostState::Lost {
+                let away = self.parts.presence.away_for(*node).unwrap_or_default();
+                hosts.away_ms.insert(*node, away.as_millis() as u64);
+            }
+        }
         hosts
     }
 
+    /// The ids of the fleet's members, including this node.
+    fn member_ids(&self) -> Vec<NodeId> {
+        self.parts.core.group.with_state(|state| state.membership.members().map(|node| node.id).collect())
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        let control = &self.parts.core.group;
+        control
+            .with_state(|state| state.membership.get(node).is_some_and(|record| record.standing.is_member()))
+    }
+
     fn state_of(&self, node: &NodeRecord, outages: &Outages) -> HostState {
-        use longshore_core::detector::PeerState;
         match outages.get(&node.id) {
+            // A host counts as silent at once, although its silence becomes an outage only later.
             None | Some(NodeOutage::Leaves) if self.parts.core.peer_state(node.id) != PeerState::Alive => {
                 HostState::Silent
             }
@@ -183,27 +230,33 @@ impl Projects {
         }
     }
 
-    /// The plan of a project. Asks the hosts that it depends on, and adds their answers to `seen`.
-    /// `is_enough`: the caller needs no better plan.
+    /// The plan of a project. Asks the hosts that the plan depends on, and adds their answers to
+    /// `seen`. Stops asking as soon as a plan `is_enough` for the caller.
     pub(crate) async fn plan(
         &self,
-        (info, hosts): (&ProjectInfo, &Hosts),
+        info: &ProjectInfo,
+        hosts: &Hosts,
         seen: &mut BTreeMap<NodeId, Seen>,
         is_enough: fn(&Plan) -> bool,
     ) -> Plan {
+        // Only a project that shares a network with others needs to know them, and a copy of
+        // `hosts`.
         let neighbours = self.neighbours();
-        let tied = info.project.neighbour().filter(|own| !neighbours.is_alone(own));
-        let with_projects = tied.map(|_| Hosts { projects: Arc::clone(neighbours.all()), ..hosts.clone() });
+        let shares_a_network = info.project.neighbour().is_some_and(|own| !neighbours.is_alone(&own));
+        let with_projects =
+            shares_a_network.then(|| Hosts { projects: Arc::clone(neighbours.all()), ..hosts.clone() });
         let hosts = with_projects.as_ref().unwrap_or(hosts);
-        let (mut planned, mut asked) = (plan(info, hosts, seen), Vec::new());
+
+        let mut planned = plan(info, hosts, seen);
+        let mut asked = Vec::new();
         for _ in 0..ROUNDS_MAX {
-            let nodes: Vec<NodeId> =
+            let unasked: Vec<NodeId> =
                 planned.look.iter().filter(|node| !asked.contains(*node)).copied().collect();
-            if nodes.is_empty() || is_enough(&planned) {
+            if unasked.is_empty() || is_enough(&planned) {
                 break;
             }
-            seen.extend(self.look_at(info, nodes.clone()).await);
-            asked.extend(nodes);
+            seen.extend(self.look_at(info, unasked.clone()).await);
+            asked.extend(unasked);
             planned = plan(info, hosts, seen);
         }
         planned

@@ -16,18 +16,23 @@ use crate::fleet::ring::Replicas;
 /// early, and after them one in each `EARLY_INTERVAL`.
 const EARLY_IN_A_ROW: u32 = 8;
 const EARLY_INTERVAL: Duration = Duration::from_millis(250);
-/// Writes of keys end the wait for work too, but only this often.
+/// Writes of keys change a group too. This pause keeps them from waking the controller all the
+/// time.
 const KEYS_PAUSE: Duration = Duration::from_millis(25);
 
+/// Limits how many passes come before their interval is over.
 #[derive(Default)]
 pub(super) struct Pacing {
     /// Notified when a project can go on.
     pub(super) hurry: Arc<Notify>,
-    /// From then on, a whole row of passes may come early again.
+    /// From this time on, [`EARLY_IN_A_ROW`] passes may come early again. Each early pass moves it
+    /// by [`EARLY_INTERVAL`].
     rested_at: Option<Instant>,
 }
 
 impl Pacing {
+    /// Waits for `interval`. Returns earlier if a project can go on or `new_work` completes, as far
+    /// as the limit on early passes allows.
     pub(super) async fn until_due(&mut self, interval: Duration, new_work: impl Future<Output = ()>) {
         let early = async {
             let owed = self.rested_at.map_or(Duration::ZERO, |at| at - Instant::now());
@@ -40,8 +45,12 @@ impl Pacing {
                 () = new_work => {}
             }
         };
-        if Runtime::timeout(interval, early).await.is_ok() {
-            self.rested_at = self.rested_at.max(Some(Instant::now())).map(|at| at + EARLY_INTERVAL);
+
+        let is_early = Runtime::timeout(interval, early).await.is_ok();
+        if is_early {
+            let now = Instant::now();
+            let from = self.rested_at.map_or(now, |rested_at| rested_at.max(now));
+            self.rested_at = Some(from + EARLY_INTERVAL);
         }
     }
 }
@@ -49,19 +58,25 @@ impl Pacing {
 /// The states of the groups with projects that this node leads.
 pub(super) fn led_work(replicas: &Replicas) -> Vec<(GroupId, WorkVersion)> {
     let version = |state: &PartitionState| state.projects().was_used().then(|| state.work_version());
-    replicas.led().iter().filter_map(|(group, it)| Some((*group, it.with_state(version)?))).collect()
+    replicas
+        .led()
+        .iter()
+        .filter_map(|(group, replica)| Some((*group, replica.with_state(version)?)))
+        .collect()
 }
 
 /// Waits until [`led_work`] differs from `known`. It may miss a new leadership.
 pub(super) async fn until_new_work(replicas: &Replicas, known: &[(GroupId, WorkVersion)]) {
     loop {
         let led = replicas.led();
-        // Before the check, or a change in between would be missed.
-        let mut changes = FuturesUnordered::from_iter(led.iter().map(|(_, it)| it.changed(it.version())));
+        // Subscribe before the check, or a change in between would be missed.
+        let mut changes =
+            FuturesUnordered::from_iter(led.iter().map(|(_, replica)| replica.changed(replica.version())));
         if led_work(replicas) != known {
             return;
         }
         if changes.next().await.is_none() {
+            // This node leads no group.
             return std::future::pending().await;
         }
         if led_work(replicas) == known {

@@ -14,7 +14,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{Project, Renewal, Seen};
 use longshore_raft::transport::Lane;
 
-use super::calls::{Call, Failing, LastMinute};
+use super::calls::{Call, Failing, NameTraffic};
 use super::registries::LOOKUP_TIMEOUT;
 use super::{LOOKS_AT_ONCE, Projects};
 use crate::containers::projects::{
@@ -35,6 +35,26 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(25);
 /// A host fetches and writes as much as a build context can have.
 const ADD_FILES_TIMEOUT: Duration = Duration::from_mins(10);
 
+fn timeout_of(call: &Call) -> Duration {
+    match call {
+        Call::Resolve { .. } | Call::IsSameImage { .. } => CALL_TIMEOUT + LOOKUP_TIMEOUT,
+        Call::Proxy
+        | Call::Requests(_)
+        | Call::Tend { .. }
+        | Call::Output(_)
+        | Call::Logs(_)
+        | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
+        Call::Survey { .. } | Call::FindVolumes(_) | Call::MissingSubfolders { .. } => SURVEY_TIMEOUT,
+        Call::AddFiles { .. } => ADD_FILES_TIMEOUT,
+        _ => CALL_TIMEOUT,
+    }
+}
+
+/// The error of a call whose node has not answered. It continues a sentence about that node.
+fn no_answer<T>() -> Result<T, String> {
+    Err("it does not answer".to_owned())
+}
+
 impl Responder for Projects {
     type Call = Call;
     const TASK: &'static str = "projects for another node";
@@ -45,20 +65,10 @@ impl Responder for Projects {
 }
 
 impl Projects {
-    /// Asks any node, also this one. `None`: it does not answer in time.
+    /// Sends a call to any node, including this one. `T` must be the reply that [`Call`] names for
+    /// it. `None`: the node does not answer in time.
     pub(super) async fn ask<T: Decode<()>>(&self, node: NodeId, call: Call) -> Option<T> {
-        let timeout = match call {
-            Call::Resolve { .. } | Call::IsSameImage { .. } => CALL_TIMEOUT + LOOKUP_TIMEOUT,
-            Call::Proxy
-            | Call::Requests(_)
-            | Call::Tend { .. }
-            | Call::Output(_)
-            | Call::Logs(_)
-            | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
-            Call::Survey { .. } | Call::FindVolumes(_) | Call::MissingSubfolders { .. } => SURVEY_TIMEOUT,
-            Call::AddFiles { .. } => ADD_FILES_TIMEOUT,
-            _ => CALL_TIMEOUT,
-        };
+        let timeout = timeout_of(&call);
         let transport = &self.parts.transport;
         let reply = if node == self.parts.core.me {
             Runtime::timeout(timeout, self.answer_here(call)).await.ok()?
@@ -72,10 +82,12 @@ impl Projects {
         wire::decode_reply(&reply).ok()
     }
 
+    /// Lets a host fetch the images and files of these containers.
     pub(super) async fn prepare(&self, node: NodeId, revision: u64, containers: Vec<ContainerSpec>) {
         self.ask::<()>(node, Call::Prepare { revision, containers }).await;
     }
 
+    /// Lets a host stop the containers that Compose runs for the project, or start them again.
     pub(super) async fn hand_over(&self, node: NodeId, project: &SessionId) {
         self.ask::<()>(node, Call::HandOver(project.to_string())).await;
     }
@@ -104,7 +116,7 @@ impl Projects {
         self.ask(node, Call::Front { name: name.to_owned(), thumbprint: thumbprint.to_owned() }).await?
     }
 
-    pub(crate) async fn traffic(&self, node: NodeId) -> Option<LastMinute> {
+    pub(crate) async fn traffic(&self, node: NodeId) -> Option<Vec<NameTraffic>> {
         self.ask(node, Call::Traffic).await
     }
 
@@ -112,31 +124,35 @@ impl Projects {
         self.ask(node, Call::Usage { project: project.to_owned(), span }).await
     }
 
+    /// The last HTTP requests that a node's proxy has answered.
     pub(crate) async fn requests(&self, node: NodeId, filter: RequestFilter) -> Option<Vec<LoggedRequest>> {
         if self.parts.core.formats.agreed() >= FormatLevel::V0_28 {
             return self.ask(node, Call::Requests(filter)).await;
         }
+        // Older nodes know only the call without the filter's owner.
         let RequestFilter { project, count, .. } = filter;
         let lines: Vec<OldRequest> = self.ask(node, Call::AccessLog { project, count }).await?;
         Some(lines.into_iter().map(LoggedRequest::from).collect())
     }
 
-    /// Returns whether the node has stored them.
+    /// Returns whether the node has stored the logs.
     pub(super) async fn send_logs(&self, node: NodeId, logs: Vec<ContainerLog>) -> bool {
         self.ask(node, Call::LogCopies(logs)).await == Some(true)
     }
 
-    /// The same for routes.
+    /// Returns whether the node has stored the routes.
     pub(super) async fn send_routes(&self, node: NodeId, routes: GroupRoutes) -> bool {
         self.ask(node, Call::Routes(routes)).await == Some(true)
     }
 
-    /// Lets a host report all writes so far. `stops`: see [`Call::Tend`].
+    /// Lets a host report all writes of the project's containers so far, and returns whether it
+    /// has. With `stops`, it first stops the containers that may write when they end.
     pub(crate) async fn tend(&self, node: NodeId, project: &SessionId, stops: bool) -> bool {
         self.ask(node, Call::Tend { project: project.to_string(), stops }).await == Some(true)
     }
 
-    /// The error is a part of a sentence.
+    /// Asks a host about the data that these containers would find there. With `compares`, it
+    /// compares the user's files with its own. The error is a part of a sentence.
     pub(crate) async fn survey(
         &self,
         node: NodeId,
@@ -145,7 +161,7 @@ impl Projects {
         compares: bool,
     ) -> Result<Survey, String> {
         let call = Call::Survey { project: project.to_string(), containers, compares };
-        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+        self.ask(node, call).await.unwrap_or_else(no_answer)
     }
 
     pub(crate) async fn locate(&self, node: NodeId, folder: String) -> Option<Located> {
@@ -157,6 +173,7 @@ impl Projects {
         self.ask(node, Call::FindVolumes(volumes)).await?
     }
 
+    /// Those of the `paths` that a host's folder lacks.
     pub(crate) async fn missing_subfolders(
         &self,
         node: NodeId,
@@ -164,10 +181,11 @@ impl Projects {
         paths: Vec<String>,
     ) -> Result<Vec<String>, String> {
         let call = Call::MissingSubfolders { volume, paths };
-        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+        self.ask(node, call).await.unwrap_or_else(no_answer)
     }
 
-    /// Returns the conflicts.
+    /// Lets a host add the user's files to its copy of a folder. Returns the conflicts: the files
+    /// that a container has changed too.
     pub(crate) async fn add_files(
         &self,
         node: NodeId,
@@ -176,7 +194,7 @@ impl Projects {
         detached_ms: u64,
     ) -> Result<Vec<String>, String> {
         let call = Call::AddFiles { volume, archive, detached_ms };
-        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+        self.ask(node, call).await.unwrap_or_else(no_answer)
     }
 
     /// Returns the conflicts that [`Self::add_files`] would find.
@@ -188,12 +206,15 @@ impl Projects {
         detached_ms: u64,
     ) -> Result<Vec<String>, String> {
         let call = Call::CompareFiles { volume, archive, detached_ms };
-        self.ask(node, call).await.unwrap_or_else(|| Err("it does not answer".to_owned()))
+        self.ask(node, call).await.unwrap_or_else(no_answer)
     }
 
+    /// Answers a call with this host's data. Each arm must encode the type that [`Call`] names for
+    /// it.
     async fn answer_here(&self, call: Call) -> Bytes {
         let hosting = &self.parts.hosting;
         match call {
+            // Containers.
             Call::Look { project, revision } => {
                 let containers = hosting.containers_of(&project).await.ok();
                 let mut prepared = hosting.prepared(&project, revision);
@@ -204,55 +225,70 @@ impl Projects {
                 hosting.prepare(revision, containers).await;
                 wire::encode_reply(&())
             }
-            Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
+            Call::HandOver(project) => {
+                hosting.hand_over(project);
+                wire::encode_reply(&())
+            }
+            Call::Restart { container, older_than_ms } => {
+                self.parts.expected.ask_for_restart(container, Duration::from_millis(older_than_ms));
+                wire::encode_reply(&())
+            }
             Call::Failing(project) => wire::encode_reply(&hosting.failing(&project).await),
+            Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
+            Call::Usage { project, span } => {
+                let means = self.parts.usage.lock().history.of(&project, span, Runtime::unix_time_ms());
+                wire::encode_reply(&means)
+            }
+
+            // Their output.
+            Call::Output(id) => wire::encode_reply(&hosting.last_output(&id).await),
             Call::LogCopies(logs) => wire::encode_reply(&hosting.take_log_copies(logs).await),
             Call::Logs(filter) => wire::encode_reply(&Box::pin(hosting.logs_of(filter)).await),
+
+            // Images.
+            Call::Resolve { image, asks_registry } => {
+                wire::encode_reply(&self.resolve_here(&image, asks_registry).await)
+            }
+            Call::IsSameImage { old, new } => {
+                wire::encode_reply(&Box::pin(self.is_same_image_here(old, new)).await)
+            }
+
+            // The proxy.
+            Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
+            Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
             Call::Front { name, thumbprint } => wire::encode_reply(&hosting.front_state(&name, &thumbprint)),
+            Call::Traffic => wire::encode_reply(&self.traffic_here()),
             Call::AccessLog { project, count } => {
-                let lines =
-                    hosting.access_log(proxy::LogQuery { project, owner: None, count: count.into() }).await;
+                let query = proxy::LogQuery { project, owner: None, count: count.into() };
+                let lines = hosting.access_log(query).await;
                 wire::encode_reply(&Vec::from_iter(lines.into_iter().map(OldRequest::from)))
             }
             Call::Requests(RequestFilter { project, owner, count }) => {
                 let query = proxy::LogQuery { project, owner: Some(owner), count: count.into() };
                 wire::encode_reply(&hosting.access_log(query).await)
             }
-            Call::IsSameImage { old, new } => {
-                wire::encode_reply(&Box::pin(self.is_same_image_here(old, new)).await)
-            }
-            Call::Traffic => hosting.with_front(|front| {
-                let minutes = front
-                    .traffic
-                    .iter()
-                    .map(|it| (&it.domain, it.last_minute))
-                    .filter(|(_, it)| it.requests > 0);
-                wire::encode_reply(&LastMinute::from_iter(
-                    minutes.map(|(name, it)| (name.clone(), it.requests, it.errors, it.micros)),
-                ))
-            }),
-            Call::Usage { project, span } => {
-                let means = self.parts.usage.lock().history.of(&project, span, Runtime::unix_time_ms());
-                wire::encode_reply(&means)
-            }
-            Call::ServicesDown => wire::encode_reply(&hosting.services_down().await.ok()),
+
+            // Volumes and paths.
             Call::Volumes(names) => wire::encode_reply(&hosting.volumes(&names).await),
+            Call::FindVolumes(volumes) => wire::encode_reply(&hosting.find_all(&volumes).await.ok()),
+            Call::ForeignVolumes { project, networks } => {
+                wire::encode_reply(&hosting.foreign_volumes(&project, &networks).await.ok())
+            }
+            Call::Paths(paths) => wire::encode_reply(&hosting.path_contents(paths).await.ok()),
             Call::Tend { project, stops } => {
                 let tended = self.tend_here(&project, stops).await;
-                let log =
-                    |error: &_| tracing::debug!(project, %error, "cannot look at the data of a project");
-                wire::encode_reply(&tended.inspect_err(log).is_ok())
+                if let Err(error) = &tended {
+                    tracing::debug!(project, %error, "cannot look at the data of a project");
+                }
+                wire::encode_reply(&tended.is_ok())
             }
             Call::Survey { project, containers, compares } => {
                 let surveyed = hosting.survey(&project, &containers, compares).await;
                 wire::encode_reply(&surveyed.map_err(|error| error.to_string()))
             }
-            Call::Paths(paths) => wire::encode_reply(&hosting.path_contents(paths).await.ok()),
-            Call::ForeignVolumes { project, networks } => {
-                wire::encode_reply(&hosting.foreign_volumes(&project, &networks).await.ok())
-            }
+
+            // The host's copies of the user's folders.
             Call::Locate(folder) => wire::encode_reply(&hosting.locate(&folder).await.ok()),
-            Call::FindVolumes(volumes) => wire::encode_reply(&hosting.find_all(&volumes).await.ok()),
             Call::MissingSubfolders { volume, paths } => {
                 let missing = hosting.missing_subfolders(&volume, paths).await;
                 wire::encode_reply(&missing.map_err(|error| error.to_string()))
@@ -265,22 +301,23 @@ impl Projects {
                 let conflicts = Box::pin(hosting.compare_files(&volume, &archive, detached_ms)).await;
                 wire::encode_reply(&conflicts.map_err(|error| error.to_string()))
             }
-            Call::HandOver(project) => {
-                hosting.hand_over(project);
-                wire::encode_reply(&())
-            }
-            Call::Restart { container, older_than_ms } => {
-                self.parts.expected.ask_for_restart(container, Duration::from_millis(older_than_ms));
-                wire::encode_reply(&())
-            }
-            Call::Routes(routes) => wire::encode_reply(&hosting.take_routes(routes).await),
-            Call::Proxy => wire::encode_reply(&hosting.proxy_state().await),
-            Call::Resolve { image, asks_registry } => {
-                wire::encode_reply(&self.resolve_here(&image, asks_registry).await)
-            }
         }
     }
 
+    /// The last minute of each host name for which this host's proxy has had requests.
+    fn traffic_here(&self) -> Vec<NameTraffic> {
+        self.parts.hosting.with_front(|front| {
+            let busy_sites = front.traffic.iter().filter(|site| site.last_minute.requests > 0);
+            Vec::from_iter(busy_sites.map(|site| NameTraffic {
+                name: site.domain.clone(),
+                requests: site.last_minute.requests,
+                errors: site.last_minute.errors,
+                micros: site.last_minute.micros,
+            }))
+        })
+    }
+
+    /// What a host has of a project. `None`: the node or its engine does not answer.
     pub(super) async fn look(&self, node: NodeId, project: &Project) -> Option<Seen> {
         self.ask(node, Call::Look { project: project.name.to_string(), revision: project.revision }).await?
     }

@@ -20,25 +20,58 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// What one node has of the routes.
 #[derive(Default)]
 struct Delivery {
-    /// The generation for which the node has what it needs, and the hash of that.
-    confirmed: Option<(u64, blake3::Hash)>,
+    confirmed: Option<Confirmation>,
     is_sending: bool,
 }
 
-/// One for each group that this node leads, for as long as it does.
+/// The routes that a node has stored.
+struct Confirmation {
+    /// The node has all that it needs of this [`Publisher::generation`].
+    generation: u64,
+    /// Of the node's own part of the routes, which need not change with each generation.
+    hash: blake3::Hash,
+}
+
+/// What a group's routes depend on.
+#[derive(Clone, Copy, PartialEq)]
+struct Source {
+    work: WorkVersion,
+    /// The formats that all nodes know.
+    level: FormatLevel,
+}
+
+/// Delivers the routes of one group to all nodes. It exists for as long as this node leads the
+/// group.
 #[derive(Default)]
 pub(super) struct Publisher {
-    /// The version of the replica's state that the routes were last read at, and the formats that
-    /// all nodes knew then.
-    read_at: Option<(WorkVersion, FormatLevel)>,
+    /// What `routes` were last read from.
+    source: Option<Source>,
     routes: Vec<ProjectRoutes>,
     /// Rises with each change of the routes.
     generation: u64,
     deliveries: Arc<Mutex<BTreeMap<NodeId, Delivery>>>,
 }
 
+/// The routes of all projects of a group, without the fields that some node cannot decode at
+/// `level`.
+fn routes_of(state: &PartitionState, level: FormatLevel) -> Vec<ProjectRoutes> {
+    let mut all: Vec<ProjectRoutes> =
+        state.projects().all().map(|project| project.routes(state.operations())).collect();
+    for service in all.iter_mut().flat_map(|project| &mut project.services) {
+        if level < FormatLevel::V0_15 {
+            *service.site = None;
+        }
+        if level < FormatLevel::V0_28 {
+            service.web.owner.clear();
+        }
+    }
+    all
+}
+
 impl Publisher {
-    /// Returns at once. `alive`: the members that may answer. The others get all again when they
+    /// Begins to send the present routes to the nodes that lack them, and returns at once.
+    ///
+    /// `alive` has the members that may answer, in order. The others get all routes again when they
     /// return.
     pub(super) fn publish(
         &mut self,
@@ -48,48 +81,57 @@ impl Publisher {
         alive: &[NodeId],
     ) {
         let level = projects.parts.core.formats.agreed();
-        let version = Some((replica.with_state(PartitionState::work_version), level));
-        let is_stale = std::mem::replace(&mut self.read_at, version) != version;
-        let (age, routes) = replica.with_state(|state| {
-            let read = || {
-                let mut all: Vec<_> =
-                    state.projects().all().map(|it| it.routes(state.operations())).collect();
-                for service in all.iter_mut().flat_map(|project| &mut project.services) {
-                    service.site.take_if(|_| level < FormatLevel::V0_15);
-                    if level < FormatLevel::V0_28 {
-                        service.web.owner.clear();
-                    }
-                }
-                all
-            };
-            (state.age(), is_stale.then(read))
-        });
-        if let Some(routes) = routes.filter(|routes| *routes != self.routes) {
-            (self.routes, self.generation) = (routes, self.generation + 1);
+        let source = Source { work: replica.with_state(PartitionState::work_version), level };
+        let is_stale = self.source.replace(source) != Some(source);
+        // The age must be of the same state as the routes: receivers refuse older routes by it.
+        let (age, fresh_routes) =
+            replica.with_state(|state| (state.age(), is_stale.then(|| routes_of(state, level))));
+        if let Some(routes) = fresh_routes
+            && routes != self.routes
+        {
+            self.routes = routes;
+            self.generation += 1;
         }
+
         let mut deliveries = self.deliveries.lock();
         deliveries.retain(|node, delivery| delivery.is_sending || alive.binary_search(node).is_ok());
         for node in alive.iter().copied() {
-            let (delivery, generation) = (deliveries.entry(node).or_default(), self.generation);
-            if delivery.is_sending || delivery.confirmed.is_some_and(|(of, _)| of == generation) {
+            let delivery = deliveries.entry(node).or_default();
+            let is_up_to_date =
+                delivery.confirmed.as_ref().is_some_and(|has| has.generation == self.generation);
+            if delivery.is_sending || is_up_to_date {
                 continue;
             }
-            let own: Vec<_> = self.routes.iter().map(|routes| routes.for_node(node).into()).collect();
-            let hash = blake3::hash(&codec::encode(&own).unwrap_or_default());
-            if let Some((of, _)) = delivery.confirmed.as_mut().filter(|(_, known)| *known == hash) {
-                *of = generation;
+
+            let own_routes: Vec<_> = self.routes.iter().map(|routes| routes.for_node(node).into()).collect();
+            let hash = blake3::hash(&codec::encode(&own_routes).unwrap_or_default());
+            if let Some(confirmed) = &mut delivery.confirmed
+                && confirmed.hash == hash
+            {
+                // The change does not concern this node.
+                confirmed.generation = self.generation;
                 continue;
             }
+
             delivery.is_sending = true;
-            let (projects, deliveries) = (Arc::clone(projects), Arc::clone(&self.deliveries));
-            Runtime::run_task("send routes", async move {
-                let is_stored = projects.send_routes(node, GroupRoutes { group, age, projects: own }).await;
-                if !is_stored {
-                    Runtime::sleep(RETRY_PAUSE).await;
-                }
-                let confirmed = is_stored.then_some((generation, hash));
-                deliveries.lock().insert(node, Delivery { confirmed, is_sending: false });
-            });
+            let routes = GroupRoutes { group, age, projects: own_routes };
+            self.start_sending(projects, node, routes, hash);
         }
+    }
+
+    /// Sends routes to a node in a task of its own, which then updates the node's [`Delivery`].
+    fn start_sending(&self, projects: &Arc<Projects>, node: NodeId, routes: GroupRoutes, hash: blake3::Hash) {
+        let projects = Arc::clone(projects);
+        let deliveries = Arc::clone(&self.deliveries);
+        let confirmation = Confirmation { generation: self.generation, hash };
+        Runtime::run_task("send routes", async move {
+            let is_stored = projects.send_routes(node, routes).await;
+            if !is_stored {
+                // The next pass would send them again at once.
+                Runtime::sleep(RETRY_PAUSE).await;
+            }
+            let confirmed = is_stored.then_some(confirmation);
+            deliveries.lock().insert(node, Delivery { confirmed, is_sending: false });
+        });
     }
 }

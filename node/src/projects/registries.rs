@@ -18,18 +18,20 @@ use crate::docker::{EngineError, PullProgress};
 
 /// How long a registry may take to tell a digest.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
-/// It counts each lookup as a pull.
+/// Docker Hub counts each lookup as a pull, so scheduled checks ask it sparingly.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
 /// How long scheduled checks share an answer of Docker Hub.
 const SHARED_FOR: Duration = Duration::from_mins(5);
+/// Most comparisons of two digests that a node remembers.
 const COMPARISONS_MAX: usize = 1_000;
 
+/// One request to Docker Hub, whose answer all scheduled checks of that tag share.
 struct SharedLookup {
     began: Instant,
     answer: Arc<OnceCell<Resolved>>,
 }
 
-/// What saves requests to registries.
+/// Answers that this node remembers, to save requests to registries.
 #[derive(Default)]
 pub(super) struct RecentAnswers {
     lookups: Mutex<BTreeMap<ImageReference, SharedLookup>>,
@@ -38,7 +40,8 @@ pub(super) struct RecentAnswers {
 }
 
 impl Projects {
-    /// What a tag stands for: its newest push, or else what [`Self::resolve_on`] finds.
+    /// What a tag stands for: the image that was last pushed to the fleet under it, or else what
+    /// [`Self::resolve_on`] finds.
     pub(crate) async fn resolve(&self, node: NodeId, image: ImageReference, asks_registry: bool) -> Resolved {
         let layers = self.layers();
         let pinned = layers.pushed(&image).unwrap_or_else(|| image.clone());
@@ -48,11 +51,13 @@ impl Projects {
         }
     }
 
-    /// For a scheduled check. A user who asks has just pushed, and needs a new answer.
+    /// Like [`Self::resolve`], but an answer of Docker Hub may be some minutes old. Only for
+    /// scheduled checks: a user who asks has just pushed, and needs a new answer.
     pub(crate) async fn resolve_sparingly(&self, node: NodeId, image: ImageReference) -> Resolved {
         if image.registry() != DOCKER_HUB || self.layers().pushed(&image).is_some() {
             return self.resolve(node, image, true).await;
         }
+
         let answer = {
             let mut lookups = self.recent_answers.lookups.lock();
             lookups.retain(|_, lookup| lookup.began.elapsed() < SHARED_FOR);
@@ -62,7 +67,8 @@ impl Projects {
         answer.get_or_init(|| self.resolve(node, image, true)).await.clone()
     }
 
-    /// Lets the engine of `node` find out what a tag stands for.
+    /// Lets the engine of `node` find out what a tag stands for. Without `asks_registry`, the
+    /// digest is that of the engine's own image.
     pub(crate) async fn resolve_on(
         &self,
         node: NodeId,
@@ -79,23 +85,28 @@ impl Projects {
             && self.ask(node, Call::IsSameImage { old, new }).await.unwrap_or(false)
     }
 
+    /// Answers [`Call::Resolve`] with this host's engine.
     pub(super) async fn resolve_here(&self, image: &ImageReference, asks_registry: bool) -> Resolved {
         let core = &self.parts.core;
         let Some(engine) = &core.engine else {
             return Resolved::of(Err("the node has no engine".to_owned()));
         };
         let local = engine.inspect_image(image).await.ok().flatten();
-        // The two stores give one image different ids, and another id would replace its containers.
-        let is_first_id = |digest: &String| {
-            image.with_digest(digest).is_ok_and(|it| self.layers().origin_of(&it) == Some(ImageOrigin::Found))
+
+        // Docker's two image stores give one image different ids, and a new id would replace the
+        // image's containers. So if a deploy has recorded the image under its digest, that stays
+        // its id.
+        let is_recorded_id = |digest: &str| {
+            let pinned = image.with_digest(digest);
+            pinned.is_ok_and(|pinned| self.layers().origin_of(&pinned) == Some(ImageOrigin::Found))
         };
-        let local_id =
-            local.as_ref().map(|it| it.digest.clone().filter(is_first_id).unwrap_or(it.id.clone()));
+        let local_id = local.as_ref().map(|local| match &local.digest {
+            Some(digest) if is_recorded_id(digest) => digest.clone(),
+            _ => local.id.clone(),
+        });
         if !asks_registry {
-            return Resolved {
-                local_id,
-                ..Resolved::of(local.and_then(|it| it.digest).ok_or_else(String::new))
-            };
+            let digest = local.and_then(|local| local.digest).ok_or_else(String::new);
+            return Resolved { local_id, ..Resolved::of(digest) };
         }
 
         let answer = Runtime::timeout(LOOKUP_TIMEOUT, allowed(core, engine, image).digest_of(image)).await;
@@ -108,6 +119,7 @@ impl Projects {
         Resolved { digest, is_denied: is_denied.into(), local_id }
     }
 
+    /// Answers [`Call::IsSameImage`]. Only a definite answer is remembered.
     pub(super) async fn is_same_image_here(&self, old: ImageReference, new: ImageReference) -> bool {
         let pair = [old, new];
         if let Some(known) = self.recent_answers.comparisons.lock().get(&pair) {
@@ -124,11 +136,18 @@ impl Projects {
         is_same
     }
 
-    /// An engine tells the image of its platform only by a pull. That of the same image needs no
-    /// layer, so it is given up at the first byte of one.
+    /// Whether two digests are the same image on this host's platform. `None`: the engine cannot
+    /// tell.
+    ///
+    /// An engine reveals the image of its platform only by a pull. A pull of the same image
+    /// downloads no layer, so the pull is given up at the first byte of one.
     async fn compare_images(&self, [old, new]: &[ImageReference; 2]) -> Option<bool> {
         let core = &self.parts.core;
-        let engine = allowed(core, core.engine.as_ref().filter(|_| core.blocks(new).is_none())?, new);
+        let engine = core.engine.as_ref()?;
+        if core.blocks(new).is_some() {
+            return None;
+        }
+        let engine = allowed(core, engine, new);
         let before = engine.inspect_image(old).await.ok()??;
         if !engine.has_several_platforms(new).await.ok()? {
             return Some(false);
@@ -141,14 +160,18 @@ impl Projects {
                 alarm.cancel();
             }
         };
-        match needs_a_layer.run_until_cancelled(engine.pull(new, Arc::new(on_progress))).await {
-            None => Some(false),
-            // In the classic store, the id stands for all settings of the platform's image.
-            Some(pulled) if Some(before.id.as_str()) != old.digest() => Some(pulled.ok()?.id == before.id),
-            Some(pulled) => {
-                let pulled = pulled.ok()?;
-                Some(pulled.content? == before.content? && pulled.settings == before.settings)
-            }
+        let Some(pulled) = needs_a_layer.run_until_cancelled(engine.pull(new, Arc::new(on_progress))).await
+        else {
+            return Some(false);
+        };
+        let pulled = pulled.ok()?;
+
+        // In the classic store, the id stands for all settings of the platform's image. In the
+        // other store it is only the digest again.
+        let is_classic_store = Some(before.id.as_str()) != old.digest();
+        if is_classic_store {
+            return Some(pulled.id == before.id);
         }
+        Some(pulled.content? == before.content? && pulled.settings == before.settings)
     }
 }

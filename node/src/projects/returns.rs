@@ -13,7 +13,8 @@ use longshore_core::{FormatLevel, Instant, NodeId};
 use super::{LOOKS_AT_ONCE, Projects};
 use crate::containers::projects::ServiceNames;
 
-/// A missing container is on record within this time: leaders tell hosts every 10 s what to have.
+/// How long a host is asked after its return. A missing container is on record within this time,
+/// since leaders tell hosts every 10 s what they should have.
 const ASKED_FOR: Duration = Duration::from_secs(15);
 /// A node that is younger, or has not looked for longer, may have missed the absence of any host.
 const BLIND_FOR: Duration = Duration::from_secs(4);
@@ -22,6 +23,7 @@ const BLIND_FOR: Duration = Duration::from_secs(4);
 pub(super) struct Absences {
     /// When each host with containers was last away.
     last: BTreeMap<NodeId, Instant>,
+    /// When this node has last looked for absent hosts.
     looked: Option<Instant>,
 }
 
@@ -29,29 +31,36 @@ impl Projects {
     fn is_away(&self, node: NodeId) -> bool {
         let core = &self.parts.core;
         let has_engine = core.group.with_state(|state| {
-            let member = state.membership.get(node).filter(|it| it.standing.is_member());
-            member.is_some_and(|it| !matches!(it.engine, EngineReport::Unavailable { .. }))
+            let member = state.membership.get(node).filter(|record| record.standing.is_member());
+            member.is_some_and(|record| !matches!(record.engine, EngineReport::Unavailable { .. }))
         });
         !has_engine || !core.is_alive(node)
     }
 
-    /// Call it every 2 s.
+    /// Notes which hosts with containers are away now. Call it every 2 s.
     pub(crate) fn note_absences(&self) {
-        let (now, mut hosts) = (Instant::now(), self.parts.hosting.routed_hosts());
-        let has_paused = self.absences.lock().looked.replace(now).is_none_or(|at| now - at > BLIND_FOR);
+        let now = Instant::now();
+        let mut hosts = self.parts.hosting.routed_hosts();
+
+        // After a time in which this node has not looked, any host may have been away.
+        let last_look = self.absences.lock().looked.replace(now);
+        let has_paused = last_look.is_none_or(|at| now - at > BLIND_FOR);
         let was_blind = has_paused || self.parts.core.started.elapsed() < BLIND_FOR;
         hosts.retain(|node| was_blind || self.is_away(*node));
-        let last = &mut self.absences.lock().last;
-        last.retain(|_, at| now - *at < ASKED_FOR);
-        last.extend(hosts.into_iter().map(|node| (node, now)));
+
+        let last_away = &mut self.absences.lock().last;
+        last_away.retain(|_, at| now - *at < ASKED_FOR);
+        last_away.extend(hosts.into_iter().map(|node| (node, now)));
     }
 
-    /// What is down on the hosts that have returned last. `None`: a host does not tell.
+    /// The services that are down on each of the hosts that have returned last. `None`: that host
+    /// does not tell.
     pub(crate) async fn down_after_returns(&self) -> Vec<(NodeId, Option<ServiceNames>)> {
         if self.parts.core.formats.agreed() < FormatLevel::V0_16 {
             return Vec::new();
         }
         self.note_absences();
+
         let mut returned = Vec::from_iter(self.absences.lock().last.clone());
         returned.retain(|(node, _)| !self.is_away(*node));
         returned.sort_by_key(|(_, at)| std::cmp::Reverse(*at));

@@ -11,21 +11,20 @@ use crate::fleet::presence::thresholds::PROCESS_AWAY_MAX;
 const ASK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Projects {
+    /// Whether an answer of the node's proxy would still keep the fleet from giving up on its host.
     fn is_worth_asking(&self, node: NodeId) -> bool {
-        let is_member = self
-            .parts
-            .core
-            .group
-            .with_state(|state| state.membership.get(node).is_some_and(|it| it.standing.is_member()));
-        is_member && self.parts.presence.silent_for(node).is_some_and(|time| time < PROCESS_AWAY_MAX)
+        self.is_member(node)
+            && self.parts.presence.silent_for(node).is_some_and(|time| time < PROCESS_AWAY_MAX)
     }
 
     /// Begins to ask the proxies of these members. Returns at once.
     pub(super) fn ask_proxies(self: &Arc<Self>, silent: &[NodeId]) {
         for node in silent.iter().copied().filter(|node| self.is_worth_asking(*node)) {
-            if !self.asked_proxies.lock().insert(node) {
+            let is_new = self.asked_proxies.lock().insert(node);
+            if !is_new {
                 continue;
             }
+
             let this = Arc::clone(self);
             Runtime::run_task("ask the proxy of a silent node", async move {
                 while this.is_worth_asking(node) {

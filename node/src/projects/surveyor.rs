@@ -1,4 +1,8 @@
-//! Asks the hosts what they have at the absolute paths of projects, and puts changes on record.
+//! Asks the hosts what they have at the absolute paths of projects, and puts the answers on record
+//! as the project's *survey*.
+//!
+//! A dead host cannot tell what it had at a path. So the survey is taken beforehand, and shows on
+//! which other hosts the project could come back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +22,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(15);
 /// Most hosts times paths in one survey, which bounds its record.
 const ANSWERS_MAX: usize = 8_192;
 
-/// A change of this makes a survey due at once.
+/// What a survey was taken for. A change of it makes the next survey due at once.
 #[derive(PartialEq, Eq)]
 struct Basis {
     revision: u64,
@@ -26,6 +30,13 @@ struct Basis {
     hosts: usize,
 }
 
+/// The last survey of a project that is on record.
+struct LastSurvey {
+    basis: Basis,
+    recorded: Instant,
+}
+
+/// Whether a survey could find anything, or the record has something that a survey must update.
 fn needs_surveys(project: &Project) -> bool {
     *project.survey != HostSurvey::default()
         || !project.surveyed_paths().is_empty()
@@ -36,11 +47,11 @@ fn needs_surveys(project: &Project) -> bool {
 impl Projects {
     /// Keeps the surveys in the groups that this node leads up to date. Never returns.
     pub(crate) async fn keep_surveys(self: Arc<Self>) {
-        let mut last: BTreeMap<SessionId, (Basis, Instant)> = BTreeMap::new();
+        let mut last_surveys: BTreeMap<SessionId, LastSurvey> = BTreeMap::new();
         loop {
             Runtime::sleep(PASS_INTERVAL).await;
             let infos = self.led_projects_with_surveys();
-            last.retain(|name, _| infos.iter().any(|info| info.project.name == *name));
+            last_surveys.retain(|name, _| infos.iter().any(|info| info.project.name == *name));
             if infos.is_empty() {
                 continue;
             }
@@ -50,12 +61,15 @@ impl Projects {
             for info in infos {
                 let name = info.project.name.clone();
                 let basis = Basis { revision: info.project.revision, home: info.project.home, hosts };
-                if last.get(&name).is_some_and(|(known, at)| *known == basis && at.elapsed() < interval) {
+                let is_fresh = last_surveys
+                    .get(&name)
+                    .is_some_and(|last| last.basis == basis && last.recorded.elapsed() < interval);
+                if is_fresh {
                     continue;
                 }
                 let survey = self.survey_hosts(&info).await;
                 if self.record_survey(&info.project, survey).await {
-                    last.insert(name, (basis, Instant::now()));
+                    last_surveys.insert(name, LastSurvey { basis, recorded: Instant::now() });
                 }
             }
         }
@@ -66,19 +80,17 @@ impl Projects {
         for (_, replica) in self.parts.replicas.led() {
             let now = replica.log_time();
             replica.with_state(|state| {
-                let projects = state.projects().all().filter(|project| needs_surveys(project));
-                infos
-                    .extend(projects.filter_map(|it| state.project(now, &ProjectRead::One(it.name.clone()))));
+                for project in state.projects().all().filter(|project| needs_surveys(project)) {
+                    infos.extend(state.project(now, &ProjectRead::One(project.name.clone())));
+                }
             });
         }
         infos
     }
 
     fn living_members(&self) -> Vec<NodeId> {
-        let core = &self.parts.core;
-        let mut members =
-            core.group.with_state(|state| Vec::from_iter(state.membership.members().map(|it| it.id)));
-        members.retain(|node| core.is_alive(*node));
+        let mut members = self.member_ids();
+        members.retain(|node| self.parts.core.is_alive(*node));
         members
     }
 
@@ -86,14 +98,17 @@ impl Projects {
         self.parts.core.formats.agreed() >= FormatLevel::V0_26
     }
 
-    /// What the hosts have at a project's paths. `first`: those to ask if not all can be.
+    /// What the hosts have at a project's paths. If there are too many hosts to ask all, those in
+    /// `first` have priority.
     pub(crate) async fn ask_for_paths(&self, project: &Project, first: &[NodeId]) -> PathAnswers {
         let paths = Vec::from_iter(project.surveyed_paths());
         if paths.is_empty() || !self.knows_surveys() {
             return PathAnswers::new();
         }
         let mut nodes = self.living_members();
-        nodes.sort_by_cached_key(|node| first.iter().position(|it| it == node).unwrap_or(usize::MAX));
+        nodes.sort_by_cached_key(|node| {
+            first.iter().position(|preferred| preferred == node).unwrap_or(usize::MAX)
+        });
         nodes.truncate(ANSWERS_MAX.div_ceil(paths.len()));
 
         let paths = &paths;
@@ -106,12 +121,15 @@ impl Projects {
         answers.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// The survey of a project as of now. For a host that does not answer, the record counts.
+    /// The survey of a project as of now. A host that does not answer keeps its entries from the
+    /// record.
     pub(crate) async fn survey_hosts(&self, info: &ProjectInfo) -> HostSurvey {
         let project = &*info.project;
         if !needs_surveys(project) || !self.knows_surveys() {
-            return project.survey.0.clone();
+            return HostSurvey::clone(&project.survey);
         }
+
+        // The hosts that have the project or its data matter most.
         let mut first = Vec::from_iter(project.intended_home());
         first.extend(project.standby.map(|standby| standby.node));
         first.extend(info.holders.iter());
@@ -125,7 +143,9 @@ impl Projects {
         survey
     }
 
-    /// During a take-over, the containers with the project's label are those of Compose.
+    /// For a project whose services start containers themselves: the volumes of those containers,
+    /// which are outside the fleet. `None`: unknown. During a take-over nobody is asked, since the
+    /// containers with the project's label are then those of Compose.
     async fn ask_for_foreign_volumes(&self, project: &Project) -> Option<BTreeSet<String>> {
         if !project.services.iter().any(Service::starts_containers) || project.stores.take_over.is_some() {
             return None;
@@ -135,8 +155,9 @@ impl Projects {
         self.ask(home, Call::ForeignVolumes { project: project.name.to_string(), networks }).await?
     }
 
-    /// Returns whether the record has the survey. The command also frees a project from the paths
-    /// with `backup: false` that an earlier release has pinned.
+    /// Proposes the survey if it differs from the record. Returns whether the record has it. The
+    /// command also frees a project from the paths with `backup: false` that an earlier release has
+    /// pinned.
     pub(crate) async fn record_survey(&self, project: &Project, survey: HostSurvey) -> bool {
         if !self.knows_surveys() {
             return false;
@@ -145,9 +166,7 @@ impl Projects {
             return true;
         }
         let change = ProjectChange::Survey { edits: project.edits, survey };
-        matches!(
-            self.router.change_project(&project.name, change, self.parts.core.me.into()).await,
-            Ok(Ok(_))
-        )
+        let replied = self.router.change_project(&project.name, change, self.parts.core.me.into()).await;
+        matches!(replied, Ok(Ok(_)))
     }
 }

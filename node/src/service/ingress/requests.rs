@@ -10,6 +10,7 @@ use longshore_model::ingress::{FILE_BYTES_MAX, IngressCommand, domain_name, wild
 use super::claims::check_ports;
 use super::invalid;
 use super::views::certificate_view;
+use crate::projects::NameTraffic;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
@@ -25,8 +26,8 @@ impl IngressService for NodeApi {
     async fn inspect_ingress(&self) -> Result<IngressView, ApiError> {
         let (mut names, mut silent) = (self.domain_views(|_, _| true), Vec::new());
         if !names.is_empty() {
-            let count = |_, minute: Vec<(String, u32, u32, u64)>| {
-                for (name, requests, errors, micros) in minute {
+            let count = |_, minute: Vec<NameTraffic>| {
+                for NameTraffic { name, requests, errors, micros } in minute {
                     let Ok(at) = names.binary_search_by(|it| it.name.cmp(&name)) else { continue };
                     names[at].requests += u64::from(requests);
                     names[at].errors += u64::from(errors);

@@ -119,7 +119,7 @@ impl NodeApi {
             info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy.node).collect();
         let answers = |node: &NodeId| !matches!(hosts.state(*node), HostState::Lost | HostState::Silent);
         let mut seen = projects.look_at(info, nodes.into_iter().filter(answers).collect()).await;
-        let mut plan = projects.plan((info, hosts), &mut seen, |_| false).await;
+        let mut plan = projects.plan(info, hosts, &mut seen, |_| false).await;
         let may_read_logs = self.core.group.with_state(|state| {
             let home = project.home.and_then(|home| state.membership.get(home)).map(|it| &it.profile.labels);
             let (session, owner) = (Some(project.name.as_str()), Some(state.access.owner(&project.owner)));
